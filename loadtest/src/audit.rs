@@ -8,7 +8,7 @@ use berth_proto::v1::ListAllocationsRequest;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::setup;
 
 /// The result of comparing the tester's record with the server's allocations. All counts except
@@ -35,7 +35,7 @@ pub struct Audit {
 
 /// One allocation in the server's list.
 #[derive(Clone, Debug)]
-pub struct Listed {
+pub struct ListedAllocation {
     /// The container id of the allocation's sandbox.
     pub container_id: String,
     pub addresses: Vec<String>,
@@ -48,7 +48,10 @@ const FAULTS_KEPT: usize = 20;
 
 /// Lists this run's allocations from the leader. They are recognized by `run_prefix` at the start
 /// of their container id.
-pub(crate) async fn list(client: &Client, run_prefix: &str) -> Result<Vec<Listed>, Error> {
+pub(crate) async fn list(
+    client: &Client,
+    run_prefix: &str,
+) -> Result<Vec<ListedAllocation>, Error> {
     let mut listed = Vec::new();
     let request = ListAllocationsRequest {
         page_size: PAGE_SIZE,
@@ -60,7 +63,7 @@ pub(crate) async fn list(client: &Client, run_prefix: &str) -> Result<Vec<Listed
         let ours = page.allocations.into_iter().filter_map(|allocation| {
             let key = allocation.attachment?;
             let is_ours = key.container_id.starts_with(run_prefix);
-            is_ours.then_some(Listed {
+            is_ours.then_some(ListedAllocation {
                 container_id: key.container_id,
                 addresses: allocation.addresses,
             })
@@ -71,7 +74,7 @@ pub(crate) async fn list(client: &Client, run_prefix: &str) -> Result<Vec<Listed
 }
 
 /// Compares the tester's record with the server's list of allocations.
-pub fn compare(book: &Book, listed: &[Listed]) -> Audit {
+pub fn compare(book: &AddressBook, listed: &[ListedAllocation]) -> Audit {
     let mut audit = Audit::default();
     let mut seen = HashSet::new();
     let mut by_holder = HashMap::new();
@@ -116,7 +119,7 @@ pub fn compare(book: &Book, listed: &[Listed]) -> Audit {
 
 impl Audit {
     /// Returns true if no allocation is lost, left over or listed twice.
-    pub fn holds(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.lost + self.left_over + self.listed_twice == 0
     }
 
@@ -129,24 +132,24 @@ impl Audit {
 
 #[cfg(test)]
 mod tests {
-    use super::{Audit, Listed, compare};
-    use crate::book::Book;
+    use super::{Audit, ListedAllocation, compare};
+    use crate::book::AddressBook;
 
-    fn line(container_id: &str, address: &str) -> Listed {
-        Listed {
+    fn line(container_id: &str, address: &str) -> ListedAllocation {
+        ListedAllocation {
             container_id: container_id.to_owned(),
             addresses: vec![address.to_owned()],
         }
     }
 
-    fn book() -> Book {
-        let mut book = Book::default();
-        book.acquired("a", &["10.0.0.1".to_owned()]);
-        book.acquired("b", &["10.0.0.2".to_owned()]);
-        book.acquired("c", &["10.0.0.3".to_owned()]);
-        book.releasing("c");
-        book.released("c");
-        book.unknown("d");
+    fn book() -> AddressBook {
+        let mut book = AddressBook::default();
+        book.record_add("a", &["10.0.0.1".to_owned()]);
+        book.record_add("b", &["10.0.0.2".to_owned()]);
+        book.record_add("c", &["10.0.0.3".to_owned()]);
+        book.record_del_sent("c");
+        book.record_del_done("c");
+        book.mark_doubtful("d");
         book
     }
 
@@ -159,7 +162,7 @@ mod tests {
             line("d", "10.0.0.4"),
         ];
         let audit = compare(&book(), &listed);
-        assert!(audit.holds(), "{audit:?}");
+        assert!(audit.passed(), "{audit:?}");
         assert_eq!((audit.compared, audit.doubtful), (2, 1));
     }
 
@@ -173,7 +176,7 @@ mod tests {
         let left = compare(&book(), &[&all[..], &[line("c", "10.0.0.3")]].concat());
         let twice = compare(&book(), &[&all[..], &[line("d", "10.0.0.1")]].concat());
         assert_eq!((left.left_over, twice.listed_twice), (1, 1));
-        let holds = [missing, moved, left, twice].iter().any(Audit::holds);
+        let holds = [missing, moved, left, twice].iter().any(Audit::passed);
         assert!(!holds);
     }
 }

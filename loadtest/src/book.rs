@@ -13,7 +13,7 @@ pub type Holder = String;
 
 /// Records which sandbox holds which addresses, and the errors found so far.
 #[derive(Debug, Default)]
-pub struct Book {
+pub struct AddressBook {
     by_address: HashMap<String, Holder>,
     by_holder: HashMap<Holder, Vec<String>>,
     /// The sandboxes whose ADD or DEL got no answer, so that it is unknown whether they hold an
@@ -47,7 +47,7 @@ const FAULTS_KEPT: usize = 20;
 
 // === impl Book ===
 
-impl Book {
+impl AddressBook {
     /// Creates a record for a run that sends no DELs. In such a run, a sandbox can be missing from
     /// the record only if its ADD did not succeed. So all missing sandboxes count as having an
     /// unknown outcome, and failed ADDs do not have to be stored.
@@ -58,7 +58,7 @@ impl Book {
         }
     }
 
-    pub fn acquired(&mut self, holder: &str, addresses: &[String]) {
+    pub fn record_add(&mut self, holder: &str, addresses: &[String]) {
         self.counts.allocations += 1;
         self.doubtful.remove(holder);
         for address in addresses {
@@ -79,8 +79,8 @@ impl Book {
 
     /// Records a successful ADD of a pod with a static address, and checks that its claim has the
     /// same addresses as before.
-    pub fn acquired_static(&mut self, claim: &str, holder: &str, addresses: &[String]) {
-        self.acquired(holder, addresses);
+    pub fn record_static_add(&mut self, claim: &str, holder: &str, addresses: &[String]) {
+        self.record_add(holder, addresses);
         let Some(before) = self.statics.get(claim) else {
             self.statics.insert(claim.to_owned(), addresses.to_vec());
             return;
@@ -97,7 +97,7 @@ impl Book {
 
     /// Records that a DEL is about to be sent. From now on, it is unknown whether the sandbox still
     /// holds its addresses.
-    pub fn releasing(&mut self, holder: &str) {
+    pub fn record_del_sent(&mut self, holder: &str) {
         for address in self.by_holder.remove(holder).unwrap_or_default() {
             if self
                 .by_address
@@ -111,13 +111,13 @@ impl Book {
     }
 
     /// Records that the sandbox's DEL has succeeded.
-    pub fn released(&mut self, holder: &str) {
+    pub fn record_del_done(&mut self, holder: &str) {
         self.counts.releases += 1;
         self.doubtful.remove(holder);
     }
 
     /// Records that the sandbox's ADD has not been answered, so it may or may not hold an address.
-    pub fn unknown(&mut self, holder: &str) {
+    pub fn mark_doubtful(&mut self, holder: &str) {
         self.doubtful.insert(holder.to_owned());
     }
 
@@ -154,7 +154,7 @@ impl Book {
 
 #[cfg(test)]
 mod tests {
-    use super::Book;
+    use super::AddressBook;
 
     fn one(address: &str) -> Vec<String> {
         vec![address.to_owned()]
@@ -163,14 +163,14 @@ mod tests {
     /// Promise: one address after another holder, one holder twice, and two addresses are no fault.
     #[test]
     fn an_honest_run_has_no_fault() {
-        let mut book = Book::default();
-        book.acquired("a", &one("10.0.0.1"));
-        book.acquired("a", &one("10.0.0.1"));
-        book.acquired("b", &one("10.0.0.2"));
-        book.releasing("a");
+        let mut book = AddressBook::default();
+        book.record_add("a", &one("10.0.0.1"));
+        book.record_add("a", &one("10.0.0.1"));
+        book.record_add("b", &one("10.0.0.2"));
+        book.record_del_sent("a");
         assert!(book.is_doubtful("a"));
-        book.acquired("c", &one("10.0.0.1"));
-        book.released("a");
+        book.record_add("c", &one("10.0.0.1"));
+        book.record_del_done("a");
         assert!(!book.is_doubtful("a"));
         assert_eq!((book.counts().duplicates, book.held().count()), (0, 2));
         assert_eq!(book.held_by("c"), Some(&one("10.0.0.1")[..]));
@@ -179,27 +179,27 @@ mod tests {
     /// Promise (negative control): an address given twice, and an answer without one, are counted.
     #[test]
     fn duplicates_are_counted() {
-        let mut book = Book::default();
-        book.acquired("a", &one("10.0.0.1"));
-        book.acquired("b", &one("10.0.0.1"));
-        book.acquired("c", &[]);
+        let mut book = AddressBook::default();
+        book.record_add("a", &one("10.0.0.1"));
+        book.record_add("b", &one("10.0.0.1"));
+        book.record_add("c", &[]);
         assert_eq!(book.counts().duplicates, 2);
         assert!(book.faults()[0].contains("10.0.0.1 is held by a and was given to b"));
         // The DEL of the first does not free what the second holds.
-        book.releasing("a");
-        book.acquired("d", &one("10.0.0.1"));
+        book.record_del_sent("a");
+        book.record_add("d", &one("10.0.0.1"));
         assert_eq!(book.counts().duplicates, 3);
     }
 
     /// Promise (negative control): a static pod with another address is counted.
     #[test]
     fn statics_are_counted() {
-        let mut book = Book::default();
-        book.acquired_static("web-0", "a", &one("10.0.0.1"));
-        book.releasing("a");
-        book.acquired_static("web-0", "b", &one("10.0.0.1"));
-        book.releasing("b");
-        book.acquired_static("web-0", "c", &one("10.0.0.9"));
+        let mut book = AddressBook::default();
+        book.record_static_add("web-0", "a", &one("10.0.0.1"));
+        book.record_del_sent("a");
+        book.record_static_add("web-0", "b", &one("10.0.0.1"));
+        book.record_del_sent("b");
+        book.record_static_add("web-0", "c", &one("10.0.0.9"));
         let counts = book.counts();
         assert_eq!((counts.statics_recreated, counts.statics_kept), (2, 1));
     }

@@ -12,33 +12,33 @@ use crate::cluster::{Cluster, confirm, names, removal};
 
 /// A run is treated as ended only if it looks inactive in this many checks. One check is not
 /// enough, because a live run needs a moment to reconnect after a leader change.
-const LOOKS: usize = 12;
+const ACTIVITY_CHECKS: usize = 12;
 /// The pause between two checks for active runs.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// Removes the subnets, nodes and claims of all runs that have ended. `tell` is called with one
+/// Removes the subnets, nodes and claims of all runs that have ended. `print_line` is called with one
 /// line of output for each run that is found.
-pub fn clean(cluster: &Cluster, is_dry_run: bool, tell: impl Fn(&str)) -> Result<(), Error> {
+pub fn clean(cluster: &Cluster, is_dry_run: bool, print_line: impl Fn(&str)) -> Result<(), Error> {
     cluster.run(async {
         let client = cluster.client()?;
         let found = Inventory::read(&client).await?;
         let (all, mut outcome) = (found.prefixes(), Ok(()));
         if all.is_empty() {
-            tell("No load test has left anything on this cluster.");
+            print_line("No load test has left anything on this cluster.");
         }
-        let ended = ended(&client, all.clone()).await?;
+        let ended = find_ended_runs(&client, all.clone()).await?;
         for prefix in all {
             let what = format!("{} of {prefix}-*", found.summary(Some(prefix)));
             if !ended.contains(prefix) {
-                tell(&format!("Kept {what}: that run is still going."));
+                print_line(&format!("Kept {what}: that run is still going."));
             } else if is_dry_run {
-                tell(&format!("Would remove {what}."));
+                print_line(&format!("Would remove {what}."));
             } else {
-                if let Some(doubt) = doubt(&found, prefix) {
+                if let Some(doubt) = confirmation_reason(&found, prefix) {
                     confirm(&format!("This will remove {what}. {doubt}"), cluster.yes).await?;
                 }
                 let removed = removal::remove(&client, prefix).await;
-                outcome = outcome.and(removed.map(|()| tell(&format!("Removed {what}."))));
+                outcome = outcome.and(removed.map(|()| print_line(&format!("Removed {what}."))));
             }
         }
         outcome
@@ -47,7 +47,7 @@ pub fn clean(cluster: &Cluster, is_dry_run: bool, tell: impl Fn(&str)) -> Result
 
 /// Returns the reason why the user must confirm the removal of this run's objects, or `None` if it
 /// is clearly safe.
-fn doubt(found: &Inventory, prefix: &str) -> Option<&'static str> {
+fn confirmation_reason(found: &Inventory, prefix: &str) -> Option<&'static str> {
     if found.status.is_none() {
         return Some("These servers are too old to say whether that run is still going.");
     }
@@ -56,15 +56,15 @@ fn doubt(found: &Inventory, prefix: &str) -> Option<&'static str> {
     )
 }
 
-async fn ended<'a>(
+async fn find_ended_runs<'a>(
     client: &Client,
     mut prefixes: BTreeSet<&'a str>,
 ) -> Result<BTreeSet<&'a str>, Error> {
-    for _ in 0..LOOKS {
+    for _ in 0..ACTIVITY_CHECKS {
         if prefixes.is_empty() {
             break;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_EVERY).await;
         let open = inventory::status(client)
             .await?
             .unwrap_or_default()

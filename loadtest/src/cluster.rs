@@ -23,7 +23,7 @@ use presence::Presence;
 
 /// The deadline of each call that is not part of the measured load. It is longer than a leader
 /// election.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const SETUP_DEADLINE: Duration = Duration::from_secs(30);
 
 /// The connection settings for the servers under test. Servers that were started locally stop when
 /// the last clone is dropped.
@@ -65,7 +65,7 @@ impl Cluster {
     }
 
     /// Starts `count` servers on this machine. The current executable is run as their supervisor,
-    /// so it must implement the hidden command [`local::VERB`].
+    /// so it must implement the hidden command [`local::SUBCOMMAND`].
     pub fn local(count: u8) -> Result<Self, Error> {
         let servers = LocalServers::start(count)?;
         let mut cluster = Self::at(servers.processes.iter().map(|(endpoint, _)| endpoint));
@@ -133,7 +133,7 @@ impl Cluster {
     /// Creates a new client. Its connections are tied to the tokio runtime that first uses it.
     pub(crate) fn client(&self) -> Result<Client, Error> {
         let options = Options {
-            deadline: PATIENCE,
+            deadline: SETUP_DEADLINE,
             ..self.options()
         };
         Client::new(options).map_err(|source| failed("connect", source))
@@ -151,7 +151,7 @@ impl Cluster {
 
     /// Marks the run with this name prefix as active until [`Self::finish`] returns, so that
     /// `berth-loadtest clean` does not remove its objects.
-    pub(crate) async fn announce(&self, prefix: &str) -> Result<(), Error> {
+    pub(crate) async fn mark_active(&self, prefix: &str) -> Result<(), Error> {
         let presence = Presence::start(self.client()?, names::presence(prefix)).await?;
         self.state().presences.push(presence);
         Ok(())

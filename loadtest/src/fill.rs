@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::load;
-use crate::setup::{self, Keep, Wanted};
+use crate::setup::{self, Keep, Requirements};
 use crate::target::BerthAdd;
 use crate::{Cluster, Error};
 
@@ -36,7 +36,7 @@ pub struct Fill {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Filled {
+pub struct FillReport {
     /// The number of ADDs that succeeded.
     pub allocations: u64,
     /// The number of simulated nodes that the pods were spread over.
@@ -53,14 +53,14 @@ pub struct Filled {
 
 /// Creates the vSwitches and nodes, and then sends the ADDs. The servers answer each ADD only after
 /// committing it.
-pub fn fill(fill: &Fill) -> Result<Filled, Error> {
-    fill.cluster.run(filled(fill))
+pub fn fill(fill: &Fill) -> Result<FillReport, Error> {
+    fill.cluster.run(run_fill(fill))
 }
 
-async fn filled(fill: &Fill) -> Result<Filled, Error> {
+async fn run_fill(fill: &Fill) -> Result<FillReport, Error> {
     let nodes = fill.allocations.div_ceil(PER_NODE).max(CIDRS.len() as u64);
     let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-    let wanted = Wanted {
+    let wanted = Requirements {
         prefix: setup::PREFIX,
         cidrs: &CIDRS.map(str::to_owned),
         nodes,
@@ -78,7 +78,7 @@ async fn filled(fill: &Fill) -> Result<Filled, Error> {
     let book = target.into_book();
     let seconds = measured.lasted.as_secs_f64();
     let counts = book.counts();
-    Ok(Filled {
+    Ok(FillReport {
         allocations: counts.allocations,
         nodes,
         seconds,
@@ -90,9 +90,9 @@ async fn filled(fill: &Fill) -> Result<Filled, Error> {
 
 // === impl Filled ===
 
-impl Filled {
+impl FillReport {
     /// Returns true if every ADD succeeded and no address was assigned twice.
-    pub fn holds(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.failed.is_empty() && self.duplicates == 0
     }
 

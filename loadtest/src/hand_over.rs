@@ -16,8 +16,8 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::book::Book;
-use crate::setup::{self, Keep, Prepared, Wanted, failed};
+use crate::book::AddressBook;
+use crate::setup::{self, Keep, Prepared, Requirements, failed};
 use crate::target;
 use crate::{Cluster, Error};
 
@@ -30,17 +30,17 @@ const PAUSE: Duration = Duration::from_millis(2);
 const DEADLINE: Duration = Duration::from_secs(15);
 /// Answers that arrive within this time after the leader is killed are ignored. No election
 /// finishes this quickly, so they must have been sent by the old leader.
-const ON_THE_WAY: Duration = Duration::from_millis(5);
+const IN_FLIGHT_GRACE: Duration = Duration::from_millis(5);
 /// ADDs that start within this time after a leadership transfer has completed still count toward
 /// its measurement. Later ADDs are no longer affected by the transfer.
-const AFTER: Duration = Duration::from_millis(500);
+const MEASURE_AFTER_TRANSFER: Duration = Duration::from_millis(500);
 /// The pause before each leader change, so that it starts in a settled cluster.
-const CALM: Duration = Duration::from_millis(500);
+const SETTLE_PAUSE: Duration = Duration::from_millis(500);
 /// How long to wait for all servers to be back, or for an ADD to succeed after a kill. A cluster
 /// that takes longer is considered broken.
-const WHOLE_WITHIN: Duration = Duration::from_secs(60);
+const RECOVERED_WITHIN: Duration = Duration::from_secs(60);
 /// How often the leader is asked whether all servers are back.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 /// The estimated number of calls per leader change: two seconds of ADDs, and their DELs. The
 /// estimate is shown in the plan that the user confirms.
 const CALLS_PER_CYCLE: u64 = 8_000;
@@ -48,7 +48,7 @@ const CIDR: &str = "10.0.0.0/12";
 
 /// The method by which the leader is changed.
 #[derive(Clone, Debug)]
-pub enum Way {
+pub enum ChangeMethod {
     /// The leader is asked to transfer its leadership.
     Asked,
     /// The leader's process is killed with SIGKILL. The map gives the process id for each server's
@@ -59,7 +59,7 @@ pub enum Way {
 #[derive(Clone, Debug)]
 pub struct HandOver {
     pub cluster: Cluster,
-    pub way: Way,
+    pub way: ChangeMethod,
     /// The number of leader changes.
     pub cycles: u32,
 }
@@ -79,7 +79,7 @@ pub struct Cycle {
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct HandedOver {
+pub struct HandOverReport {
     /// The method of the leader change, either "asked" or "killed".
     pub way: &'static str,
     /// The measurements for each leader change, in order.
@@ -95,29 +95,29 @@ pub struct HandedOver {
 
 /// The results of all clients' ADDs.
 #[derive(Default)]
-struct Seen {
+struct AddResults {
     /// For each successful ADD, the time when it was first sent and the time when it was answered.
     /// The list is in the order of the answers.
     succeeded: Vec<(Instant, Instant)>,
     failed: BTreeMap<String, u64>,
-    book: Book,
+    book: AddressBook,
 }
 
 #[derive(Clone)]
 struct Callers {
     prepared: Arc<Prepared>,
-    seen: Rc<RefCell<Seen>>,
+    seen: Rc<RefCell<AddResults>>,
     next: Rc<Cell<u64>>,
 }
 
 /// Changes the leader `plan.cycles` times under load, and measures the clients' waits. Before each
 /// change, it waits until all servers are back.
-pub fn measure(plan: &HandOver) -> Result<HandedOver, Error> {
-    plan.cluster.run(measured(plan))
+pub fn measure(plan: &HandOver) -> Result<HandOverReport, Error> {
+    plan.cluster.run(run_cycles(plan))
 }
 
-async fn measured(plan: &HandOver) -> Result<HandedOver, Error> {
-    let wanted = Wanted {
+async fn run_cycles(plan: &HandOver) -> Result<HandOverReport, Error> {
+    let wanted = Requirements {
         prefix: setup::PREFIX,
         cidrs: &[CIDR.to_owned()],
         nodes: CALLERS as u32,
@@ -130,8 +130,8 @@ async fn measured(plan: &HandOver) -> Result<HandedOver, Error> {
     };
     let mut cluster = plan.cluster.clone();
     let action = match plan.way {
-        Way::Asked => "Change the leader",
-        Way::Killed(_) => "Kill the leader, without restarting it,",
+        ChangeMethod::Asked => "Change the leader",
+        ChangeMethod::Killed(_) => "Kill the leader, without restarting it,",
     };
     cluster.warning = Some(format!(
         "{action} {} time(s). Real ADDs wait each time.",
@@ -148,19 +148,19 @@ async fn measured(plan: &HandOver) -> Result<HandedOver, Error> {
     }
     let mut cycles = Vec::new();
     for _ in 0..plan.cycles {
-        let leader = callers.whole().await?;
-        sleep(CALM).await;
+        let leader = callers.wait_for_all_members().await?;
+        sleep(SETTLE_PAUSE).await;
         cycles.push(match &plan.way {
-            Way::Asked => callers.asked(leader).await?,
-            Way::Killed(victims) => callers.killed(leader, victims).await?,
+            ChangeMethod::Asked => callers.transfer_leadership(leader).await?,
+            ChangeMethod::Killed(victims) => callers.kill_leader(leader, victims).await?,
         });
     }
     calling.shutdown().await;
     let seen = callers.seen.borrow();
-    Ok(HandedOver {
+    Ok(HandOverReport {
         way: match plan.way {
-            Way::Asked => "asked",
-            Way::Killed(_) => "killed",
+            ChangeMethod::Asked => "asked",
+            ChangeMethod::Killed(_) => "killed",
         },
         cycles,
         allocations: seen.book.counts().allocations,
@@ -171,8 +171,8 @@ async fn measured(plan: &HandOver) -> Result<HandedOver, Error> {
 
 // === impl Seen ===
 
-impl Seen {
-    fn answered(
+impl AddResults {
+    fn record_answer(
         &mut self,
         holder: &str,
         begun: Instant,
@@ -182,7 +182,7 @@ impl Seen {
             Ok(answer) => {
                 let addresses = answer.addresses.into_iter();
                 let addresses: Vec<_> = addresses.map(|given| given.address).collect();
-                self.book.acquired(holder, &addresses);
+                self.book.record_add(holder, &addresses);
                 self.succeeded.push((begun, Instant::now()));
             }
             Err(error) => *self.failed.entry(error.to_string()).or_default() += 1,
@@ -202,27 +202,27 @@ impl Callers {
             let holder = target::container_id(self.prepared.run, number);
             let begun = Instant::now();
             let answer = client.allocate(request).await;
-            self.seen.borrow_mut().answered(&holder, begun, answer);
+            self.seen.borrow_mut().record_answer(&holder, begun, answer);
             sleep(PAUSE).await;
         }
     }
 
     /// Waits until all servers are in contact with the leader and have caught up with its log, and
     /// returns the leader's endpoint.
-    async fn whole(&self) -> Result<String, Error> {
+    async fn wait_for_all_members(&self) -> Result<String, Error> {
         let Prepared {
             client,
             options,
             members,
             ..
         } = &*self.prepared;
-        let until = Instant::now() + WHOLE_WITHIN;
+        let until = Instant::now() + RECOVERED_WITHIN;
         while Instant::now() < until {
             let (endpoint, status) = setup::leader(client, &options.endpoints).await?;
-            if is_whole(&status, *members) {
+            if has_all_members(&status, *members) {
                 return Ok(endpoint);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
         let reason =
             format!("timed out waiting for all {members} servers; see `berthctl raft status`");
@@ -230,7 +230,11 @@ impl Callers {
         Err(Error::Unreachable { endpoints, reason })
     }
 
-    async fn killed(&self, from: String, victims: &BTreeMap<String, i32>) -> Result<Cycle, Error> {
+    async fn kill_leader(
+        &self,
+        from: String,
+        victims: &BTreeMap<String, i32>,
+    ) -> Result<Cycle, Error> {
         let unknown = |reason: &str| Error::Unreachable {
             endpoints: from.clone(),
             reason: reason.to_owned(),
@@ -241,9 +245,10 @@ impl Callers {
         let at = Instant::now();
         let killed = kill_process(process, Signal::KILL);
         killed.map_err(|error| unknown(&format!("cannot kill this server: {error}")))?;
-        let until = at + WHOLE_WITHIN;
+        let until = at + RECOVERED_WITHIN;
         while Instant::now() < until {
-            if let Some(answered) = first_after(&self.seen.borrow().succeeded, at + ON_THE_WAY) {
+            if let Some(answered) = first_after(&self.seen.borrow().succeeded, at + IN_FLIGHT_GRACE)
+            {
                 let wait_ms = milliseconds(answered - at);
                 return Ok(Cycle {
                     from,
@@ -256,7 +261,7 @@ impl Callers {
         Err(unknown("no ADD succeeded after this server was killed"))
     }
 
-    async fn asked(&self, from: String) -> Result<Cycle, Error> {
+    async fn transfer_leadership(&self, from: String) -> Result<Cycle, Error> {
         let request = TransferLeadershipRequest {
             to_member_id: 0,
             reason: "load test".to_owned(),
@@ -266,8 +271,12 @@ impl Callers {
         let asked = asked.transfer_leadership(request).await;
         asked.map_err(|source| failed("transfer leadership", source))?;
         let answered = Instant::now();
-        sleep(AFTER + DEADLINE.min(AFTER)).await;
-        let slowest = slowest_between(&self.seen.borrow().succeeded, at, answered + AFTER);
+        sleep(MEASURE_AFTER_TRANSFER + DEADLINE.min(MEASURE_AFTER_TRANSFER)).await;
+        let slowest = slowest_between(
+            &self.seen.borrow().succeeded,
+            at,
+            answered + MEASURE_AFTER_TRANSFER,
+        );
         Ok(Cycle {
             from,
             wait_ms: milliseconds(slowest),
@@ -276,7 +285,7 @@ impl Callers {
     }
 }
 
-fn is_whole(status: &ClusterStatusResponse, members: usize) -> bool {
+fn has_all_members(status: &ClusterStatusResponse, members: usize) -> bool {
     let is_there = |member: &berth_proto::v1::Member| {
         member.recently_active && member.matched_index + CALLERS as u64 * 2 >= status.commit_index
     };
@@ -305,9 +314,9 @@ fn milliseconds(time: Duration) -> f64 {
 
 // === impl HandedOver ===
 
-impl HandedOver {
+impl HandOverReport {
     /// Returns true if at least one ADD succeeded, none failed, and no address was assigned twice.
-    pub fn holds(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.failed.is_empty() && self.duplicates == 0 && self.allocations > 0
     }
 
@@ -337,7 +346,10 @@ mod tests {
             (at(99), at(950)),
             (at(952), at(954)),
         ];
-        assert_eq!(first_after(&succeeded, at(100) + ON_THE_WAY), Some(at(950)));
+        assert_eq!(
+            first_after(&succeeded, at(100) + IN_FLIGHT_GRACE),
+            Some(at(950))
+        );
         assert_eq!(first_after(&succeeded, at(960)), None);
         let slowest = |from, until| slowest_between(&succeeded, at(from), at(until));
         assert_eq!(slowest(100, 200), Duration::from_millis(851));

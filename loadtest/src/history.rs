@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 use berth_proto::v1;
 use serde::Serialize;
 
-use crate::load::{self, Length, Measured};
+use crate::load::{self, Length, RoundResult};
 use crate::recorder::Latency;
-use crate::setup::{self, Keep, Prepared, Wanted};
+use crate::setup::{self, Keep, Prepared, Requirements};
 use crate::target::{Target, request};
 use crate::{Cluster, Error};
-pub use enrich::Enriched;
+pub use enrich::EnrichReport;
 use enrich::Log;
-use queries::Asker;
+use queries::QueryClient;
 use week::{SUBNETS, Week};
 
 /// The number of concurrent DELs that release the pods after a round of ADDs.
@@ -38,7 +38,7 @@ const LONGEST_ROUND: Duration = Duration::from_secs(20);
 /// The background query loads under which ADD latency is measured. Each entry has a name, the
 /// number of clients that query the history, and their mean pause between two queries in
 /// milliseconds.
-const BESIDE: [(&str, u64, u64); 3] = [
+const QUERY_LOADS: [(&str, u64, u64); 3] = [
     ("ADD alone", 0, 0),
     ("ADD beside 8 clients, 10 questions/s each", 8, 100),
     ("ADD beside 8 clients without a pause", 8, 0),
@@ -55,7 +55,7 @@ pub struct Report {
     /// This maps each kind to the time at which its answer arrived. The times are on
     /// CLOCK_MONOTONIC, so other processes on the machine can compare them with their own.
     pub first_answers_at_ns: BTreeMap<&'static str, u64>,
-    pub enrich: Option<Enriched>,
+    pub enrich: Option<EnrichReport>,
     /// The latency of each kind of request.
     pub latencies: BTreeMap<&'static str, Latency>,
 }
@@ -88,11 +88,11 @@ pub fn measure(
             adds: true,
             per_second: adds_per_second,
         };
-        let asker = Asker::new(&pods.prepared, week);
+        let asker = QueryClient::new(&pods.prepared, week);
         let mut latencies = asker.each_kind().await?;
         let mut rounds: BTreeMap<_, Vec<Latency>> = BTreeMap::new();
-        for (name, clients, pause_ms) in BESIDE.repeat(turns) {
-            let round = pods.beside_questions(&asker, clients, pause_ms).await?;
+        for (name, clients, pause_ms) in QUERY_LOADS.repeat(turns) {
+            let round = pods.measure_with_queries(&asker, clients, pause_ms).await?;
             rounds.entry(name).or_default().push(round);
         }
         let mut enrich = None;
@@ -104,9 +104,9 @@ pub fn measure(
                 ..ROUND
             };
             for _ in 0..turns {
-                let idle = pods.beside(length, std::future::pending()).await?;
+                let idle = pods.measure_while(length, std::future::pending()).await?;
                 rounds.entry("ADD without enrich").or_default().push(idle);
-                let busy = pods.beside(length, log.repeat()).await?;
+                let busy = pods.measure_while(length, log.repeat()).await?;
                 rounds.entry("ADD beside enrich").or_default().push(busy);
             }
         }
@@ -130,7 +130,7 @@ pub fn measure(
 
 impl Report {
     /// Returns true unless `berthctl enrich` added a wrong pod name to the log.
-    pub fn holds(&self) -> bool {
+    pub fn passed(&self) -> bool {
         self.enrich.iter().all(|enrich| enrich.fault.is_none())
     }
 
@@ -159,7 +159,7 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 async fn prepare(cluster: &Cluster, week: Week) -> Result<Prepared, Error> {
-    let wanted = Wanted {
+    let wanted = Requirements {
         prefix: setup::PREFIX,
         cidrs: &(0..SUBNETS)
             .map(|at| format!("10.{at}.0.0/16"))
@@ -175,7 +175,7 @@ async fn prepare(cluster: &Cluster, week: Week) -> Result<Prepared, Error> {
     setup::prepare(cluster, wanted).await
 }
 
-fn checked(measured: Measured) -> Result<Latency, Error> {
+fn latency_or_error(measured: RoundResult) -> Result<Latency, Error> {
     match measured.recorder.failures().pop_first() {
         None => Ok(measured.recorder.latency()),
         Some((reason, _)) => Err(Error::Refused(format!("a request failed: {reason}"))),
@@ -219,9 +219,9 @@ impl Target for Pods {
 impl Pods {
     /// Measures one round of ADDs while `clients` clients query the history. The queries run on
     /// their own thread, so that they do not delay the ADDs in this process.
-    async fn beside_questions(
+    async fn measure_with_queries(
         &self,
-        asker: &Asker,
+        asker: &QueryClient,
         clients: u64,
         pause_ms: u64,
     ) -> Result<Latency, Error> {
@@ -232,7 +232,7 @@ impl Pods {
         let asking = std::thread::spawn(move || {
             runtime()?.block_on(asker.until(clients, pause_ms, seed, &seen))
         });
-        let adds = self.beside(ROUND, std::future::pending()).await;
+        let adds = self.measure_while(ROUND, std::future::pending()).await;
         done.store(true, Ordering::Relaxed);
         asking
             .join()
@@ -242,7 +242,7 @@ impl Pods {
 
     /// Measures one round of ADDs while `other` runs, and then releases the pods. `other` is
     /// cancelled when the round ends. If `other` ends first, its error is returned.
-    async fn beside(
+    async fn measure_while(
         &self,
         length: Length,
         other: impl Future<Output = Error>,
@@ -256,7 +256,7 @@ impl Pods {
             adds: false,
             ..self.clone()
         };
-        checked(
+        latency_or_error(
             load::counted(
                 dels,
                 IN_FLIGHT,
@@ -265,6 +265,6 @@ impl Pods {
             )
             .await,
         )?;
-        checked(adds)
+        latency_or_error(adds)
     }
 }

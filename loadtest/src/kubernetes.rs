@@ -70,12 +70,16 @@ pub fn run<T>(
 }
 
 /// Removes the namespaces that finished runs have left behind.
-pub fn clean(connection: &Connection, dry_run: bool, say: impl Fn(&str)) -> Result<(), Error> {
+pub fn clean(
+    connection: &Connection,
+    dry_run: bool,
+    print_line: impl Fn(&str),
+) -> Result<(), Error> {
     block_on(async {
         let api = Api::connect(connection).await?;
         let found = namespace::find(&api).await?;
         if found.is_empty() {
-            say(&format!(
+            print_line(&format!(
                 "No load test has left a namespace at {}.\n",
                 api.cluster
             ));
@@ -83,11 +87,13 @@ pub fn clean(connection: &Connection, dry_run: bool, say: impl Fn(&str)) -> Resu
         let mut removals = Vec::new();
         for (namespace, is_in_use) in &found {
             match (is_in_use, dry_run) {
-                (true, _) => say(&format!(
+                (true, _) => print_line(&format!(
                     "Keeping the namespace {}: its run is still going.\n",
                     namespace.name
                 )),
-                (false, true) => say(&format!("Would remove the namespace {}.\n", namespace.name)),
+                (false, true) => {
+                    print_line(&format!("Would remove the namespace {}.\n", namespace.name))
+                }
                 (false, false) => removals.push(namespace.remove()),
             }
         }

@@ -36,7 +36,7 @@ pub(crate) struct Length {
 }
 
 /// The results of one round of load.
-pub(crate) struct Measured {
+pub(crate) struct RoundResult {
     pub(crate) recorder: Recorder,
     /// The time from the end of the warm-up until the last counted answer.
     pub(crate) lasted: Duration,
@@ -61,12 +61,12 @@ pub(crate) async fn closed<T: Target>(
     length: Length,
     next: Rc<Cell<u64>>,
     measuring: impl FnOnce() + 'static,
-) -> Measured {
+) -> RoundResult {
     let shared = Rc::new(Shared::new(target, length, next));
     let mut callers = JoinSet::new();
     until_signal(async {
         for _ in 0..in_flight {
-            callers.spawn_local(call_on(Rc::clone(&shared)));
+            callers.spawn_local(call_repeatedly(Rc::clone(&shared)));
         }
         sleep_until(shared.measure_from).await;
         measuring();
@@ -82,7 +82,7 @@ pub(crate) async fn counted<T: Target>(
     in_flight: u32,
     count: u64,
     next: Rc<Cell<u64>>,
-) -> Measured {
+) -> RoundResult {
     let until = next.get() + count;
     let no_end = Length {
         warm_up: Duration::ZERO,
@@ -113,7 +113,7 @@ pub(crate) async fn open<T: Target>(
     length: Length,
     next: Rc<Cell<u64>>,
     measuring: impl FnOnce() + 'static,
-) -> Measured {
+) -> RoundResult {
     let shared = Rc::new(Shared::new(target, length, next));
     let gap = Duration::from_secs(1) / per_second;
     let arrivals = until_signal(arrive(Rc::clone(&shared), gap, seed, measuring)).await;
@@ -160,7 +160,7 @@ async fn arrive<T: Target>(
     arrivals
 }
 
-async fn call_on<T: Target>(shared: Rc<Shared<T>>) {
+async fn call_repeatedly<T: Target>(shared: Rc<Shared<T>>) {
     while Instant::now() < shared.until {
         let number = shared.number();
         shared.call(number, Instant::now()).await;
@@ -203,8 +203,8 @@ impl<T: Target> Shared<T> {
         }
     }
 
-    fn measured(&self, arrivals: Option<u64>) -> Measured {
-        Measured {
+    fn measured(&self, arrivals: Option<u64>) -> RoundResult {
+        RoundResult {
             recorder: self.recorder.borrow().clone(),
             lasted: self.measure_from.elapsed(),
             arrivals,

@@ -31,13 +31,13 @@ fn main() -> ExitCode {
     // them measures the memory use of a child process, and that figure would include the memory of
     // this process.
     let mut words = std::env::args_os().skip(1).peekable();
-    if words.next_if(|word| word == resident::VERB).is_some() {
-        return match resident::weigh_and_print(words) {
+    if words.next_if(|word| word == resident::SUBCOMMAND).is_some() {
+        return match resident::measure_and_print(words) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&Error::from(error)),
         };
     }
-    if words.next_if(|word| word == local::VERB).is_some() {
+    if words.next_if(|word| word == local::SUBCOMMAND).is_some() {
         let count = words.next().and_then(|word| word.to_str()?.parse().ok());
         return local::supervise(count.unwrap_or(1))
             .map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS);
@@ -46,79 +46,87 @@ fn main() -> ExitCode {
     let command = Arguments::parse_from(words).command;
     let _guard = berth_telemetry::init(berth_telemetry::Options::new("berth-loadtest"));
     match command {
-        Command::Run(arguments) => loaded(&arguments),
+        Command::Run(arguments) => run_scenario(&arguments),
         Command::Search(arguments) => {
-            arguments.search(|report| reported(report, &arguments.run.output))
+            arguments.search(|report| publish_report(report, &arguments.run.output))
         }
         Command::Kubernetes(arguments) => run_real_pods(&arguments),
-        Command::Report(arguments) => arguments.run().map(status),
-        Command::Scenarios { name } => {
-            Ok(status(print(&scenario::describe(name.as_deref())).is_ok()))
-        }
-        Command::Clean(arguments) => cleaned(&arguments),
-        Command::Fill(arguments) => filled(&arguments),
-        Command::HandOver(arguments) => handed_over(&arguments),
-        Command::History(arguments) => asked(&arguments),
-        Command::Storm(arguments) => stormed(&arguments),
-        Command::Network(arguments) => watched(&arguments),
-        Command::Plugins(arguments) => plugged(&arguments),
-        Command::Ready(arguments) => waited(&arguments),
+        Command::Report(arguments) => arguments.run().map(exit_code),
+        Command::Scenarios { name } => Ok(exit_code(
+            print(&scenario::describe(name.as_deref())).is_ok(),
+        )),
+        Command::Clean(arguments) => run_clean(&arguments),
+        Command::Fill(arguments) => run_fill(&arguments),
+        Command::HandOver(arguments) => run_hand_over(&arguments),
+        Command::History(arguments) => run_history(&arguments),
+        Command::Storm(arguments) => run_storm(&arguments),
+        Command::Network(arguments) => run_network(&arguments),
+        Command::Plugins(arguments) => run_plugins(&arguments),
+        Command::Ready(arguments) => run_ready(&arguments),
     }
     .unwrap_or_else(|error| failed(&error))
 }
 
-fn loaded(arguments: &RunArguments) -> Result<ExitCode, Error> {
+fn run_scenario(arguments: &RunArguments) -> Result<ExitCode, Error> {
     run(&arguments.plan()?, |report| {
-        reported(report, &arguments.output)
+        publish_report(report, &arguments.output)
     })
 }
 
 fn run_real_pods(arguments: &KubernetesArguments) -> Result<ExitCode, Error> {
     kubernetes::run(&arguments.churn()?, &arguments.options(), |report| {
-        reported(report, &arguments.output)
+        publish_report(report, &arguments.output)
     })
 }
 
 /// Prints the report, writes its JSON and HTML files, and returns the exit code. If one file cannot
 /// be written, the other outputs are still produced.
-fn reported(report: &Report, output: &OutputArguments) -> Result<ExitCode, Error> {
+fn publish_report(report: &Report, output: &OutputArguments) -> Result<ExitCode, Error> {
     write(report, &report.table(), output.json.as_deref()).and(output.write_html(report))?;
     if report.interrupted {
         return Err(Error::Interrupted);
     }
-    Ok(status(report.holds()))
+    Ok(exit_code(report.has_passed()))
 }
 
-fn cleaned(arguments: &arguments::CleanArguments) -> Result<ExitCode, Error> {
-    let say = |line: &str| drop(print(line));
+fn run_clean(arguments: &arguments::CleanArguments) -> Result<ExitCode, Error> {
+    let print_line = |line: &str| drop(print(line));
     if !arguments.kubernetes {
-        clean::clean(&arguments.cluster.open_existing()?, arguments.dry_run, say)?;
-    } else if arguments.cluster.is_typed() {
+        clean::clean(
+            &arguments.cluster.open_existing()?,
+            arguments.dry_run,
+            print_line,
+        )?;
+    } else if arguments.cluster.has_server_flags() {
         let message = "--kubernetes calls no Berth server; choose the cluster with --kube-context or --kubeconfig";
         return Err(Error::Refused(message.into()));
     } else {
-        kubernetes::clean(&arguments.kubeconfig.connection(), arguments.dry_run, say)?;
+        kubernetes::clean(
+            &arguments.kubeconfig.connection(),
+            arguments.dry_run,
+            print_line,
+        )?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn filled(arguments: &FillArguments) -> Result<ExitCode, Error> {
+fn run_fill(arguments: &FillArguments) -> Result<ExitCode, Error> {
     let filled = fill::fill(&arguments.plan(arguments.cluster.open()?))?;
     write(
         &filled,
         &format!("{}\n", filled.line()),
         arguments.json.as_deref(),
     )?;
-    Ok(status(filled.holds()))
+    Ok(exit_code(filled.passed()))
 }
 
-fn handed_over(arguments: &HandOverArguments) -> Result<ExitCode, Error> {
+fn run_hand_over(arguments: &HandOverArguments) -> Result<ExitCode, Error> {
     let report = hand_over::measure(&arguments.plan(arguments.cluster.open()?))?;
     write(&report, &report.text(), arguments.json.as_deref())?;
-    Ok(status(report.holds()))
+    Ok(exit_code(report.passed()))
 }
 
-fn asked(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
+fn run_history(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
     let report = history::measure(
         &arguments.cluster.open_existing()?,
         arguments.events,
@@ -127,30 +135,30 @@ fn asked(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
         arguments.berthctl.as_deref(),
     )?;
     write(&report, &report.text(), arguments.json.as_deref())?;
-    Ok(status(report.holds()))
+    Ok(exit_code(report.passed()))
 }
 
-fn stormed(arguments: &StormArguments) -> Result<ExitCode, Error> {
+fn run_storm(arguments: &StormArguments) -> Result<ExitCode, Error> {
     let report = storm::measure(&arguments.plan(arguments.cluster.open()?))?;
     write(&report, &report.text(), arguments.json.as_deref())?;
-    Ok(status(report.holds()))
+    Ok(exit_code(report.passed()))
 }
 
-fn watched(arguments: &arguments::NetworkArguments) -> Result<ExitCode, Error> {
+fn run_network(arguments: &arguments::NetworkArguments) -> Result<ExitCode, Error> {
     let report = network::measure(&arguments.plan(arguments.cluster.open()?))?;
     write(&report, &report.text(), arguments.json.as_deref())?;
-    Ok(status(report.faults.is_empty()))
+    Ok(exit_code(report.faults.is_empty()))
 }
 
-fn plugged(arguments: &PluginsArguments) -> Result<ExitCode, Error> {
+fn run_plugins(arguments: &PluginsArguments) -> Result<ExitCode, Error> {
     let report = plugins::measure(&arguments.plan(arguments.cluster.open()?), |line| {
         note(&format!("  {line}"))
     })?;
     write(&report, &report.table(), arguments.json.as_deref())?;
-    Ok(status(report.holds()))
+    Ok(exit_code(report.passed()))
 }
 
-fn waited(arguments: &ReadyArguments) -> Result<ExitCode, Error> {
+fn run_ready(arguments: &ReadyArguments) -> Result<ExitCode, Error> {
     let ready = ready::ready(&arguments.cluster.open()?, arguments.within())?;
     let (bound, revision) = (ready.bound, ready.revision);
     let line = format!("serving; {bound} addresses are bound at revision {revision}\n");
@@ -158,8 +166,8 @@ fn waited(arguments: &ReadyArguments) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn status(holds: bool) -> ExitCode {
-    if holds {
+fn exit_code(passed: bool) -> ExitCode {
+    if passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

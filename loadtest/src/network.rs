@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use crate::load::{self, Length};
 use crate::recorder::Latency;
-use crate::setup::{self, Keep, Prepared, Wanted};
+use crate::setup::{self, Keep, Prepared, Requirements};
 use crate::target::BerthAdd;
 use crate::{Cluster, Error, Watched};
 use changes::Changes;
@@ -91,10 +91,10 @@ pub fn measure(plan: &Plan) -> Result<Report, Error> {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     setrlimit(Resource::Nofile, limit).map_err(std::io::Error::from)?;
-    plan.cluster.run(measured(plan))
+    plan.cluster.run(run_measurement(plan))
 }
 
-async fn measured(plan: &Plan) -> Result<Report, Error> {
+async fn run_measurement(plan: &Plan) -> Result<Report, Error> {
     let identities = Identities::new(plan.authority.as_ref(), plan.cluster.options().tls)?;
     let (prepared, spare_node) = prepare(plan, &identities).await?;
     let (clients, nodes) = nodes::join(&prepared, &identities).await?;
@@ -120,7 +120,10 @@ async fn measured(plan: &Plan) -> Result<Report, Error> {
     .await?;
     report.snapshots_seconds = begun.elapsed().as_secs_f64();
     let changes = Changes::new(Arc::clone(&prepared), clients, plan.pods);
-    let leader = plan.servers.iter().find(|one| one.name == prepared.leader);
+    let leader = plan
+        .servers
+        .iter()
+        .find(|server| server.name == prepared.leader);
     let (before_ns, first) = (leader.and_then(main_thread_ns), next.get());
     let measured = run(plan, (adds, changes.clone()), Rc::clone(&next)).await;
     let used = before_ns.zip(leader.and_then(main_thread_ns));
@@ -134,7 +137,7 @@ async fn measured(plan: &Plan) -> Result<Report, Error> {
     report.pods = pods;
     let seen = watchers.until(revision).await?;
     report.resumed = seen.resumed;
-    if let Some(located) = seen.located.filter(|located| *located != pods) {
+    if let Some(located) = seen.address_count.filter(|located| *located != pods) {
         report.faults.push(format!(
             "a simulated node received {located} addresses, but the ledger has {pods}"
         ));
@@ -147,7 +150,7 @@ async fn run(
     plan: &Plan,
     (adds, changes): (BerthAdd, Changes),
     next: Rc<Cell<u64>>,
-) -> load::Measured {
+) -> load::RoundResult {
     let length = Length {
         warm_up: Duration::from_secs(1),
         measured: plan.length,
@@ -178,7 +181,7 @@ fn main_thread_ns(server: &Watched) -> Option<u64> {
 /// The nodes keep no pre-allocated addresses. So every ADD and DEL changes where an address is, and
 /// all nodes must be told.
 async fn prepare(plan: &Plan, identities: &Identities) -> Result<(Arc<Prepared>, String), Error> {
-    let wanted = Wanted {
+    let wanted = Requirements {
         prefix: setup::PREFIX,
         cidrs: &[POD_CIDR.to_owned()],
         nodes: plan.nodes + 1,
@@ -227,7 +230,7 @@ impl Report {
         let faults: String = self
             .faults
             .iter()
-            .map(|one| format!("WRONG: {one}\n"))
+            .map(|fault| format!("WRONG: {fault}\n"))
             .collect();
         format!(
             "{} nodes, {} pods, {:.0} calls a second{}\n{faults}",

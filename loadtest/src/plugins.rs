@@ -14,8 +14,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use level::Level;
-use report::Turns;
-pub use report::{AtLevel, OfPlugin, Plugins};
+use report::PluginSamples;
+pub use report::{AtLevel, PluginResult, Plugins};
 
 use crate::{Cluster, Error};
 use host_local::HostLocal;
@@ -44,12 +44,12 @@ pub struct Plan {
     pub seconds: u32,
 }
 
-/// Runs the benchmark on this thread. `said` is called with a summary line after each level.
-pub fn measure(plan: &Plan, said: impl Fn(&str)) -> Result<Plugins, Error> {
-    plan.cluster.run(measured(plan, said))
+/// Runs the benchmark on this thread. `on_level` is called with a summary line after each level.
+pub fn measure(plan: &Plan, on_level: impl Fn(&str)) -> Result<Plugins, Error> {
+    plan.cluster.run(run_benchmark(plan, on_level))
 }
 
-async fn measured(plan: &Plan, said: impl Fn(&str)) -> Result<Plugins, Error> {
+async fn run_benchmark(plan: &Plan, on_level: impl Fn(&str)) -> Result<Plugins, Error> {
     let mut pool = Pool::make(plan).await?;
     let host_local = plan.host_local.is_file();
     let mut host_local = host_local
@@ -57,7 +57,7 @@ async fn measured(plan: &Plan, said: impl Fn(&str)) -> Result<Plugins, Error> {
         .transpose()?;
     let series = Series {
         calls: plan.calls,
-        longest: Duration::from_secs(u64::from(plan.seconds)),
+        time_limit: Duration::from_secs(u64::from(plan.seconds)),
     };
     let mut report = Plugins::new(plan, pool.version(), pool.size(), host_local.is_some());
     let mut next = 0;
@@ -65,26 +65,26 @@ async fn measured(plan: &Plan, said: impl Fn(&str)) -> Result<Plugins, Error> {
         let in_use = level.in_use(pool.size(), plan.calls);
         pool.fill(in_use).await?;
         let shim = pool.subject(&plan.berth_cni);
-        let mut berth = Turns::new("berth-cni");
-        let mut files = Turns::new("host-local");
+        let mut berth = PluginSamples::new("berth-cni");
+        let mut files = PluginSamples::new("host-local");
         if let Some(host_local) = &mut host_local {
             host_local.fill(in_use)?;
         }
         for _ in 0..plan.rounds {
-            pool.settled(in_use).await?;
-            series.turn(&shim, &mut next, &mut berth)?;
+            pool.wait_until_settled(in_use).await?;
+            series.run_round(&shim, &mut next, &mut berth)?;
             if let Some(host_local) = &host_local {
-                series.turn(host_local, &mut next, &mut files)?;
+                series.run_round(host_local, &mut next, &mut files)?;
             }
         }
-        pool.settled(in_use).await?;
-        berth.weigh(&shim, &mut next)?;
+        pool.wait_until_settled(in_use).await?;
+        berth.measure_usage(&shim, &mut next)?;
         let mut turns = vec![berth];
         if let Some(host_local) = &host_local {
-            files.weigh(host_local, &mut next)?;
+            files.measure_usage(host_local, &mut next)?;
             turns.push(files);
         }
-        said(&report.at(level, in_use, turns));
+        on_level(&report.add_level(level, in_use, turns));
     }
     Ok(report)
 }

@@ -17,7 +17,7 @@ pub struct Watched {
 
 /// The CPU time and memory that one process used during a round.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
-pub struct Cost {
+pub struct ProcessCost {
     /// The name that the process was given, for example with `--watch`.
     pub name: String,
     /// The CPU time during the round, in user and system mode together.
@@ -114,7 +114,11 @@ impl Sample {
 
     /// Returns each process's CPU time since this sample was taken, and its current memory.
     /// `seconds` is the time that has passed.
-    pub(crate) fn costs(self, watched: &[Watched], seconds: f64) -> Result<Vec<Cost>, Error> {
+    pub(crate) fn costs(
+        self,
+        watched: &[Watched],
+        seconds: f64,
+    ) -> Result<Vec<ProcessCost>, Error> {
         let per_second = rustix::param::clock_ticks_per_second() as f64;
         let before = self.ticks.into_iter().zip(&self.threads);
         let cost = |(watched, (before, threads)): (&Watched, (u64, &BTreeMap<String, u64>))| {
@@ -124,7 +128,7 @@ impl Sample {
             };
             let cpu_seconds = watched.ticks("stat")?.saturating_sub(before) as f64 / per_second;
             let status = watched.read("status")?;
-            Ok(Cost {
+            Ok(ProcessCost {
                 name: watched.name.clone(),
                 cpu_seconds,
                 cpu_seconds_by_thread: watched.ticks_by_thread().into_iter().map(spent).collect(),

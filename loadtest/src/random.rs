@@ -25,14 +25,14 @@ impl Random {
     }
 
     /// Returns a uniformly distributed number that is greater than 0 and at most 1.
-    pub(crate) fn share(&mut self) -> f64 {
+    pub(crate) fn fraction(&mut self) -> f64 {
         ((self.number() >> 11) + 1) as f64 / (1_u64 << 53) as f64
     }
 
     /// Returns an exponentially distributed duration with the given mean. It is used for the gaps
     /// between Poisson arrivals, and for pod lifetimes.
     pub(crate) fn exponential(&mut self, mean: Duration) -> Duration {
-        mean.mul_f64(-self.share().ln())
+        mean.mul_f64(-self.fraction().ln())
     }
 }
 

@@ -17,10 +17,10 @@ use crate::{Cluster, Error};
 /// The gRPC service whose health is checked. Once it is serving, the server answers ADDs.
 const SERVICE: &str = "berth.v1.Allocator";
 /// The pause between two health checks. It limits the resolution of the measurement.
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_EVERY: Duration = Duration::from_millis(2);
 /// The timeout of one health check. A server that is listening but not ready yet may leave a
 /// connection waiting.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time at which a server started serving, and the state that it had restored.
 #[derive(Clone, Debug, Serialize)]
@@ -40,8 +40,9 @@ pub struct Ready {
 pub fn ready(cluster: &Cluster, within: Duration) -> Result<Ready, Error> {
     cluster.run(async {
         let client = cluster.client()?;
-        let serving_at_ns = serving(&client, &cluster.options().endpoints, within).await?;
-        let (bound, revision) = bound(&client).await?;
+        let serving_at_ns =
+            wait_until_serving(&client, &cluster.options().endpoints, within).await?;
+        let (bound, revision) = count_bound(&client).await?;
         Ok(Ready {
             serving_at_ns,
             bound,
@@ -50,7 +51,11 @@ pub fn ready(cluster: &Cluster, within: Duration) -> Result<Ready, Error> {
     })
 }
 
-async fn serving(client: &Client, endpoints: &[String], within: Duration) -> Result<u64, Error> {
+async fn wait_until_serving(
+    client: &Client,
+    endpoints: &[String],
+    within: Duration,
+) -> Result<u64, Error> {
     let unreachable = |reason: String| Error::Unreachable {
         endpoints: endpoints.join(","),
         reason,
@@ -63,13 +68,13 @@ async fn serving(client: &Client, endpoints: &[String], within: Duration) -> Res
         .cycle()
         .take_while(|_| Instant::now() < until)
     {
-        match timeout(PATIENCE, status(endpoint, pem.as_deref())).await {
+        match timeout(CHECK_TIMEOUT, status(endpoint, pem.as_deref())).await {
             Ok(Ok(ServingStatus::Serving)) => return Ok(now_ns()),
             Ok(Ok(status)) => seen = format!("{SERVICE} is {}", status.as_str_name()),
             Ok(Err(error)) => seen = error.to_string(),
             Err(_) => "the health check timed out".clone_into(&mut seen),
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
     let seconds = within.as_secs();
     Err(unreachable(format!("not ready within {seconds} s: {seen}")))
@@ -86,7 +91,7 @@ async fn status(
     Ok(health.check(request).await?.into_inner().status())
 }
 
-async fn bound(client: &Client) -> Result<(u64, u64), Error> {
+async fn count_bound(client: &Client) -> Result<(u64, u64), Error> {
     let vswitches = client.list_all(ListVSwitchesRequest::default()).await;
     let vswitches = vswitches.map_err(|source| failed("list vSwitches", source))?;
     let counts = vswitches.items.iter().flat_map(|vswitch| &vswitch.counts);

@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use crate::processes::Cost;
+use crate::processes::ProcessCost;
 pub use crate::recorder::Latency;
 use crate::scenario::Scenario;
 pub use correctness::Correctness;
@@ -111,7 +111,7 @@ pub struct Round {
     /// The number of failures, keyed by "REQUEST: cause".
     pub failed: BTreeMap<String, u64>,
     /// The CPU time and memory use of each watched process.
-    pub cost: Vec<Cost>,
+    pub cost: Vec<ProcessCost>,
 }
 
 impl Report {
@@ -151,7 +151,7 @@ impl Report {
             search: Vec::new(),
             timeline,
         };
-        report.passed = report.holds();
+        report.passed = report.has_passed();
         report.limit = limit::find(&report);
         report
     }
@@ -169,7 +169,7 @@ impl Report {
 
     fn add_verdicts(&mut self, verdicts: impl IntoIterator<Item = Verdict>) {
         self.thresholds.extend(verdicts);
-        self.passed = self.holds();
+        self.passed = self.has_passed();
         self.limit = limit::find(self);
     }
 
@@ -183,11 +183,11 @@ impl Report {
 
     pub(crate) fn set_correctness(&mut self, correctness: Correctness) {
         self.correctness = Some(correctness);
-        self.passed = self.holds();
+        self.passed = self.has_passed();
     }
 
     /// Returns true if the run was complete and correct, and met its thresholds.
-    pub fn holds(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         !self.interrupted && self.is_correct() && self.thresholds.iter().all(|verdict| verdict.met)
     }
 
@@ -301,7 +301,7 @@ impl Report {
             }
         }
         if let Some(correctness) = &self.correctness {
-            text += &correctness.line(self.holds());
+            text += &correctness.line(self.has_passed());
         }
         text + &self.summary().join("\n") + "\n"
     }

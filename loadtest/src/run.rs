@@ -11,7 +11,7 @@ use berth_client::{Client, Options};
 use berth_conventions::output::note;
 
 use crate::audit::Audit;
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::churn::{self, BerthDriver, address_states};
 use crate::cluster::block_on;
 use crate::interrupt::{cancellable, with_grace};
@@ -19,7 +19,7 @@ use crate::processes::Watched;
 use crate::report::timeline::AddressStates;
 use crate::report::{ADD, Correctness, Report, Round, TRANSACTION, elections};
 use crate::scenario::{Allocate, Churn, Scenario, replay};
-use crate::setup::{self, Keep, Prepared, Wanted};
+use crate::setup::{self, Keep, Prepared, Requirements};
 use crate::target::{BerthAdd, EtcdCreate};
 use crate::{Cluster, Error, audit};
 use rounds::{Timed, rounds};
@@ -94,7 +94,7 @@ pub fn search<T>(
 fn run_once(
     plan: &Plan,
     search_multiple: Option<u64>,
-    said: impl Fn(&Round),
+    on_round: impl Fn(&Round),
 ) -> Result<Report, Error> {
     let mut watched = plan.watched.clone();
     let cluster = plan.cluster();
@@ -103,14 +103,14 @@ fn run_once(
     block_on(async {
         match (&plan.scenario, &plan.system) {
             (Scenario::Allocate(story), System::Berth(_)) => {
-                allocate(story, cluster, &watched, said).await
+                allocate(story, cluster, &watched, on_round).await
             }
             (Scenario::Allocate(story), System::Etcd(_)) => {
-                transact(story, cluster.options(), &watched, said).await
+                transact(story, cluster.options(), &watched, on_round).await
             }
             (Scenario::Churn(story), System::Berth(_)) => {
-                let report = churned(story, cluster, &watched, search_multiple).await?;
-                report.rounds.iter().for_each(said);
+                let report = run_churn(story, cluster, &watched, search_multiple).await?;
+                report.rounds.iter().for_each(on_round);
                 Ok(report)
             }
             (Scenario::Churn(_), System::Etcd(_)) => Err(Error::Scenario {
@@ -123,35 +123,35 @@ fn run_once(
 }
 
 async fn allocate(
-    story: &Allocate,
+    scenario: &Allocate,
     cluster: &Cluster,
     watched: &[Watched],
-    said: impl Fn(&Round),
+    on_round: impl Fn(&Round),
 ) -> Result<Report, Error> {
-    let open: u64 = story
+    let open: u64 = scenario
         .open_loop_per_second
         .iter()
         .map(|rate| 2 * u64::from(*rate))
         .sum();
-    let per_second = open + story.in_flight.len() as u64 * setup::FASTEST_PER_SECOND;
-    let wanted = Wanted {
+    let per_second = open + scenario.in_flight.len() as u64 * setup::FASTEST_PER_SECOND;
+    let wanted = Requirements {
         prefix: setup::PREFIX,
-        cidrs: &story.cidrs,
-        nodes: story.nodes,
-        warm_target: story.warm_target,
+        cidrs: &scenario.cidrs,
+        nodes: scenario.nodes,
+        warm_target: scenario.warm_target,
         cooling_ms: 0,
-        seed: story.seed,
-        facts: story.pod_facts.then(BerthAdd::pods_known_before),
-        calls: per_second * (u64::from(story.seconds) + u64::from(story.warm_up_seconds)),
+        seed: scenario.seed,
+        facts: scenario.pod_facts.then(BerthAdd::pods_known_before),
+        calls: per_second * (u64::from(scenario.seconds) + u64::from(scenario.warm_up_seconds)),
         keep: Keep::OnOwnCluster,
     };
     let prepared = Arc::new(cancellable(setup::prepare(cluster, wanted)).await??);
     let target = cancellable(BerthAdd::connect(Arc::clone(&prepared))).await??;
-    let servers = servers(cluster, &prepared)?;
-    let timed = Timed::new(story, target.clone(), ADD);
+    let servers = election_clients(cluster, &prepared)?;
+    let timed = Timed::new(scenario, target.clone(), ADD);
     let load = timed
         .monitor
-        .watch(rounds(story, &timed, watched, said), || {
+        .watch(rounds(scenario, &timed, watched, on_round), || {
             address_states(&prepared)
         });
     let (rounds, elections) = elections::watch(&servers, prepared.term, load).await;
@@ -159,28 +159,28 @@ async fn allocate(
         request: ADD.to_owned(),
         payload_bytes: target.payload_bytes(),
         elections,
-        ..timed.report("berth", story, rounds?)
+        ..timed.report("berth", scenario, rounds?)
     };
-    Ok(audited(report, cluster, &prepared, &target.into_book()).await)
+    Ok(add_audit(report, cluster, &prepared, &target.into_book()).await)
 }
 
 async fn transact(
-    story: &Allocate,
+    scenario: &Allocate,
     servers: Options,
     watched: &[Watched],
-    said: impl Fn(&Round),
+    on_round: impl Fn(&Round),
 ) -> Result<Report, Error> {
     let endpoints = servers.endpoints.join(", ");
     let target = cancellable(EtcdCreate::connect(servers, std::process::id().into())).await??;
-    let timed = Timed::new(story, target.clone(), TRANSACTION);
+    let timed = Timed::new(scenario, target.clone(), TRANSACTION);
     let load = timed
         .monitor
-        .watch(rounds(story, &timed, watched, said), || async {
+        .watch(rounds(scenario, &timed, watched, on_round), || async {
             AddressStates::new()
         });
     let (rounds, elections) =
         elections::watch(std::slice::from_ref(&target), target.term(), load).await;
-    let mut report = timed.report("etcd", story, rounds?);
+    let mut report = timed.report("etcd", scenario, rounds?);
     report
         .notes
         .push("nodes, cidrs, warm_target and pod_facts do not apply to etcd".to_owned());
@@ -195,7 +195,7 @@ async fn transact(
     })
 }
 
-async fn churned(
+async fn run_churn(
     story: &Churn,
     cluster: &Cluster,
     watched: &[Watched],
@@ -211,7 +211,7 @@ async fn churned(
         story.thresholds.forbid_full_subnets();
     }
     let forecast = churn::forecast(story)?;
-    let wanted = Wanted {
+    let wanted = Requirements {
         prefix: setup::PREFIX,
         cidrs: &story.cidrs,
         nodes: story.nodes,
@@ -230,7 +230,7 @@ async fn churned(
         },
     };
     let prepared = cancellable(setup::prepare_in_zones(cluster, wanted, story.zones())).await??;
-    let servers = servers(cluster, &prepared)?;
+    let servers = election_clients(cluster, &prepared)?;
     let driver = Rc::new(cancellable(BerthDriver::connect(prepared)).await??);
     let load = churn::play(story, Rc::clone(&driver), "berth", watched);
     let (report, elections) = elections::watch(&servers, driver.prepared.term, load).await;
@@ -248,12 +248,12 @@ async fn churned(
         .collect();
     report.judge_forecast(forecast, &cidrs);
     report.notes.extend(story.address_warnings());
-    Ok(audited(report, cluster, &driver.prepared, &driver.book.take()).await)
+    Ok(add_audit(report, cluster, &driver.prepared, &driver.book.take()).await)
 }
 
 /// Returns the clients with which elections are detected. There is one for each configured
 /// endpoint. One more follows the leader, even to a server that is not among those endpoints.
-fn servers(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error> {
+fn election_clients(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error> {
     let client = cluster.client()?;
     let given = prepared
         .options
@@ -265,11 +265,11 @@ fn servers(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error>
 
 /// Completes the report. It adds details about the servers, and compares the tester's own record of
 /// addresses (`book`) with the servers' list of allocations.
-async fn audited(
+async fn add_audit(
     mut report: Report,
     cluster: &Cluster,
     prepared: &Prepared,
-    book: &Book,
+    book: &AddressBook,
 ) -> Report {
     let kind = if cluster.servers().is_empty() {
         "cluster"
@@ -285,7 +285,11 @@ async fn audited(
         error: Some(error),
         ..Audit::default()
     };
-    let audit = match with_grace(AUDIT_WITHIN, audit::list(&prepared.client, &prepared.ids())).await
+    let audit = match with_grace(
+        AUDIT_WITHIN,
+        audit::list(&prepared.client, &prepared.container_id_prefix()),
+    )
+    .await
     {
         Ok(Ok(mut listed)) => {
             if report.interrupted {

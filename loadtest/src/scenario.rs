@@ -342,6 +342,6 @@ impl Thresholds {
     }
 }
 
-fn require(holds: bool, reason: &str) -> Result<(), String> {
-    holds.then_some(()).ok_or_else(|| reason.to_owned())
+fn require(condition: bool, reason: &str) -> Result<(), String> {
+    condition.then_some(()).ok_or_else(|| reason.to_owned())
 }

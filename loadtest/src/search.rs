@@ -57,10 +57,10 @@ pub(crate) fn search(
         match next_factor(&trials) {
             _ if !report.is_correct() => break report,
             Some(next) if !is_futile && trials.len() < trials_max as usize => factor = next,
-            _ if report.holds() => break report,
-            _ => break best.filter(Report::holds).unwrap_or(report),
+            _ if report.has_passed() => break report,
+            _ => break best.filter(Report::has_passed).unwrap_or(report),
         }
-        if report.holds() || !best.as_ref().is_some_and(Report::holds) {
+        if report.has_passed() || !best.as_ref().is_some_and(Report::has_passed) {
             best = Some(report);
         }
     };
@@ -69,7 +69,7 @@ pub(crate) fn search(
         .rev()
         .find_map(|trial| trial.limit.clone())
         .or(report.limit);
-    if report.holds() && next_factor(&trials).is_some() {
+    if report.has_passed() && next_factor(&trials).is_some() {
         report
             .notes
             .push("the search ended early, so more churn may pass; raise --trials".to_owned());
@@ -123,7 +123,7 @@ fn try_factor(
     let trial = Trial {
         factor,
         pods_per_second: (others as f64 + scaled.mean_arrivals(seconds)) / seconds,
-        passed: report.holds(),
+        passed: report.has_passed(),
         limit: report.limit.clone(),
     };
     Ok((report, trial))

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::Error;
 use crate::cluster::inventory::{self, Inventory};
 use crate::cluster::removal::{self, change};
-use crate::cluster::{Cluster, PATIENCE, names};
+use crate::cluster::{Cluster, SETUP_DEADLINE, names};
 pub(crate) use crate::error::failed;
 use crate::random::mix;
 use plan::Plan;
@@ -50,10 +50,10 @@ const ISOLATING_VERSION: u32 = 7;
 /// server does not delay asking the others.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The pause between two attempts to find the leader.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// The number of nodes that are registered concurrently. This lets the servers batch them, so
 /// thousands of nodes do not need thousands of disk syncs.
-const REGISTERED_TOGETHER: usize = 64;
+const CONCURRENT_REGISTRATIONS: usize = 64;
 
 /// A cluster that has been prepared for a load test, with its subnets, nodes and client.
 pub(crate) struct Prepared {
@@ -109,7 +109,7 @@ pub(crate) enum Keep {
 }
 
 /// The subnets, nodes and Kubernetes state that a load test needs on the cluster.
-pub(crate) struct Wanted<'a> {
+pub(crate) struct Requirements<'a> {
     /// The name prefix for the vSwitches, zones and nodes, if they are kept after the run.
     pub(crate) prefix: &'a str,
     pub(crate) cidrs: &'a [String],
@@ -128,7 +128,10 @@ pub(crate) struct Wanted<'a> {
 
 /// Creates the subnets and nodes for a load test. Unless they are to be kept, [`Cluster::run`] or
 /// [`Cluster::finish`] removes them.
-pub(crate) async fn prepare(cluster: &Cluster, wanted: Wanted<'_>) -> Result<Prepared, Error> {
+pub(crate) async fn prepare(
+    cluster: &Cluster,
+    wanted: Requirements<'_>,
+) -> Result<Prepared, Error> {
     let zones = (0..wanted.cidrs.len())
         .cycle()
         .take(wanted.nodes as usize)
@@ -139,7 +142,7 @@ pub(crate) async fn prepare(cluster: &Cluster, wanted: Wanted<'_>) -> Result<Pre
 /// Like [`prepare`], but `zones` gives the index of each node's subnet.
 pub(crate) async fn prepare_in_zones(
     cluster: &Cluster,
-    wanted: Wanted<'_>,
+    wanted: Requirements<'_>,
     zones: Vec<usize>,
 ) -> Result<Prepared, Error> {
     let (client, options) = (cluster.client()?, cluster.options());
@@ -178,7 +181,7 @@ pub(crate) async fn prepare_in_zones(
 async fn begin(
     cluster: &Cluster,
     client: &Client,
-    wanted: &Wanted<'_>,
+    wanted: &Requirements<'_>,
     (leader, status): (&str, &ClusterStatusResponse),
 ) -> Result<Plan, Error> {
     let found = Inventory::read(client).await?;
@@ -188,7 +191,7 @@ async fn begin(
             && status
                 .member_versions
                 .iter()
-                .any(|one| one.highest < ISOLATING_VERSION);
+                .any(|member| member.highest < ISOLATING_VERSION);
         if found.status.is_none() || has_old_member {
             return Err(Error::Refused(
                 "others use this cluster, and servers before 0.4.0 cannot keep a load test from real nodes and pods; upgrade all of them, \
@@ -203,7 +206,7 @@ async fn begin(
         note(line);
     }
     if found.status.is_some() {
-        cluster.announce(&plan.prefix).await?;
+        cluster.mark_active(&plan.prefix).await?;
     }
     if names::is_temporary(&plan.prefix) {
         cluster.remove_afterwards(&plan.prefix);
@@ -218,7 +221,7 @@ pub(crate) async fn leader(
     client: &Client,
     given: &[String],
 ) -> Result<(String, ClusterStatusResponse), Error> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + SETUP_DEADLINE;
     let (mut reason, mut named) = ("none of these servers is the leader".to_owned(), None);
     while Instant::now() < until {
         for endpoint in given.iter().cloned().chain(named.take()) {
@@ -234,8 +237,11 @@ pub(crate) async fn leader(
                     return Ok((endpoint, status));
                 }
                 Ok(status) => {
-                    let leader = status.members.iter().find(|one| one.id == status.leader_id);
-                    named = leader.map(|one| one.client_endpoint.clone());
+                    let leader = status
+                        .members
+                        .iter()
+                        .find(|member| member.id == status.leader_id);
+                    named = leader.map(|member| member.client_endpoint.clone());
                 }
                 Err(source) if matches!(source, berth_client::Error::Distrusted { .. }) => {
                     return Err(failed("connect", source));
@@ -243,7 +249,7 @@ pub(crate) async fn leader(
                 Err(error) => reason = error.to_string(),
             }
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
     Err(Error::Unreachable {
         endpoints: given.join(","),
@@ -278,7 +284,7 @@ async fn create_subnet(
         let all = inventory::vswitches(client).await?;
         if all
             .iter()
-            .any(|row| row.name == name && ranges::of(row) == own)
+            .any(|row| row.name == name && ranges::from_vswitch(row) == own)
         {
             break;
         }
@@ -357,7 +363,7 @@ impl Prepared {
         };
         self.nodes = zones.into_iter().enumerate().map(node).collect();
         stream::iter(self.nodes.iter().map(|node| self.add_node(node)))
-            .buffer_unordered(REGISTERED_TOGETHER)
+            .buffer_unordered(CONCURRENT_REGISTRATIONS)
             .try_collect::<()>()
             .await?;
         if let Some(pods) = pods {
@@ -368,7 +374,7 @@ impl Prepared {
                 .chain(pods);
             let session =
                 FactsSource::new(&self.cluster, "loadtest").start(self.client.clone(), facts);
-            let settled = session.settled(PATIENCE).await;
+            let settled = session.settled(SETUP_DEADLINE).await;
             settled.map_err(|source| failed("report the simulated Kubernetes objects", source))?;
             self.facts = Some(session);
         }
@@ -384,7 +390,7 @@ impl Prepared {
     }
 
     /// Returns the prefix that all container ids of this run share.
-    pub(crate) fn ids(&self) -> String {
+    pub(crate) fn container_id_prefix(&self) -> String {
         let mut id = crate::target::container_id(self.run, 0);
         id.truncate(id.len() - 16);
         id

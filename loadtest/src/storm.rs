@@ -15,13 +15,13 @@ use serde::Serialize;
 use crate::audit;
 use crate::report::{Correctness, Latency};
 use crate::{Cluster, Error, report};
-use cast::Cast;
-pub use held::{Known, differing};
+use cast::Simulation;
+pub use held::{KnownHolding, describe_mismatches};
 
 /// How a failed node is declared dead, which allows its static addresses to move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Word {
+pub enum DeathNotice {
     /// An administrator removes the node, as with `berthctl node remove --confirmed-dead`.
     Removed,
     /// Kubernetes reports the node with the taint node.kubernetes.io/out-of-service.
@@ -37,17 +37,17 @@ pub struct Storm {
     /// The number of nodes that fail. It must be less than `nodes`.
     pub dying: u32,
     /// How the failed nodes are declared dead to the servers.
-    pub word: Word,
+    pub notice: DeathNotice,
     /// If true, the nodes are declared dead although their pods keep running. Every moved address
     /// is then really in use twice. Only a test sets this, to verify that the check finds these
     /// duplicates.
-    pub is_word_wrong: bool,
+    pub is_notice_wrong: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Stormed {
+pub struct StormReport {
     /// How the failed nodes were declared dead.
-    pub word: Word,
+    pub word: DeathNotice,
     /// The total number of nodes, and the number that failed.
     pub nodes: [u32; 2],
     /// The total number of static pods, and the number that had to move to other nodes.
@@ -68,25 +68,25 @@ pub struct Stormed {
 
 /// Starts the pods, reschedules those on the failing nodes, and declares these nodes dead. It then
 /// compares the clients' records with the ledger and its history.
-pub fn measure(plan: &Storm) -> Result<Stormed, Error> {
-    plan.cluster.run(measured(plan))
+pub fn measure(plan: &Storm) -> Result<StormReport, Error> {
+    plan.cluster.run(run_storm(plan))
 }
 
-async fn measured(plan: &Storm) -> Result<Stormed, Error> {
-    let cast = Cast::prepare(plan).await?;
+async fn run_storm(plan: &Storm) -> Result<StormReport, Error> {
+    let cast = Simulation::prepare(plan).await?;
     let pods = cast.pods(plan.pods);
     cast.start(&pods).await;
-    let mut known = cast.known(&pods);
+    let mut known = cast.known_holdings(&pods);
     let moved = cast.reschedule(&pods, plan.dying);
     cast.storm(&pods, &moved, plan).await?;
-    known.extend(cast.known(&moved));
-    let history_faults = cast.differing(&known).await?;
-    let listed = audit::list(cast.client(), &cast.ids()).await?;
+    known.extend(cast.known_holdings(&moved));
+    let history_faults = cast.find_history_faults(&known).await?;
+    let listed = audit::list(cast.client(), &cast.container_id_prefix()).await?;
     let book = cast.book();
     let audit = audit::compare(&book, &listed);
     let (proof_to_bind, failed) = cast.recorded();
-    Ok(Stormed {
-        word: plan.word,
+    Ok(StormReport {
+        word: plan.notice,
         nodes: [plan.nodes, plan.dying],
         pods: [pods.len() as u64, moved.len() as u64],
         proof_to_bind,
@@ -99,10 +99,10 @@ async fn measured(plan: &Storm) -> Result<Stormed, Error> {
 
 // === impl Stormed ===
 
-impl Stormed {
+impl StormReport {
     /// Returns true if every pod kept its address, no address had two holders, and the ledger, the
     /// history and the clients all agree.
-    pub fn holds(&self) -> bool {
+    pub fn passed(&self) -> bool {
         let counts = &self.correctness.counts;
         let all_came = counts.statics_recreated == self.pods[1];
         let all_kept = counts.statics_kept == counts.statics_recreated;

@@ -53,8 +53,8 @@ written! {
     }
     /// "10.0.3.7 (02:00:00:00:00:07)"
     strangers(all: Vec<v1::Stranger>) {
-        let one = |one: &v1::Stranger| format!("{} ({})", one.address, one.host);
-        all.iter().map(one).collect::<Vec<_>>()
+        let item = |stranger: &v1::Stranger| format!("{} ({})", stranger.address, stranger.host);
+        all.iter().map(item).collect::<Vec<_>>()
     }
     obstacles(all: Vec<v1::Obstacle>) { Obstacles { may_join: all.is_empty(), obstacles: all } }
     closed(revision: u64) {

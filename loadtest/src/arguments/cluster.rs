@@ -78,7 +78,7 @@ impl ClusterArguments {
 
     /// Returns true if a server option was given on the command line. Environment variables do not
     /// count.
-    pub fn is_typed(&self) -> bool {
+    pub fn has_server_flags(&self) -> bool {
         let mut flags = ["local", "endpoints", "context", "tls_ca", "tls_cert"].into_iter();
         flags.any(|id| self.matches.value_source(id) == Some(ValueSource::CommandLine))
     }
@@ -104,11 +104,12 @@ impl FromArgMatches for ClusterArguments {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         // Check for conflicts with `--local` by hand. clap's check would also count environment
         // variables, which `--local` should simply override.
-        let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
-        if is_typed("local")
+        let is_on_command_line =
+            |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if is_on_command_line("local")
             && ["endpoints", "context", "tls_ca", "tls_cert"]
                 .into_iter()
-                .any(is_typed)
+                .any(is_on_command_line)
         {
             let message =
                 "--local starts its own servers; leave out --endpoints, --context and --tls-*";

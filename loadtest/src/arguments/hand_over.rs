@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use berth_loadtest::Cluster;
-use berth_loadtest::hand_over::{HandOver, Way};
+use berth_loadtest::hand_over::{ChangeMethod, HandOver};
 use clap::Args;
 
 use super::ClusterArguments;
@@ -15,7 +15,7 @@ pub struct HandOverArguments {
     pub cluster: ClusterArguments,
     /// Kill the leader with SIGKILL instead of transferring leadership. Give this flag once for
     /// each server that may become leader. Killed servers are not restarted
-    #[arg(long, value_name = "URL=PROCESS_ID", value_parser = victim, conflicts_with = "local")]
+    #[arg(long, value_name = "URL=PROCESS_ID", value_parser = parse_kill_target, conflicts_with = "local")]
     kill: Vec<(String, i32)>,
     /// Number of leader changes
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
@@ -25,7 +25,7 @@ pub struct HandOverArguments {
     pub json: Option<PathBuf>,
 }
 
-fn victim(text: &str) -> Result<(String, i32), String> {
+fn parse_kill_target(text: &str) -> Result<(String, i32), String> {
     let parts = text.rsplit_once('=');
     let parts = parts.and_then(|(url, id)| Some((url.to_owned(), id.parse().ok()?)));
     parts
@@ -41,8 +41,8 @@ impl HandOverArguments {
         HandOver {
             cluster,
             way: match victims.is_empty() {
-                true => Way::Asked,
-                false => Way::Killed(victims),
+                true => ChangeMethod::Asked,
+                false => ChangeMethod::Killed(victims),
             },
             cycles: self.cycles,
         }

@@ -81,7 +81,7 @@ impl ReportArguments {
             }
         });
         page(&[(&names[0], &first), (&names[1], &second)])?;
-        Ok(self.max_regression.is_empty() || second.holds())
+        Ok(self.max_regression.is_empty() || second.has_passed())
     }
 }
 

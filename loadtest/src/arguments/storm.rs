@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use berth_loadtest::Cluster;
-use berth_loadtest::storm::{Storm, Word};
+use berth_loadtest::storm::{DeathNotice, Storm};
 use clap::{Args, ValueEnum};
 
 use super::ClusterArguments;
@@ -46,11 +46,11 @@ impl StormArguments {
             nodes: self.nodes,
             pods: self.pods,
             dying: self.dying.min(self.nodes - 1),
-            word: match self.word {
-                Says::Removed => Word::Removed,
-                Says::OutOfService => Word::OutOfService,
+            notice: match self.word {
+                Says::Removed => DeathNotice::Removed,
+                Says::OutOfService => DeathNotice::OutOfService,
             },
-            is_word_wrong: false,
+            is_notice_wrong: false,
         }
     }
 }

@@ -15,7 +15,7 @@ use super::pod::Pod as Sandbox;
 use super::usage::{Occupancy, fuller_family};
 use super::{Driver, Pod};
 use crate::Error;
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::report::timeline::AddressStates;
 use crate::setup::{Prepared, failed};
 use crate::target::container_id;
@@ -25,7 +25,7 @@ use crate::target::container_id;
 const DEADLINE: Duration = Duration::from_secs(20);
 /// A call is sent only if at least this much time remains until its deadline. The servers refuse an
 /// ADD that has less than a second left.
-const LEAST_LEFT: Duration = Duration::from_secs(2);
+const MIN_TIME_LEFT: Duration = Duration::from_secs(2);
 const DEADLINE_EXCEEDED: &str = "deadline exceeded";
 /// The servers' limit on concurrent calls per connection. The tester makes further calls wait on a
 /// semaphore before they build their request, so that they use little memory.
@@ -36,7 +36,7 @@ const CONNECTIONS: usize = 8;
 /// A [`Driver`] that simulates pods by calling Berth's servers directly.
 pub(crate) struct BerthDriver {
     pub(crate) prepared: Prepared,
-    pub(crate) book: RefCell<Book>,
+    pub(crate) book: RefCell<AddressBook>,
     connections: Vec<(Client, Semaphore)>,
     /// The number of pods with an address in each subnet, in the order of the subnets.
     occupancies: Vec<RefCell<Occupancy>>,
@@ -99,7 +99,7 @@ impl BerthDriver {
     {
         let deadline = Instant::now() + DEADLINE;
         let (client, calls) = &self.connections[pod.number as usize % CONNECTIONS];
-        let _permit = timeout_at(deadline - LEAST_LEFT, calls.acquire())
+        let _permit = timeout_at(deadline - MIN_TIME_LEFT, calls.acquire())
             .await
             .map_err(|_| DEADLINE_EXCEEDED)?;
         let node = &self.prepared.nodes[pod.node].name;
@@ -120,13 +120,13 @@ impl BerthDriver {
             own: sandbox.annotations().collect(),
         });
         // Mark the outcome as unknown before sending, because a signal may cancel the call.
-        self.book.borrow_mut().unknown(holder);
+        self.book.borrow_mut().mark_doubtful(holder);
         let given = client.allocate(request).await?.addresses;
         let mut book = self.book.borrow_mut();
         let addresses: Vec<_> = given.into_iter().map(|given| given.address).collect();
         match sandbox.is_static {
-            true => book.acquired_static(&sandbox.name, holder, &addresses),
-            false => book.acquired(holder, &addresses),
+            true => book.record_static_add(&sandbox.name, holder, &addresses),
+            false => book.record_add(holder, &addresses),
         }
         Ok(())
     }
@@ -136,7 +136,11 @@ impl BerthDriver {
             .release(sandbox.release(&self.prepared.cluster))
             .await;
         self.prepared.report(|| sandbox.fact(true));
-        answer.map(|_| self.book.borrow_mut().released(&sandbox.container_id))
+        answer.map(|_| {
+            self.book
+                .borrow_mut()
+                .record_del_done(&sandbox.container_id)
+        })
     }
 }
 
@@ -154,7 +158,7 @@ impl Driver for BerthDriver {
         // and the address can still be freed later, when the node is removed.
         self.book
             .borrow_mut()
-            .releasing(&container_id(self.prepared.run, pod.number));
+            .record_del_sent(&container_id(self.prepared.run, pod.number));
         self.call(pod, |client, sandbox| self.del(client, sandbox))
             .await
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::agenda::{Agenda, Entry};
 use crate::random::{Random, mix};
 use crate::scenario::Churn;
-use crate::scenario::replay::{Replay, Stay};
+use crate::scenario::replay::{PodLifetime, Replay};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Kind {
@@ -105,7 +105,7 @@ impl<'a> Plan<'a> {
             // Choose the pod's remaining lifetime at random. The pod is either partway through its
             // termination, or still running. Lifetimes are exponentially distributed, so a running
             // pod's remaining lifetime can be drawn like that of a new pod.
-            let mut left = (termination + mean).mul_f64(random.share());
+            let mut left = (termination + mean).mul_f64(random.fraction());
             if left > termination {
                 left = termination + random.exponential(mean);
             }
@@ -225,7 +225,7 @@ impl<'a> Plan<'a> {
         let has_same_zones = trace.zones(churn.cidrs.len()).is_some();
         let replicas = self.replicas.clone();
         let mut claims = HashMap::new();
-        let mut start = move |stay: &Stay| {
+        let mut start = move |stay: &PodLifetime| {
             let wish = (stay.node + copy * trace.node_subnets.len()) % zones.len();
             let zone = if has_same_zones {
                 trace.node_subnets[stay.node]

@@ -146,7 +146,7 @@ impl<D: Driver> Player<D> {
         let slot = self.slot(replica);
         let mut slot = slot.lock().await;
         let due = slot.stopped.map_or(due, |stopped| stopped.max(due));
-        if self.skips(due) {
+        if self.skip_if_past_end(due) {
             return;
         }
         slot.pod = self
@@ -173,7 +173,7 @@ impl<D: Driver> Player<D> {
             Ok(free) => (free, due),
             Err(_) => (slot.lock().await, Instant::now()),
         };
-        if !self.skips(due) {
+        if !self.skip_if_past_end(due) {
             let near = slot.pod.map_or(home, |pod| pod.node);
             self.recreate(&mut slot, replica, near, 1).await;
         }
@@ -194,7 +194,7 @@ impl<D: Driver> Player<D> {
             return;
         };
         let mut slot = slot.lock().await;
-        if self.skips(Instant::now()) {
+        if self.skip_if_past_end(Instant::now()) {
             return;
         }
         let placed = self.place(replica, 0, replica.index as usize + 1);
@@ -319,7 +319,7 @@ impl<D: Driver> Player<D> {
         sleep_until(self.end.get().min(Instant::now() + time)).await;
     }
 
-    fn skips(&self, due: Instant) -> bool {
+    fn skip_if_past_end(&self, due: Instant) -> bool {
         let is_late = due >= self.end.get();
         self.skipped.set(self.skipped.get() + u64::from(is_late));
         is_late

@@ -68,9 +68,9 @@ impl Inventory {
         let allocations = nodes.iter().map(|node| node.allocations as usize).sum();
         format!(
             "{}, {} and {}",
-            counted(self.vswitches_of(prefix).len(), "subnet"),
-            counted(nodes.len(), "node"),
-            counted(allocations, "allocation")
+            count_with_noun(self.vswitches_of(prefix).len(), "subnet"),
+            count_with_noun(nodes.len(), "node"),
+            count_with_noun(allocations, "allocation")
         )
     }
 
@@ -80,7 +80,7 @@ impl Inventory {
     }
 }
 
-pub(crate) fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn count_with_noun(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

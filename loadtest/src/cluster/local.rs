@@ -20,11 +20,11 @@ use crate::interrupt;
 
 /// The hidden subcommand that runs the process that supervises local servers. Its argument is the
 /// number of servers.
-pub const VERB: &str = "supervise-local-servers";
+pub const SUBCOMMAND: &str = "supervise-local-servers";
 /// How long the local servers may take to start and elect a leader.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// How often the supervisor checks whether a server has exited.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct LocalServers {
@@ -37,7 +37,7 @@ impl LocalServers {
     /// Starts `count` servers through a supervising process, and returns once they have a leader.
     pub(super) fn start(count: u8) -> Result<Self, Error> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([VERB, &count.to_string()]);
+        command.args([SUBCOMMAND, &count.to_string()]);
         // Put the supervisor in its own process group, so that signals from Ctrl-C or `timeout` do
         // not reach it.
         command
@@ -128,7 +128,7 @@ async fn first_exit(servers: &mut [Server]) -> Error {
                 ));
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
     }
 }
 
@@ -192,8 +192,8 @@ impl Server {
         command.arg(format!("--listen-client={}", own.client.address));
         command.arg(format!("--listen-peer={}", own.peer.address));
         command.arg(format!("--listen-metrics={}", own.metrics.address));
-        for one in members {
-            let (name, client, peer) = (&one.name, one.client.url(), one.peer.url());
+        for member in members {
+            let (name, client, peer) = (&member.name, member.client.url(), member.peer.url());
             command.arg(format!("--member=name={name},client={client},peer={peer}"));
         }
         let log = folder.join(format!("{}.log", own.name));

@@ -5,21 +5,21 @@ use berth_proto::v1::{Node, VSwitch};
 
 /// The name prefix that is reserved for load tests. The servers isolate zones, nodes and clusters
 /// with this prefix from the real ones.
-const RESERVED: &str = "berth-loadtest-";
+const RESERVED_PREFIX: &str = "berth-loadtest-";
 /// The name prefixes of objects that are not removed after a run. A run leaves its objects in place
 /// only if nothing but load tests uses the cluster.
-const KEPT: [&str; 3] = ["load", "storm", "plugins"];
+const KEPT_PREFIXES: [&str; 3] = ["load", "storm", "plugins"];
 /// The name of the simulated Kubernetes cluster in runs that leave their objects in place.
 pub(crate) const KEPT_CLUSTER: &str = "load";
 
 /// Generates a unique name prefix for one run. It is also the name of the run's simulated
 /// Kubernetes cluster.
 pub(crate) fn temporary() -> String {
-    format!("{RESERVED}{}", &berth_client::request_id()[..8])
+    format!("{RESERVED_PREFIX}{}", &berth_client::request_id()[..8])
 }
 
 pub(crate) fn is_temporary(name: &str) -> bool {
-    name.starts_with(RESERVED)
+    name.starts_with(RESERVED_PREFIX)
 }
 
 pub(crate) fn vswitch(prefix: &str, at: usize) -> String {
@@ -46,7 +46,12 @@ pub(crate) fn presence(prefix: &str) -> String {
 
 /// Extracts the run's prefix from a cluster name that [`presence`] generated.
 pub(crate) fn prefix_of_presence(cluster: &str) -> Option<&str> {
-    Some(cluster.strip_prefix(RESERVED)?.split_once("-uses-")?.1)
+    Some(
+        cluster
+            .strip_prefix(RESERVED_PREFIX)?
+            .split_once("-uses-")?
+            .1,
+    )
 }
 
 /// Returns the prefix of the load test that created this vSwitch, or `None` if no load test did.
@@ -64,5 +69,5 @@ pub(crate) fn prefix_of_node(row: &Node) -> Option<&str> {
 
 fn parse_zone(zone: &str) -> Option<(&str, usize)> {
     let (prefix, at) = zone.rsplit_once("-zone-")?;
-    (is_temporary(prefix) || KEPT.contains(&prefix)).then_some((prefix, at.parse().ok()?))
+    (is_temporary(prefix) || KEPT_PREFIXES.contains(&prefix)).then_some((prefix, at.parse().ok()?))
 }

@@ -10,9 +10,9 @@ use super::names;
 use crate::error::{Error, failed};
 
 /// The number of nodes that are removed concurrently.
-const NODES_TOGETHER: usize = 16;
+const CONCURRENT_NODES: usize = 16;
 /// The most concurrent calls when releasing a node's pods or deleting claims.
-const CALLS_TOGETHER: usize = 32;
+const CONCURRENT_CALLS: usize = 32;
 /// If a node has more pods than this, they are released one by one before the node is removed.
 /// Removing a node releases all its pods in a single ledger event, and a large event would delay
 /// the ADDs of real pods.
@@ -41,7 +41,7 @@ pub(crate) async fn remove(client: &Client, prefix: &str) -> Result<(), Error> {
 
 async fn pass(client: &Client, found: &Inventory, prefix: &str) -> Result<(), Error> {
     let nodes = stream::iter(found.nodes_of(Some(prefix))).map(Ok);
-    let removed = nodes.try_for_each_concurrent(NODES_TOGETHER, |node| async move {
+    let removed = nodes.try_for_each_concurrent(CONCURRENT_NODES, |node| async move {
         if node.allocations > PODS_PER_EVENT_MAX {
             // Ignore errors, because removing the node also releases any remaining pods.
             drop(release_pods(client, &node.name).await);
@@ -65,7 +65,7 @@ async fn pass(client: &Client, found: &Inventory, prefix: &str) -> Result<(), Er
             change: change(),
             name: row.name.clone(),
         };
-        outcome = outcome.and(gone(
+        outcome = outcome.and(ignore_not_found(
             client.delete_vswitch(request).await,
             "subnet",
             &row.name,
@@ -81,7 +81,7 @@ pub(crate) async fn remove_node(client: &Client, name: &str) -> Result<(), Error
         name: name.to_owned(),
         confirmed_dead: true,
     };
-    gone(client.remove_node(request).await, "node", name)
+    ignore_not_found(client.remove_node(request).await, "node", name)
 }
 
 async fn release_pods(client: &Client, node: &str) -> Result<(), berth_client::Error> {
@@ -106,7 +106,7 @@ async fn release_pods(client: &Client, node: &str) -> Result<(), berth_client::E
     let mut pages = client.pages(request);
     while let Some(page) = pages.next().await? {
         let rows = stream::iter(page.allocations).map(Ok);
-        rows.try_for_each_concurrent(CALLS_TOGETHER, release)
+        rows.try_for_each_concurrent(CONCURRENT_CALLS, release)
             .await?;
     }
     Ok(())
@@ -125,7 +125,7 @@ async fn delete_templates(
             change: change(),
             name: row.name.clone(),
         };
-        gone(
+        ignore_not_found(
             client.delete_claim_template(request).await,
             "claim template",
             &row.name,
@@ -144,15 +144,19 @@ async fn delete_claims(client: &Client, is_ours: impl Fn(&str, &str) -> bool) ->
             override_holder: false,
             claim_id: 0,
         };
-        gone(client.delete_claim(request).await, "claim", &row.name)
+        ignore_not_found(client.delete_claim(request).await, "claim", &row.name)
     };
     stream::iter(claims)
         .map(Ok)
-        .try_for_each_concurrent(CALLS_TOGETHER, delete)
+        .try_for_each_concurrent(CONCURRENT_CALLS, delete)
         .await
 }
 
-fn gone<T>(outcome: Result<T, berth_client::Error>, kind: &str, name: &str) -> Result<(), Error> {
+fn ignore_not_found<T>(
+    outcome: Result<T, berth_client::Error>,
+    kind: &str,
+    name: &str,
+) -> Result<(), Error> {
     match outcome {
         Err(source) if source.code() != RefusalCode::NotFound => {
             Err(failed(format!("remove {kind} {name}"), source))

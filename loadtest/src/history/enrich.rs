@@ -23,14 +23,14 @@ const INPUT: &str = "firewall.log";
 const OUTPUT: &str = "enriched.log";
 const MESSAGES: &str = "stderr";
 /// How often the `berthctl enrich` process is polled for its exit and its peak memory.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The approximate number of log lines that are verified in full, by asking the servers which pod
 /// held each address.
 const SAMPLE_LINES: u64 = 2_000;
 
 /// The measurements from one run of `berthctl enrich`.
 #[derive(Debug, Default, Serialize)]
-pub struct Enriched {
+pub struct EnrichReport {
     pub lines: u64,
     /// The number of distinct pod addresses in the log.
     pub addresses: usize,
@@ -60,7 +60,8 @@ struct KillOnDrop(Child);
 
 impl Log {
     pub fn write(berthctl: &Path, servers: Options, week: Week, lines: u64) -> Result<Self, Error> {
-        let folder = TempDir::with_prefix("berth-loadtest-").map_err(at(&std::env::temp_dir()))?;
+        let folder =
+            TempDir::with_prefix("berth-loadtest-").map_err(file_error(&std::env::temp_dir()))?;
         let path = folder.path().join(INPUT);
         let log = Self {
             berthctl: berthctl.to_owned(),
@@ -69,38 +70,38 @@ impl Log {
             lines,
             folder,
         };
-        let mut file = BufWriter::new(File::create(&path).map_err(at(&path))?);
+        let mut file = BufWriter::new(File::create(&path).map_err(file_error(&path))?);
         for number in 0..lines {
-            writeln!(file, "{}", log.line(number).text).map_err(at(&path))?;
+            writeln!(file, "{}", log.line(number).text).map_err(file_error(&path))?;
         }
         // Sync the file now, so that writing it back does not slow down the server's own syncs
         // during the measurement.
         file.flush()
             .and_then(|()| file.get_ref().sync_all())
-            .map_err(at(&path))?;
+            .map_err(file_error(&path))?;
         Ok(log)
     }
 
-    pub async fn measure(&self, client: &Client) -> Result<Enriched, Error> {
+    pub async fn measure(&self, client: &Client) -> Result<EnrichReport, Error> {
         let path = self.folder.path().join(OUTPUT);
         let begun = Instant::now();
-        let mut enriched = Enriched {
+        let mut enriched = EnrichReport {
             resident_peak_bytes: self
-                .enrich(File::create(&path).map_err(at(&path))?.into())
+                .enrich(File::create(&path).map_err(file_error(&path))?.into())
                 .await?,
             seconds: begun.elapsed().as_secs_f64(),
             lines: self.lines,
-            ..Enriched::default()
+            ..EnrichReport::default()
         };
-        let mut output = BufReader::new(File::open(&path).map_err(at(&path))?).lines();
-        std::fs::remove_file(&path).map_err(at(&path))?;
+        let mut output = BufReader::new(File::open(&path).map_err(file_error(&path))?).lines();
+        std::fs::remove_file(&path).map_err(file_error(&path))?;
         let mut addresses = HashSet::new();
         for number in 0..self.lines {
             let line = self.line(number);
             let written = output
                 .next()
                 .transpose()
-                .map_err(at(&path))?
+                .map_err(file_error(&path))?
                 .unwrap_or_default();
             let mut holders = Vec::new();
             if number.is_multiple_of(self.lines.div_ceil(SAMPLE_LINES)) {
@@ -155,22 +156,22 @@ impl Log {
         }
         command
             .stdout(output)
-            .stderr(File::create(&messages).map_err(at(&messages))?);
-        let mut child = KillOnDrop(command.spawn().map_err(at(&self.berthctl))?);
+            .stderr(File::create(&messages).map_err(file_error(&messages))?);
+        let mut child = KillOnDrop(command.spawn().map_err(file_error(&self.berthctl))?);
         let watched = Watched {
             name: "berthctl".to_owned(),
             id: child.0.id(),
         };
         let mut peak_bytes = 0;
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            match child.0.try_wait().map_err(at(&self.berthctl))? {
+            tokio::time::sleep(POLL_EVERY).await;
+            match child.0.try_wait().map_err(file_error(&self.berthctl))? {
                 None => peak_bytes = watched.peak_bytes().unwrap_or(0).max(peak_bytes),
                 Some(status) if status.success() => return Ok(peak_bytes),
                 Some(status) => {
-                    let said = std::fs::read_to_string(&messages).unwrap_or_default();
+                    let stderr = std::fs::read_to_string(&messages).unwrap_or_default();
                     return Err(Error::Refused(format!(
-                        "berthctl enrich failed ({status}): {said}"
+                        "berthctl enrich failed ({status}): {stderr}"
                     )));
                 }
             }
@@ -207,7 +208,7 @@ impl Log {
     /// are rare.
     fn pod_address(&self, random: &mut Random) -> Ipv4Addr {
         let all = self.week.addresses();
-        let rank = (all as f64).powf(random.share()) as u64;
+        let rank = (all as f64).powf(random.fraction()) as u64;
         week::address(mix(rank) % all)
     }
 }
@@ -260,7 +261,7 @@ impl Drop for KillOnDrop {
     }
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> Error {
+fn file_error(path: &Path) -> impl Fn(io::Error) -> Error {
     move |source| Error::File {
         path: path.to_owned(),
         source,

@@ -11,7 +11,7 @@ use berth_client::{Client, Options};
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 
-use super::checked;
+use super::latency_or_error;
 use super::week::{self, DAYS, SUBNETS, Week, map};
 use crate::random::mix;
 use crate::recorder::Latency;
@@ -20,7 +20,7 @@ use crate::target::{Target, request};
 use crate::{Error, load};
 
 #[derive(Clone, Copy)]
-enum Question {
+enum Query {
     WhoHeld,
     Pod,
     Node { days: u64 },
@@ -46,43 +46,39 @@ const FIRST_PAGE_SIZE: u32 = 200;
 
 /// The queries to benchmark, each with its name and how many times it is measured. The background
 /// clients that query during the ADD rounds use only the first five.
-const QUESTIONS: [(&str, Question, u64); 10] = [
-    ("who held an address", Question::WhoHeld, 2_000),
-    ("all events of a pod", Question::Pod, 500),
-    ("a day of a node", Question::Node { days: 1 }, 200),
-    ("a past map of a /16", Question::Map, 200),
-    ("a week's holdings of an address", Question::Holdings, 2_000),
-    ("all events of a node", Question::Node { days: DAYS }, 20),
-    (
-        "first page of a node",
-        Question::FirstPage(Scope::Node),
-        100,
-    ),
+const QUERIES: [(&str, Query, u64); 10] = [
+    ("who held an address", Query::WhoHeld, 2_000),
+    ("all events of a pod", Query::Pod, 500),
+    ("a day of a node", Query::Node { days: 1 }, 200),
+    ("a past map of a /16", Query::Map, 200),
+    ("a week's holdings of an address", Query::Holdings, 2_000),
+    ("all events of a node", Query::Node { days: DAYS }, 20),
+    ("first page of a node", Query::FirstPage(Scope::Node), 100),
     (
         "first page of a namespace",
-        Question::FirstPage(Scope::Namespace),
+        Query::FirstPage(Scope::Namespace),
         100,
     ),
     (
         "first page of a workload",
-        Question::FirstPage(Scope::Workload),
+        Query::FirstPage(Scope::Workload),
         100,
     ),
     (
         "first page of a vSwitch",
-        Question::FirstPage(Scope::VSwitch),
+        Query::FirstPage(Scope::VSwitch),
         100,
     ),
 ];
 
 #[derive(Clone)]
-pub(super) struct Asker {
+pub(super) struct QueryClient {
     client: Client,
     prepared: Arc<Prepared>,
     week: Week,
 }
 
-impl Asker {
+impl QueryClient {
     pub fn new(prepared: &Arc<Prepared>, week: Week) -> Self {
         Self {
             client: prepared.client.clone(),
@@ -94,10 +90,12 @@ impl Asker {
     /// Measures the latency of each kind of query, sending one query at a time.
     pub async fn each_kind(&self) -> Result<BTreeMap<&'static str, Latency>, Error> {
         let mut all = BTreeMap::new();
-        for (name, question, times) in QUESTIONS {
+        for (name, question, times) in QUERIES {
             all.insert(
                 name,
-                checked(load::counted((self.clone(), question), 1, times, Rc::default()).await)?,
+                latency_or_error(
+                    load::counted((self.clone(), question), 1, times, Rc::default()).await,
+                )?,
             );
         }
         Ok(all)
@@ -112,7 +110,7 @@ impl Asker {
         seed: u64,
         done: &AtomicBool,
     ) -> Result<(), Error> {
-        let one = async |own: u64| {
+        let run_client = async |client_index: u64| {
             let asker = Self {
                 client: Client::new(Options {
                     endpoints: vec![self.prepared.leader.clone()],
@@ -121,19 +119,21 @@ impl Asker {
                 .map_err(|source| failed("connect", source))?,
                 ..self.clone()
             };
-            for number in (mix(seed + own) >> 1..).take_while(|_| !done.load(Ordering::Relaxed)) {
+            for number in
+                (mix(seed + client_index) >> 1..).take_while(|_| !done.load(Ordering::Relaxed))
+            {
                 let next =
                     tokio::time::sleep(Duration::from_millis(mix(number) % (2 * pause_ms + 1)));
-                asker.ask(QUESTIONS[number as usize % 5].1, number).await?;
+                asker.ask(QUERIES[number as usize % 5].1, number).await?;
                 next.await;
             }
             Ok(())
         };
-        let ended = futures::future::try_join_all((0..clients).map(one)).await;
+        let ended = futures::future::try_join_all((0..clients).map(run_client)).await;
         ended.map(drop)
     }
 
-    async fn ask(&self, question: Question, number: u64) -> Result<(), Error> {
+    async fn ask(&self, question: Query, number: u64) -> Result<(), Error> {
         let Week {
             pods,
             first_wall_ms,
@@ -144,14 +144,14 @@ impl Asker {
         let pod = random % pods;
         let before_end = |left_ms: u64| first_wall_ms + mix(random) % (span_ms - left_ms + 1);
         let answer = match question {
-            Question::WhoHeld => {
+            Query::WhoHeld => {
                 let address = Ipv4Addr::from_bits(10 << 24 | (random % (SUBNETS << 16)) as u32);
                 week::holder(&self.client, address, before_end(0))
                     .await
                     .map(drop)
             }
-            Question::Pod => self.events(Subject::Pod(week::name(pod)), 0, 0).await,
-            Question::Node { days } => {
+            Query::Pod => self.events(Subject::Pod(week::name(pod)), 0, 0).await,
+            Query::Node { days } => {
                 let length_ms = span_ms * days / DAYS;
                 let node = Subject::Node(request(&self.prepared, pod).node);
                 self.events(
@@ -161,13 +161,13 @@ impl Asker {
                 )
                 .await
             }
-            Question::FirstPage(scope) => return self.first_page(scope, pod).await,
-            Question::Map => self
+            Query::FirstPage(scope) => return self.first_page(scope, pod).await,
+            Query::Map => self
                 .client
                 .get_address_map(map(random % SUBNETS, before_end(0)))
                 .await
                 .map(drop),
-            Question::Holdings => {
+            Query::Holdings => {
                 let address = week::address(pod);
                 let held = week::holdings(
                     &self.client,
@@ -241,7 +241,7 @@ impl Asker {
     }
 }
 
-impl Target for (Asker, Question) {
+impl Target for (QueryClient, Query) {
     async fn perform(&self, number: u64) -> Result<(), String> {
         self.0
             .ask(self.1, number)

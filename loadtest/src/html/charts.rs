@@ -191,7 +191,7 @@ fn by_name<'a>(
 impl Chart {
     fn new(report: &Report, series: &dyn Fn(&[Point]) -> Vec<Series>) -> Self {
         let mut series = series(&report.timeline);
-        series.retain(|one| one.values.iter().any(Option::is_some));
+        series.retain(|line| line.values.iter().any(Option::is_some));
         Self {
             times_seconds: report
                 .timeline

@@ -62,12 +62,12 @@ fn key_figures(report: &Report) -> Vec<KeyFigure> {
     report
         .rounds
         .iter()
-        .flat_map(of_round)
+        .flat_map(round_figures)
         .chain(of_run)
         .collect()
 }
 
-fn of_round(round: &Round) -> Vec<KeyFigure> {
+fn round_figures(round: &Round) -> Vec<KeyFigure> {
     let adds = [ADD, TRANSACTION, ADD_STATIC, ADD_INITIAL].into_iter();
     let add = adds
         .filter_map(|request| round.latency.get(request))
@@ -103,9 +103,14 @@ fn of_round(round: &Round) -> Vec<KeyFigure> {
 
 fn changes(first: &Report, second: &Report) -> Vec<[Html; 4]> {
     let (first, second) = (key_figures(first), key_figures(second));
-    let value =
-        |all: &[KeyFigure], name: &str| all.iter().find(|one| one.0 == name).map(|one| one.2);
-    let new = second.iter().filter(|one| value(&first, &one.0).is_none());
+    let value = |all: &[KeyFigure], name: &str| {
+        all.iter()
+            .find(|figure| figure.0 == name)
+            .map(|figure| figure.2)
+    };
+    let new = second
+        .iter()
+        .filter(|figure| value(&first, &figure.0).is_none());
     let rows = first.iter().chain(new).map(|(name, unit, _)| {
         let (before, after) = (value(&first, name), value(&second, name));
         [

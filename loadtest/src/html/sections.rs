@@ -7,7 +7,7 @@ use super::markup::{Html, element, list, table, text};
 use crate::report::{Election, Report, Round, Tester};
 
 pub(super) fn verdict(report: &Report) -> Option<Html> {
-    let (class, result) = match report.holds() {
+    let (class, result) = match report.has_passed() {
         // Do not show a report without thresholds as passed. Such a report comes from an older
         // release, which passed a run even if every request failed.
         true if report.thresholds.is_empty() => (
@@ -18,10 +18,14 @@ pub(super) fn verdict(report: &Report) -> Option<Html> {
         false if report.interrupted && !report.has_faults() => ("verdict warn", report.result()),
         false => ("verdict bad", report.result()),
     };
-    let (word, reason) = result
+    let (headline, reason) = result
         .split_once(": ")
         .unwrap_or((&result, "all thresholds were met"));
-    let mut html = element("p", class, element("strong", "", text(word)) + text(reason));
+    let mut html = element(
+        "p",
+        class,
+        element("strong", "", text(headline)) + text(reason),
+    );
     if let Some(limit) = &report.limit {
         let kind = element("b", "", text(format!("Limited by {}: ", limit.kind)));
         html = html + element("p", "", kind + text(&limit.text));

@@ -119,7 +119,7 @@ impl Connection {
         let known: Vec<_> = merged
             .contexts
             .iter()
-            .map(|one| one.name.as_str())
+            .map(|entry| entry.name.as_str())
             .collect();
         if !known.contains(&context.as_str()) {
             return Err(format!(

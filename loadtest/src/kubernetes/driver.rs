@@ -74,7 +74,7 @@ impl PodDriver {
             if refusals == 10 {
                 return api.cannot("watch pods")(failure);
             }
-            self.remember(
+            self.record_example(
                 "the watch of the pods was restarted, so some times may be too long".to_owned(),
                 &failure.message,
             );
@@ -111,7 +111,7 @@ impl PodDriver {
             let waiting = &container["state"]["waiting"];
             let reason = string(&waiting["reason"]);
             if reason.contains("Image") || reason == "CrashLoopBackOff" {
-                self.remember(
+                self.record_example(
                     "containers did not run, which distorts the times; check --image".to_owned(),
                     string(&waiting["message"]),
                 );
@@ -178,7 +178,7 @@ impl PodDriver {
     /// Runs `work`, and fails if it takes longer than the pod timeout. In that case, it looks up
     /// the pod's last warning event, which usually contains the network plugin's error. The event's
     /// reason is added to the returned error.
-    async fn in_time(
+    async fn with_pod_timeout(
         &self,
         name: &str,
         problem: &str,
@@ -196,7 +196,7 @@ impl PodDriver {
             timeout(EVENTS_WITHIN, self.api.list(&self.events_path, "", &fields)).await
             && let Some(event) = events.items.last()
         {
-            return Err(self.remember(
+            return Err(self.record_example(
                 format!("{cause} ({})", string(&event["reason"])),
                 string(&event["message"]),
             ));
@@ -209,10 +209,10 @@ impl PodDriver {
             Some(code) => format!("the API server answered {code}"),
             None => "the API server did not answer".to_owned(),
         };
-        self.remember(cause, &failure.message)
+        self.record_example(cause, &failure.message)
     }
 
-    fn remember(&self, problem: String, message: &str) -> String {
+    fn record_example(&self, problem: String, message: &str) -> String {
         self.examples
             .borrow_mut()
             .entry(problem.clone())
@@ -224,13 +224,15 @@ impl PodDriver {
 impl Driver for PodDriver {
     async fn start(&self, pod: &Pod) -> Result<(), String> {
         let name = unique_name(pod);
-        self.in_time(&name, "no address", self.create(&name, pod.node))
+        self.with_pod_timeout(&name, "no address", self.create(&name, pod.node))
             .await
     }
 
     async fn stop(&self, pod: &Pod) -> Result<(), String> {
         let name = unique_name(pod);
-        let outcome = self.in_time(&name, "not gone", self.delete(&name)).await;
+        let outcome = self
+            .with_pod_timeout(&name, "not gone", self.delete(&name))
+            .await;
         self.tracker.forget(&name);
         outcome
     }

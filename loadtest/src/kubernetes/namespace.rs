@@ -58,13 +58,14 @@ pub(super) async fn find(api: &Api) -> Result<Vec<(Namespace, bool)>, Error> {
 /// Returns the heartbeat annotation of each namespace that a load test created, keyed by namespace
 /// name. Such a namespace must have both the load tester's name prefix and its label.
 pub(super) fn heartbeats(namespaces: &[Value]) -> BTreeMap<String, Value> {
-    let ours = namespaces.iter().filter(|one| {
-        names::is_temporary(name(one)) && one["metadata"]["labels"][MANAGED_BY] == MANAGER
+    let ours = namespaces.iter().filter(|namespace| {
+        names::is_temporary(name(namespace))
+            && namespace["metadata"]["labels"][MANAGED_BY] == MANAGER
     });
-    ours.map(|one| {
+    ours.map(|namespace| {
         (
-            name(one).to_owned(),
-            one["metadata"]["annotations"][HEARTBEAT].clone(),
+            name(namespace).to_owned(),
+            namespace["metadata"]["annotations"][HEARTBEAT].clone(),
         )
     })
     .collect()

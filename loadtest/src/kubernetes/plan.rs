@@ -87,7 +87,8 @@ impl Plan {
 
 fn is_usable(node: &Value) -> bool {
     let (spec, status) = (&node["spec"], &node["status"]);
-    items(&status["conditions"]).any(|one| one["type"] == "Ready" && one["status"] == "True")
+    items(&status["conditions"])
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
         && status["nodeInfo"]["operatingSystem"] != "windows"
         && spec["unschedulable"] != true
         && items(&spec["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule")

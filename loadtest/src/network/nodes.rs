@@ -26,13 +26,13 @@ const FIRST_ENDPOINT: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 const VXLAN_PORT: u32 = 4789;
 /// The maximum number of nodes that connect, or download the initial network state, at the same
 /// time. This limits the load tester's memory use.
-const TOGETHER: usize = 64;
+const MAX_CONCURRENT_NODES: usize = 64;
 /// The timeout for the simulated nodes' calls, and for all nodes to receive a revision. It is
 /// longer than the interval between heartbeats on a watch stream. It is also longer than all nodes
 /// normally need to download the initial network state.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// How often to check whether all nodes have received a revision.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// A simulated node's name, and a client for its watch that has not connected yet.
 pub(super) type Node = (String, Client);
@@ -40,19 +40,19 @@ pub(super) type Node = (String, Client);
 /// The simulated nodes' watch streams. They are read on a separate thread until this value is
 /// dropped.
 pub(super) struct Watchers {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Received>>,
     _alive: oneshot::Sender<()>,
 }
 
 /// The updates that the simulated nodes have received on their watches.
 #[derive(Default)]
-pub(super) struct Seen {
+pub(super) struct Received {
     /// For each node, the ledger revisions that it has caught up to, each with the time at which
     /// that happened.
     pub arrivals: Vec<Vec<Moment>>,
     /// The number of pod addresses that the first node has received. Only that node decodes the
     /// addresses in the updates.
-    pub located: Option<u64>,
+    pub address_count: Option<u64>,
     pub resumed: u64,
     failure: Option<Error>,
 }
@@ -75,10 +75,10 @@ pub(super) async fn join(
     prepared: &Prepared,
     identities: &Identities,
 ) -> Result<(Vec<Client>, Vec<Node>), Error> {
-    let one = async |(node, number): (&setup::Node, u32)| {
+    let join_node = async |(node, number): (&setup::Node, u32)| {
         let options =
             identities.options(std::slice::from_ref(&prepared.leader), "node", &node.name)?;
-        let client = || Client::new(options.clone()).map(|client| client.within(PATIENCE));
+        let client = || Client::new(options.clone()).map(|client| client.within(TIMEOUT));
         let joined = async {
             // Use a temporary connection for this, so that only the watches' connections are open
             // while the ADDs are measured.
@@ -89,8 +89,8 @@ pub(super) async fn join(
             setup::failed(format!("connect the simulated node {}", node.name), source)
         })
     };
-    let joined = stream::iter(prepared.nodes.iter().zip(0..)).map(one);
-    joined.buffered(TOGETHER).try_collect().await
+    let joined = stream::iter(prepared.nodes.iter().zip(0..)).map(join_node);
+    joined.buffered(MAX_CONCURRENT_NODES).try_collect().await
 }
 
 async fn report_endpoint(
@@ -128,11 +128,11 @@ impl Watchers {
             .enable_all()
             .build()?;
         let arrivals = vec![Vec::new(); nodes.len()];
-        let seen = Arc::new(Mutex::new(Seen {
+        let seen = Arc::new(Mutex::new(Received {
             arrivals,
-            ..Seen::default()
+            ..Received::default()
         }));
-        let turns = Arc::new(Semaphore::new(TOGETHER));
+        let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_NODES));
         for (place, node) in nodes.into_iter().enumerate() {
             let (seen, turns) = (Arc::clone(&seen), Arc::clone(&turns));
             runtime.spawn(async move {
@@ -153,10 +153,10 @@ impl Watchers {
     }
 
     /// Waits until all nodes have received `revision`, and returns what they have received.
-    pub async fn until(self, revision: u64) -> Result<Seen, Error> {
+    pub async fn until(self, revision: u64) -> Result<Received, Error> {
         self.wait_for(revision).await?;
         let seen = lock(&self.seen);
-        Ok(Seen {
+        Ok(Received {
             arrivals: seen.arrivals.clone(),
             failure: None,
             ..*seen
@@ -175,7 +175,7 @@ impl Watchers {
             if behind == 0 {
                 return Ok(());
             }
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > TIMEOUT {
                 let reason = format!(
                     "{behind} nodes did not receive revision {revision} in time; check the servers' logs"
                 );
@@ -184,12 +184,12 @@ impl Watchers {
                     reason,
                 });
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<Received>) -> MutexGuard<'_, Received> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -198,7 +198,7 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
 async fn watch(
     (node, client): &Node,
     place: usize,
-    seen: &Mutex<Seen>,
+    seen: &Mutex<Received>,
     turns: &Semaphore,
 ) -> berth_client::Error {
     let mut request = WatchNetworkRequest {
@@ -221,7 +221,7 @@ async fn watch(
             let head = Head::decode(message.clone()).unwrap_or_default();
             if let Some(located) = &mut located {
                 apply(located, message);
-                lock(seen).located = Some(located.len() as u64);
+                lock(seen).address_count = Some(located.len() as u64);
             }
             if head.synced {
                 lock(seen).arrivals[place].push((head.revision, Instant::now()));

@@ -24,7 +24,7 @@ pub(crate) struct Answer {
     /// The time from just before the process was spawned until it exited.
     pub(crate) took: Duration,
     /// The plugin's error message, or `None` if the call succeeded.
-    pub(crate) refused: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 // === impl Call ===
@@ -34,12 +34,12 @@ impl Call {
     /// streams.
     pub(crate) fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
-        self.describe(&mut command);
+        self.set_environment(&mut command);
         command
     }
 
     /// Replaces the command's environment with the CNI variables for this call.
-    pub(crate) fn describe(&self, command: &mut Command) {
+    pub(crate) fn set_environment(&self, command: &mut Command) {
         let container = crate::target::container_id(mix(self.number), self.number);
         let pod = format!(
             "IgnoreUnknown=1;K8S_POD_NAMESPACE=plugins;K8S_POD_NAME=pod-{};K8S_POD_INFRA_CONTAINER_ID={container};K8S_POD_UID={}",
@@ -57,7 +57,7 @@ impl Call {
     }
 
     /// Runs the plugin `program` for this call, and waits for it to exit.
-    pub(crate) fn make(&self, program: &Path) -> Result<Answer, Error> {
+    pub(crate) fn run(&self, program: &Path) -> Result<Answer, Error> {
         let failed = |source| Error::File {
             path: program.to_owned(),
             source,
@@ -85,7 +85,7 @@ impl Call {
         let took = begun.elapsed();
         Ok(Answer {
             took,
-            refused: (!status.success()).then(|| message(&text)),
+            error: (!status.success()).then(|| message(&text)),
         })
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::series::Subject;
 use crate::Error;
 use crate::load;
-use crate::setup::{self, Keep, Node, Prepared, Wanted};
+use crate::setup::{self, Keep, Node, Prepared, Requirements};
 use crate::target::BerthAdd;
 
 /// The benchmark's subnet. It has 16,384 addresses, so it still has room when the benchmark
@@ -37,7 +37,7 @@ const IN_FLIGHT: u32 = 64;
 /// their cooling period can be delayed on a busy machine.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 /// How often the vSwitch's address counts are polled while waiting for them to settle.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_EVERY: Duration = Duration::from_millis(50);
 /// The deadline that berth-cni is configured with for each call, similar to a container runtime's.
 const DEADLINE_MS: u64 = 10_000;
 
@@ -66,7 +66,7 @@ pub(crate) struct Shim {
 impl Pool {
     pub(crate) async fn make(plan: &super::Plan) -> Result<Self, Error> {
         let turns = plan.levels.len() as u64 * u64::from(plan.rounds);
-        let wanted = Wanted {
+        let wanted = Requirements {
             prefix: PREFIX,
             cidrs: &[CIDR.to_owned()],
             nodes: 2 * NODES,
@@ -122,7 +122,7 @@ impl Pool {
     }
 
     /// Waits until exactly `in_use` addresses are bound to pods, and all the others are free.
-    pub(crate) async fn settled(&self, in_use: u64) -> Result<(), Error> {
+    pub(crate) async fn wait_until_settled(&self, in_use: u64) -> Result<(), Error> {
         let until = Instant::now() + SETTLED_WITHIN;
         loop {
             let counts = self.counts().await?;
@@ -135,7 +135,7 @@ impl Pool {
                     "expected {in_use} addresses in use, but found {counts:?}"
                 )));
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_EVERY).await;
         }
     }
 

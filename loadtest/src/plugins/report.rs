@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::call::Answer;
-use super::resident::{self, Weight};
+use super::resident::{self, ProcessUsage};
 use super::series::Subject;
 use super::{Level, Plan};
 use crate::Error;
@@ -30,12 +30,12 @@ pub struct AtLevel {
     pub level: String,
     /// The number of addresses in use before each round.
     pub in_use: u64,
-    pub plugins: Vec<OfPlugin>,
+    pub plugins: Vec<PluginResult>,
 }
 
 /// The results of one plugin at one level of addresses in use.
 #[derive(Clone, Debug, Serialize)]
-pub struct OfPlugin {
+pub struct PluginResult {
     /// The plugin's name, either "berth-cni" or "host-local".
     pub name: String,
     /// The run time of the ADD processes, from `exec` to exit.
@@ -54,18 +54,18 @@ pub struct OfPlugin {
 }
 
 /// Accumulates one plugin's measurements over its rounds at one level.
-pub(crate) struct Turns {
+pub(crate) struct PluginSamples {
     name: &'static str,
     pub(crate) add: Timed,
     pub(crate) del: Timed,
-    weights: Vec<(&'static str, Weight)>,
+    weights: Vec<(&'static str, ProcessUsage)>,
 }
 
 /// The latencies and failures of one CNI command, either ADD or DEL.
 pub(crate) struct Timed(Recorder);
 
 /// The number of extra sandboxes whose ADD and DEL are measured for memory and CPU time.
-const WEIGHED: u64 = 5;
+const USAGE_SAMPLES: u64 = 5;
 
 // === impl Plugins ===
 
@@ -88,9 +88,14 @@ impl Plugins {
         }
     }
 
-    pub(crate) fn at(&mut self, level: &Level, in_use: u64, turns: Vec<Turns>) -> String {
-        let plugins: Vec<OfPlugin> = turns.iter().map(Turns::of_plugin).collect();
-        let lines: Vec<String> = plugins.iter().map(OfPlugin::line).collect();
+    pub(crate) fn add_level(
+        &mut self,
+        level: &Level,
+        in_use: u64,
+        turns: Vec<PluginSamples>,
+    ) -> String {
+        let plugins: Vec<PluginResult> = turns.iter().map(PluginSamples::result).collect();
+        let lines: Vec<String> = plugins.iter().map(PluginResult::line).collect();
         self.levels.push(AtLevel {
             level: level.to_string(),
             in_use,
@@ -100,14 +105,14 @@ impl Plugins {
     }
 
     /// Returns true if every plugin call succeeded.
-    pub fn holds(&self) -> bool {
+    pub fn passed(&self) -> bool {
         let mut all = self.levels.iter().flat_map(|level| &level.plugins);
         all.all(|plugin| plugin.failed.is_empty())
     }
 
     pub fn table(&self) -> String {
         let line = |level: &AtLevel| {
-            let lines = level.plugins.iter().map(OfPlugin::line);
+            let lines = level.plugins.iter().map(PluginResult::line);
             let lines: Vec<String> = lines.map(|line| format!("  {line}\n")).collect();
             format!("{} in use\n{}", level.in_use, lines.concat())
         };
@@ -118,7 +123,7 @@ impl Plugins {
 
 // === impl OfPlugin ===
 
-impl OfPlugin {
+impl PluginResult {
     fn line(&self) -> String {
         let ms = |us: u64| us as f64 / 1_000.0;
         let failed: u64 = self.failed.values().sum();
@@ -135,7 +140,7 @@ impl OfPlugin {
 
 // === impl Turns ===
 
-impl Turns {
+impl PluginSamples {
     pub(crate) fn new(name: &'static str) -> Self {
         Self {
             name,
@@ -147,20 +152,24 @@ impl Turns {
 
     /// Measures the memory and CPU time of the ADD and DEL for a few extra sandboxes. These calls
     /// do not count towards the latencies.
-    pub(crate) fn weigh(&mut self, subject: &dyn Subject, next: &mut u64) -> Result<(), Error> {
+    pub(crate) fn measure_usage(
+        &mut self,
+        subject: &dyn Subject,
+        next: &mut u64,
+    ) -> Result<(), Error> {
         let ourselves = std::env::current_exe()?;
-        for number in *next..*next + WEIGHED {
+        for number in *next..*next + USAGE_SAMPLES {
             for verb in ["ADD", "DEL"] {
                 let call = subject.call(verb, number);
-                let weight = resident::weigh(&call, &ourselves, subject.program())?;
+                let weight = resident::measure_usage(&call, &ourselves, subject.program())?;
                 self.weights.push((verb, weight));
             }
         }
-        *next += WEIGHED;
+        *next += USAGE_SAMPLES;
         Ok(())
     }
 
-    pub(crate) fn of_plugin(&self) -> OfPlugin {
+    pub(crate) fn result(&self) -> PluginResult {
         let weights = || self.weights.iter().map(|(_, weight)| weight);
         let adds = self.weights.iter().filter(|(verb, _)| *verb == "ADD");
         let mut cpu: Vec<u64> = adds.map(|(_, weight)| weight.cpu_us).collect();
@@ -171,7 +180,7 @@ impl Turns {
         if unweighed > 0 {
             failed.insert("failed during the memory measurement".to_owned(), unweighed);
         }
-        OfPlugin {
+        PluginResult {
             name: self.name.to_owned(),
             add: self.add.0.latency(),
             del: self.del.0.latency(),
@@ -192,8 +201,8 @@ impl Turns {
 // === impl Timed ===
 
 impl Timed {
-    pub(crate) fn answered(&mut self, answer: Answer) {
-        match answer.refused {
+    pub(crate) fn record(&mut self, answer: Answer) {
+        match answer.error {
             None => self.0.succeeded(answer.took),
             Some(why) => self.0.failed(&why),
         }

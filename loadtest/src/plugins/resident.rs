@@ -19,11 +19,11 @@ use crate::{Error, Watched};
 
 /// The hidden subcommand that runs and measures one process. `main` checks for it before doing
 /// anything else.
-pub const VERB: &str = "weigh-one-process";
+pub const SUBCOMMAND: &str = "weigh-one-process";
 
 /// The peak memory and CPU time of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Weight {
+pub struct ProcessUsage {
     /// The process's peak resident memory. It is never less than `floor_bytes`, however small the
     /// process is.
     pub resident_bytes: u64,
@@ -37,7 +37,7 @@ pub struct Weight {
 
 /// Runs `command` with this process's environment and standard input, and prints its peak memory
 /// and CPU time as JSON.
-pub fn weigh_and_print(mut command: impl Iterator<Item = OsString>) -> std::io::Result<()> {
+pub fn measure_and_print(mut command: impl Iterator<Item = OsString>) -> std::io::Result<()> {
     let program = command.next().unwrap_or_default();
     let floor_bytes = Watched::ourselves().peak_bytes()?;
     let status = Command::new(program)
@@ -47,7 +47,7 @@ pub fn weigh_and_print(mut command: impl Iterator<Item = OsString>) -> std::io::
         .status()?;
     let child = getrusage(UsageWho::RUSAGE_CHILDREN)?;
     let cpu_us = (child.user_time() + child.system_time()).num_microseconds();
-    let weight = Weight {
+    let weight = ProcessUsage {
         // Convert `ru_maxrss` from KiB, its unit according to getrusage(2).
         resident_bytes: u64::try_from(child.max_rss()).unwrap_or(0) * 1024,
         floor_bytes,
@@ -60,14 +60,18 @@ pub fn weigh_and_print(mut command: impl Iterator<Item = OsString>) -> std::io::
 
 /// Measures the peak memory and CPU time of one plugin call. `ourselves` is the path of the load
 /// tester's own executable, which launches the plugin.
-pub(crate) fn weigh(call: &Call, ourselves: &Path, program: &Path) -> Result<Weight, Error> {
+pub(crate) fn measure_usage(
+    call: &Call,
+    ourselves: &Path,
+    program: &Path,
+) -> Result<ProcessUsage, Error> {
     let failed = |source| Error::File {
         path: program.to_owned(),
         source,
     };
     let mut command = Command::new(ourselves);
-    command.arg(VERB).arg(program);
-    call.describe(&mut command);
+    command.arg(SUBCOMMAND).arg(program);
+    call.set_environment(&mut command);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut process = command.spawn().map_err(failed)?;
     if let Some(mut input) = process.stdin.take() {

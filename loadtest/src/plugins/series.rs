@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::call::Call;
-use super::report::Turns;
+use super::report::PluginSamples;
 use crate::Error;
 
 /// A CNI plugin to measure, together with its network configuration.
@@ -27,38 +27,38 @@ pub(crate) trait Subject {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Series {
     pub(crate) calls: u32,
-    /// The time limit of a round. After it, no further ADD is started, unless fewer than `FEWEST`
+    /// The time limit of a round. After it, no further ADD is started, unless fewer than `MIN_ADDS`
     /// have run.
-    pub(crate) longest: Duration,
+    pub(crate) time_limit: Duration,
 }
 
 /// The number of ADDs that run even after the time limit, so that a slow plugin still gets a
 /// median.
-const FEWEST: u32 = 5;
+const MIN_ADDS: u32 = 5;
 
 // === impl Series ===
 
 impl Series {
     /// Runs one round, and records the latencies and failures in `turns`. The sandboxes are
     /// numbered from `next`, which is advanced.
-    pub(crate) fn turn(
+    pub(crate) fn run_round(
         &self,
         subject: &dyn Subject,
         next: &mut u64,
-        turns: &mut Turns,
+        turns: &mut PluginSamples,
     ) -> Result<(), Error> {
         let (first, begun) = (*next, Instant::now());
         for at in 0..self.calls {
-            if at >= FEWEST && begun.elapsed() > self.longest {
+            if at >= MIN_ADDS && begun.elapsed() > self.time_limit {
                 break;
             }
-            let answer = subject.call("ADD", *next).make(subject.program())?;
-            turns.add.answered(answer);
+            let answer = subject.call("ADD", *next).run(subject.program())?;
+            turns.add.record(answer);
             *next += 1;
         }
         for number in first..*next {
-            let answer = subject.call("DEL", number).make(subject.program())?;
-            turns.del.answered(answer);
+            let answer = subject.call("DEL", number).run(subject.program())?;
+            turns.del.record(answer);
         }
         Ok(())
     }
@@ -71,8 +71,8 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::time::Duration;
 
-    use super::{FEWEST, Series, Subject};
-    use crate::plugins::report::Turns;
+    use super::{MIN_ADDS, Series, Subject};
+    use crate::plugins::report::PluginSamples;
 
     struct Script(PathBuf);
 
@@ -86,7 +86,7 @@ mod tests {
         }
     }
 
-    fn turn(script: &str, seconds: u64) -> (Turns, u64, String) {
+    fn turn(script: &str, seconds: u64) -> (PluginSamples, u64, String) {
         // Another test's child would inherit the script while it is written, and then it could not be executed.
         static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
         let _alone = ALONE.lock();
@@ -101,11 +101,11 @@ mod tests {
         fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
         let series = Series {
             calls: 8,
-            longest: Duration::from_secs(seconds),
+            time_limit: Duration::from_secs(seconds),
         };
-        let (mut next, mut turns) = (3, Turns::new("script"));
+        let (mut next, mut turns) = (3, PluginSamples::new("script"));
         let script = Script(program);
-        series.turn(&script, &mut next, &mut turns).unwrap();
+        series.run_round(&script, &mut next, &mut turns).unwrap();
         (turns, next, fs::read_to_string(seen).unwrap())
     }
 
@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(next, 11);
         let calls = |verb| (3..11).map(move |number| format!("{verb} {number}\n"));
         assert_eq!(seen, calls("ADD").chain(calls("DEL")).collect::<String>());
-        let plugin = turns.of_plugin();
+        let plugin = turns.result();
         assert_eq!((plugin.add.count, plugin.del.count), (7, 8));
         assert_eq!(plugin.failed.get("no"), Some(&1));
     }
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_slow_turn_ends_early() {
         let (turns, next, _) = turn("exit 0", 0);
-        assert_eq!(next, 3 + u64::from(FEWEST));
-        assert_eq!(turns.of_plugin().add.count, u64::from(FEWEST));
+        assert_eq!(next, 3 + u64::from(MIN_ADDS));
+        assert_eq!(turns.result().add.count, u64::from(MIN_ADDS));
     }
 }

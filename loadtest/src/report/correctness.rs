@@ -38,7 +38,7 @@ impl Correctness {
         let counts = &self.counts;
         counts.duplicates > 0
             || counts.statics_kept != counts.statics_recreated
-            || !self.audit.holds()
+            || !self.audit.passed()
     }
 
     pub(super) fn line(&self, has_passed: bool) -> String {

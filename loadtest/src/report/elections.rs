@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How often each server is asked for its current leader.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 /// The timeout for asking one server for its leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// The timeout of the final check after the run. It is short so that a dead server does not delay
@@ -42,7 +42,7 @@ pub(crate) async fn watch<T, S: Server>(
 ) -> (T, Vec<Election>) {
     let begun = Instant::now();
     let elections = RefCell::new(Vec::<Election>::new());
-    let look = async |server: &S| {
+    let check_leader = async |server: &S| {
         let Some((term, leader)) = server.leader().await else {
             return;
         };
@@ -59,8 +59,8 @@ pub(crate) async fn watch<T, S: Server>(
     };
     let follow = async |server: &S| {
         loop {
-            look(server).await;
-            sleep(LOOK_EVERY).await;
+            check_leader(server).await;
+            sleep(POLL_EVERY).await;
         }
     };
     let outcome = tokio::select! {
@@ -70,7 +70,13 @@ pub(crate) async fn watch<T, S: Server>(
         _ = join_all(servers.iter().map(&follow)), if !servers.is_empty() => unreachable!("no server's loop ends"),
         outcome = load => outcome,
     };
-    drop(timeout(LAST_ANSWER_WITHIN, join_all(servers.iter().map(&look))).await);
+    drop(
+        timeout(
+            LAST_ANSWER_WITHIN,
+            join_all(servers.iter().map(&check_leader)),
+        )
+        .await,
+    );
     (outcome, elections.take())
 }
 

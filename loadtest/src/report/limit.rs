@@ -59,11 +59,11 @@ pub(super) fn find(report: &Report) -> Option<Limit> {
     let (evidence, (kind, advice)) = match failure.filter(|_| missed.name == FAILED_PERCENT) {
         Some((at, cause)) => (
             format!("the first failures came by {at:.0} s ({cause})"),
-            of_cause(report, cause),
+            limit_for_cause(report, cause),
         ),
         None => (
             format!("{} was {:.1}", missed.name, missed.measured?),
-            of_threshold(report, &missed.name),
+            limit_for_threshold(report, &missed.name),
         ),
     };
     Some(Limit {
@@ -72,25 +72,25 @@ pub(super) fn find(report: &Report) -> Option<Limit> {
     })
 }
 
-fn of_cause(report: &Report, cause: &str) -> (&'static str, &'static str) {
+fn limit_for_cause(report: &Report, cause: &str) -> (&'static str, &'static str) {
     match cause.split_once(": ").map_or(cause, |(_, cause)| cause) {
         "REFUSAL_CODE_EXHAUSTED" => ADDRESSES,
-        "REFUSAL_CODE_COOLING" => of_full_subnet(report),
+        "REFUSAL_CODE_COOLING" => limit_for_full_subnet(report),
         "REFUSAL_CODE_NODE_FULL" | NO_ROOM => NODE_ROOM,
         "REFUSAL_CODE_HELD_BY_LIVE_HOLDER" => HAND_OVER,
-        _ if ran_out(report) => of_full_subnet(report),
+        _ if was_subnet_nearly_full(report) => limit_for_full_subnet(report),
         _ => slowest_part(report),
     }
 }
 
-fn of_threshold(report: &Report, threshold: &str) -> (&'static str, &'static str) {
+fn limit_for_threshold(report: &Report, threshold: &str) -> (&'static str, &'static str) {
     if threshold == FORECAST_NODE_USED_PERCENT {
         return NODE_ROOM;
     }
     if matches!(threshold, SUBNET_USED_PERCENT | FORECAST_USED_PERCENT)
-        || (threshold.starts_with("add_") && ran_out(report))
+        || (threshold.starts_with("add_") && was_subnet_nearly_full(report))
     {
-        return of_full_subnet(report);
+        return limit_for_full_subnet(report);
     }
     match slowest_part(report) {
         (kind, _) if kind == "servers" && threshold == HAND_OVER_P99_MS => HAND_OVER,
@@ -101,14 +101,14 @@ fn of_threshold(report: &Report, threshold: &str) -> (&'static str, &'static str
 
 /// Returns true if a subnet was nearly full at some point. That would explain slow ADDs: a released
 /// address cannot be reused until its cooling period ends, so new pods had to wait.
-fn ran_out(report: &Report) -> bool {
+fn was_subnet_nearly_full(report: &Report) -> bool {
     usages(&report.timeline).any(|usage| usage.used_percent() > FULL_PERCENT)
 }
 
 /// Decides what to blame for a full subnet: its size, or the cooling period during which released
 /// addresses cannot be reused. If running pods alone fill the subnet, the size is to blame, because
 /// a shorter cooling period would not help.
-fn of_full_subnet(report: &Report) -> (&'static str, &'static str) {
+fn limit_for_full_subnet(report: &Report) -> (&'static str, &'static str) {
     let allowed = report
         .scenario
         .thresholds()

@@ -71,7 +71,7 @@ impl Report {
                 "the first report has no {name}; remove it from --max-regression"
             ));
         }
-        let is_passed = self.holds();
+        let is_passed = self.has_passed();
         let mut text = String::new();
         for Figure {
             name,
@@ -118,7 +118,7 @@ impl Report {
             );
             self.thresholds.push(verdict);
         }
-        self.passed = self.holds();
+        self.passed = self.has_passed();
         if self.search.is_empty() && self.scenario != baseline.scenario {
             text += "note: the scenarios differ; --html lists the keys\n";
         }

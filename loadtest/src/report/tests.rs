@@ -60,13 +60,15 @@ fn thresholds_decide() {
         ("failed_percent", 1.0, Some("other")),
     ] {
         assert!(
-            report(&format!("{key}={value}"), cause, ROOMY, IDLE).holds(),
+            report(&format!("{key}={value}"), cause, ROOMY, IDLE).has_passed(),
             "{key}"
         );
         let missed = report(&format!("{key}={}", value * 0.9), cause, ROOMY, IDLE);
-        assert!(!missed.holds() && missed.table().ends_with(&format!("FAILED: missed {key}\n")));
+        assert!(
+            !missed.has_passed() && missed.table().ends_with(&format!("FAILED: missed {key}\n"))
+        );
     }
-    assert!(!report("hand_over_p99_ms=1000", None, ROOMY, IDLE).holds());
+    assert!(!report("hand_over_p99_ms=1000", None, ROOMY, IDLE).has_passed());
 }
 
 /// Promise: the limit tells cooling from a subnet that is too small, and slow servers from a slow load tester.
@@ -106,7 +108,7 @@ fn a_regression_fails_a_comparison() {
         later
             .judge_regression(baseline, &tolerances)
             .ok()
-            .map(|_| later.holds())
+            .map(|_| later.has_passed())
     };
     for (flags, expected) in [
         ("25%", Some(true)),

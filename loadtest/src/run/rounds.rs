@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::Error;
 use crate::interrupt::is_interrupted;
-use crate::load::{self, Length, Measured};
+use crate::load::{self, Length, RoundResult};
 use crate::processes::{Sample, Watched};
 use crate::report::timeline::Monitor;
 use crate::report::{Report, Round};
@@ -18,51 +18,58 @@ use crate::scenario::{Allocate, Scenario};
 use crate::target::Target;
 
 pub(super) async fn rounds<T: Target>(
-    story: &Allocate,
+    scenario: &Allocate,
     target: &Timed<T>,
     watched: &[Watched],
-    said: impl Fn(&Round),
+    on_round: impl Fn(&Round),
 ) -> Result<Vec<Round>, Error> {
     // Read the watched processes once now, so that a wrong `--watch` fails before the load starts.
     Sample::take(watched)?;
     let request = target.request;
     let length = Length {
-        warm_up: Duration::from_secs(u64::from(story.warm_up_seconds)),
-        measured: Duration::from_secs(u64::from(story.seconds)),
+        warm_up: Duration::from_secs(u64::from(scenario.warm_up_seconds)),
+        measured: Duration::from_secs(u64::from(scenario.seconds)),
     };
     let next = Rc::new(Cell::new(0));
     let mut rounds = Vec::new();
-    for in_flight in &story.in_flight {
+    for in_flight in &scenario.in_flight {
         let (sample, measuring) = sampling(watched);
         let (target, next) = (target.clone(), Rc::clone(&next));
         let measured = load::closed(target, *in_flight, length, next, measuring).await;
-        let Some(mut round) = of_load("closed loop", request, measured, sample, watched) else {
+        let Some(mut round) = build_round("closed loop", request, measured, sample, watched) else {
             break;
         };
         round.in_flight = Some(*in_flight);
-        said(&round);
+        on_round(&round);
         rounds.push(round);
     }
-    for per_second in &story.open_loop_per_second {
+    for per_second in &scenario.open_loop_per_second {
         let (sample, measuring) = sampling(watched);
         let (target, next) = (target.clone(), Rc::clone(&next));
-        let measured = load::open(target, (*per_second, story.seed), length, next, measuring).await;
-        let Some(mut round) = of_load("open loop", request, measured, sample, watched) else {
+        let measured = load::open(
+            target,
+            (*per_second, scenario.seed),
+            length,
+            next,
+            measuring,
+        )
+        .await;
+        let Some(mut round) = build_round("open loop", request, measured, sample, watched) else {
             break;
         };
         round.offered_per_second = Some(*per_second);
-        said(&round);
+        on_round(&round);
         rounds.push(round);
     }
     Ok(rounds)
 }
 
-type Taken = Rc<RefCell<Option<Result<Sample, Error>>>>;
+type SampleSlot = Rc<RefCell<Option<Result<Sample, Error>>>>;
 
 /// Returns a slot for a CPU time sample, and a callback that fills it. The callback is meant to run
 /// when the warm-up ends.
-fn sampling(watched: &[Watched]) -> (Taken, impl FnOnce() + use<>) {
-    let taken = Taken::default();
+fn sampling(watched: &[Watched]) -> (SampleSlot, impl FnOnce() + use<>) {
+    let taken = SampleSlot::default();
     let (for_load, watched) = (Rc::clone(&taken), watched.to_vec());
     let take = move || *for_load.borrow_mut() = Some(Sample::take(&watched));
     (taken, take)
@@ -70,11 +77,11 @@ fn sampling(watched: &[Watched]) -> (Taken, impl FnOnce() + use<>) {
 
 /// Builds a round's results from its measurements. Returns `None` if a signal arrived before the
 /// measured part began.
-fn of_load(
+fn build_round(
     mode: &str,
     request: &str,
-    measured: Measured,
-    sample: Taken,
+    measured: RoundResult,
+    sample: SampleSlot,
     watched: &[Watched],
 ) -> Option<Round> {
     let seconds = measured.lasted.as_secs_f64();
@@ -112,9 +119,9 @@ pub(super) struct Timed<T> {
 }
 
 impl<T> Timed<T> {
-    pub(super) fn new(story: &Allocate, target: T, request: &'static str) -> Self {
-        let rounds = (story.in_flight.len() + story.open_loop_per_second.len()) as u64;
-        let seconds = rounds * (u64::from(story.warm_up_seconds) + u64::from(story.seconds));
+    pub(super) fn new(scenario: &Allocate, target: T, request: &'static str) -> Self {
+        let rounds = (scenario.in_flight.len() + scenario.open_loop_per_second.len()) as u64;
+        let seconds = rounds * (u64::from(scenario.warm_up_seconds) + u64::from(scenario.seconds));
         Self {
             target,
             request,
@@ -122,10 +129,10 @@ impl<T> Timed<T> {
         }
     }
 
-    pub(super) fn report(&self, system: &str, story: &Allocate, rounds: Vec<Round>) -> Report {
+    pub(super) fn report(&self, system: &str, scenario: &Allocate, rounds: Vec<Round>) -> Report {
         let mut report = Report::new(
             system,
-            Scenario::Allocate(story.clone()),
+            Scenario::Allocate(scenario.clone()),
             rounds,
             self.monitor.finish(),
         );

@@ -301,14 +301,14 @@ impl Churn {
         let updates = self
             .deployments()
             .into_iter()
-            .filter_map(|one| one.rolling_update);
+            .filter_map(|deployment| deployment.rolling_update);
         let mut all: Vec<_> = updates
-            .map(|one| ("rolling_update", one.at_seconds, one.every_seconds))
+            .map(|update| ("rolling_update", update.at_seconds, update.every_seconds))
             .collect();
         all.extend(
             self.jobs
                 .iter()
-                .map(|one| ("jobs", one.at_seconds, one.every_seconds)),
+                .map(|jobs| ("jobs", jobs.at_seconds, jobs.every_seconds)),
         );
         for (key, drains) in [
             ("drain", &self.drain),
@@ -317,7 +317,7 @@ impl Churn {
             all.extend(
                 drains
                     .iter()
-                    .map(|one| (key, one.at_seconds, one.every_seconds)),
+                    .map(|drain| (key, drain.at_seconds, drain.every_seconds)),
             );
         }
         all

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::scenario::Churn;
 use crate::{Error, text_file};
-pub(crate) use trace::Stay;
+pub(crate) use trace::PodLifetime;
 use trace::Trace;
 
 /// The recorded pods that a scenario replays. Their times are stretched or compressed to fit the

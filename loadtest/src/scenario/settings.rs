@@ -59,7 +59,7 @@ fn put(table: &mut Table, path: &[&str], text: &str) -> Result<(), String> {
                     .map(value)
                     .collect(),
             ),
-            (Some(Value::Array(_)), one) if !one.is_array() => Value::Array(vec![one]),
+            (Some(Value::Array(_)), single) if !single.is_array() => Value::Array(vec![single]),
             (_, value) => value,
         };
         table.insert((*key).to_owned(), value);

@@ -4,9 +4,9 @@
 use berth_proto::v1::GetLoadTestStatusResponse;
 
 use super::ranges::{self, Ranges};
-use super::{Keep, Wanted};
+use super::{Keep, Requirements};
 use crate::Error;
-use crate::cluster::inventory::{Inventory, counted};
+use crate::cluster::inventory::{Inventory, count_with_noun};
 use crate::cluster::names;
 
 /// The servers' default cooling period before a released address is reused.
@@ -25,7 +25,7 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(
-        wanted: &Wanted<'_>,
+        wanted: &Requirements<'_>,
         found: &Inventory,
         has_tls: bool,
     ) -> Result<Self, Error> {
@@ -58,7 +58,7 @@ impl Plan {
             note = (!found.is_shared()).then(|| format!(
                 "Another run's subnets are in the way, so this run uses new ones of the sizes that it asks for: {}. \
                  `berth-loadtest clean` removes the old ones.",
-                listed(&subnets)
+                format_ranges(&subnets)
             ));
         }
         Ok(Self {
@@ -71,7 +71,7 @@ impl Plan {
     /// Returns a plan that uses the command's fixed names and the requested ranges. The objects of
     /// such a plan stay on the cluster after the run. Returns `None` if they would conflict with an
     /// earlier run's objects.
-    fn kept(wanted: &Wanted<'_>, found: &Inventory, subnets: &[Ranges]) -> Option<Self> {
+    fn kept(wanted: &Requirements<'_>, found: &Inventory, subnets: &[Ranges]) -> Option<Self> {
         let prefix = wanted.prefix;
         let plan = |note| Self {
             prefix: prefix.to_owned(),
@@ -88,7 +88,9 @@ impl Plan {
         } else {
             wanted.cooling_ms
         };
-        let has = earlier.iter().map(|row| (ranges::of(row), row.cooling_ms));
+        let has = earlier
+            .iter()
+            .map(|row| (ranges::from_vswitch(row), row.cooling_ms));
         let is_same = has.eq(subnets.iter().map(|subnet| (subnet.clone(), cooling_ms)));
         // Reuse an earlier run's subnets, such as those of `fill`, only if this run sends nothing
         // but ADDs. If it also reported pods to the servers, those pods could get the static
@@ -103,7 +105,12 @@ impl Plan {
 
     /// Describes the plan and its effects. The user must confirm this text if the cluster has other
     /// users.
-    pub(super) fn text(&self, wanted: &Wanted<'_>, found: &Inventory, leader: &str) -> String {
+    pub(super) fn text(
+        &self,
+        wanted: &Requirements<'_>,
+        found: &Inventory,
+        leader: &str,
+    ) -> String {
         let calls = wanted.calls.saturating_add(2 * u64::from(wanted.nodes));
         let history = history(&found.status.clone().unwrap_or_default(), calls);
         [
@@ -113,13 +120,13 @@ impl Plan {
             ),
             format!(
                 "Create {} and {}, named {}-*, and remove them afterwards.",
-                counted(self.subnets.len(), "subnet"),
-                counted(wanted.nodes as usize, "simulated node"),
+                count_with_noun(self.subnets.len(), "subnet"),
+                count_with_noun(wanted.nodes as usize, "simulated node"),
                 self.prefix
             ),
             format!(
                 "Use free ranges of the requested sizes: {}. Real nodes get no routes to them.",
-                listed(&self.subnets)
+                format_ranges(&self.subnets)
             ),
             format!("Send up to about {calls} changes. Real pods may start more slowly meanwhile."),
             history,
@@ -128,7 +135,7 @@ impl Plan {
     }
 }
 
-fn listed(subnets: &[Ranges]) -> String {
+fn format_ranges(subnets: &[Ranges]) -> String {
     ranges::text(&subnets.concat()).replace(',', ", ")
 }
 

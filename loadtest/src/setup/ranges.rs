@@ -51,7 +51,7 @@ pub(crate) fn parse(cidrs: &[String]) -> Result<Vec<Ranges>, Error> {
     Ok(all)
 }
 
-pub(super) fn of(row: &VSwitch) -> Ranges {
+pub(super) fn from_vswitch(row: &VSwitch) -> Ranges {
     [&row.ipv4_cidr, &row.ipv6_cidr]
         .iter()
         .filter_map(|text| text.parse().ok())
@@ -59,7 +59,7 @@ pub(super) fn of(row: &VSwitch) -> Ranges {
 }
 
 pub(super) fn taken(rows: &[VSwitch]) -> Vec<IpNet> {
-    rows.iter().flat_map(of).collect()
+    rows.iter().flat_map(from_vswitch).collect()
 }
 
 pub(super) fn text(ranges: &[IpNet]) -> String {
@@ -67,17 +67,17 @@ pub(super) fn text(ranges: &[IpNet]) -> String {
 }
 
 pub(super) fn are_free(ranges: &[IpNet], taken: &[IpNet]) -> bool {
-    let overlaps = |one: &IpNet| {
+    let overlaps = |range: &IpNet| {
         taken
             .iter()
-            .any(|other| one.contains(other) || other.contains(one))
+            .any(|other| range.contains(other) || other.contains(range))
     };
     !ranges.iter().any(overlaps)
 }
 
 /// Returns free ranges from `SPARE` with the same sizes as `like`, and adds them to `taken`.
 pub(super) fn spare(like: &[IpNet], taken: &mut Vec<IpNet>) -> Result<Ranges, Error> {
-    let one = |like: &IpNet| {
+    let find_spare = |like: &IpNet| {
         let within = SPARE[usize::from(like.addr().is_ipv6())];
         let found = first_free(within, like.prefix_len(), taken).ok_or_else(|| {
             Error::Refused(format!("{within} has no free range as large as {like}; use smaller cidrs, run `berth-loadtest clean`, or add --local"))
@@ -85,7 +85,7 @@ pub(super) fn spare(like: &[IpNet], taken: &mut Vec<IpNet>) -> Result<Ranges, Er
         taken.push(found);
         Ok(found)
     };
-    like.iter().map(one).collect()
+    like.iter().map(find_spare).collect()
 }
 
 fn first_free(within: IpNet, length: u8, taken: &[IpNet]) -> Option<IpNet> {

@@ -12,13 +12,13 @@ use futures::future::{join, join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::{Known, Storm, Word, differing};
+use super::{DeathNotice, KnownHolding, Storm, describe_mismatches};
 use crate::Error;
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::churn::pod::Pod;
 use crate::recorder::Recorder;
 use crate::report::Latency;
-use crate::setup::{self, Keep, Prepared, Wanted, failed};
+use crate::setup::{self, Keep, Prepared, Requirements, failed};
 
 /// The name prefix of this test's vSwitch, nodes and pods.
 const PREFIX: &str = "storm";
@@ -29,20 +29,20 @@ const CIDR: &str = "10.200.0.0/20";
 /// ADD must wait until the pod's old node is declared dead, and the deadline allows for that.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The number of concurrent ADDs while the initial pods are started.
-const STARTED_TOGETHER: usize = 128;
+const CONCURRENT_STARTS: usize = 128;
 /// How long to wait before declaring the nodes dead, so that all ADDs of the rescheduled pods have
 /// arrived and are waiting.
-const CALM: Duration = Duration::from_secs(1);
+const DECLARE_DEAD_AFTER: Duration = Duration::from_secs(1);
 /// The number of concurrent history queries. A server answers these with four low-priority readers.
 /// Any further query would only wait in the server's queue, while its deadline runs out.
-const ASKED_TOGETHER: usize = 4;
+const CONCURRENT_QUERIES: usize = 4;
 
 /// The simulated nodes and pods of the mass node failure test, and the record of their ADDs.
-pub(super) struct Cast {
+pub(super) struct Simulation {
     prepared: Prepared,
     /// Each node's own client, keyed by node name.
     clients: BTreeMap<String, Client>,
-    book: RefCell<Book>,
+    book: RefCell<AddressBook>,
     /// Maps each sandbox to its addresses and the wall-clock time at which its ADD was answered.
     given: RefCell<HashMap<String, (Vec<String>, u64)>>,
     recorder: RefCell<Recorder>,
@@ -50,10 +50,10 @@ pub(super) struct Cast {
 
 // === impl Cast ===
 
-impl Cast {
+impl Simulation {
     pub(super) async fn prepare(plan: &Storm) -> Result<Self, Error> {
         let pods = (0..u64::from(plan.pods)).map(|index| pod(0, index, index, "").fact(false));
-        let wanted = Wanted {
+        let wanted = Requirements {
             prefix: PREFIX,
             cidrs: &[CIDR.to_owned()],
             nodes: plan.nodes,
@@ -94,9 +94,9 @@ impl Cast {
 
     /// Sends an ADD for each pod, and returns once all of them have been answered.
     pub(super) async fn start(&self, pods: &[Pod]) {
-        let come = pods.iter().map(|pod| self.come(pod));
+        let come = pods.iter().map(|pod| self.add_pod(pod));
         stream::iter(come)
-            .buffer_unordered(STARTED_TOGETHER)
+            .buffer_unordered(CONCURRENT_STARTS)
             .for_each(|_| async {})
             .await;
     }
@@ -127,20 +127,22 @@ impl Cast {
             .iter()
             .map(|pod| (pod.name.as_str(), pod.node.as_str()))
             .collect();
-        let coming = join_all(moved.iter().map(|pod| self.come(pod)));
+        let coming = join_all(moved.iter().map(|pod| self.add_pod(pod)));
         let dead = &self.prepared.nodes[..plan.dying as usize];
-        let said = async {
-            sleep(CALM).await;
-            let words = dead.iter().map(|node| self.say(&node.name, pods, plan));
-            let said: Vec<(&str, Instant)> = try_join_all(words).await?;
-            Ok::<_, Error>(said.into_iter().collect::<HashMap<&str, Instant>>())
+        let declared = async {
+            sleep(DECLARE_DEAD_AFTER).await;
+            let notices = dead
+                .iter()
+                .map(|node| self.declare_dead(&node.name, pods, plan));
+            let declared: Vec<(&str, Instant)> = try_join_all(notices).await?;
+            Ok::<_, Error>(declared.into_iter().collect::<HashMap<&str, Instant>>())
         };
-        let (came, said) = join(coming, said).await;
+        let (came, said) = join(coming, declared).await;
         let said = said?;
         for (pod, at) in moved.iter().zip(came) {
-            let word = said.get(old_node[pod.name.as_str()]);
-            if let (Some(at), Some(word)) = (at, word) {
-                let took = at.duration_since(*word);
+            let declared_at = said.get(old_node[pod.name.as_str()]);
+            if let (Some(at), Some(declared_at)) = (at, declared_at) {
+                let took = at.duration_since(*declared_at);
                 self.recorder.borrow_mut().succeeded(took);
             }
         }
@@ -149,21 +151,21 @@ impl Cast {
 
     /// Declares the node dead to the servers, and returns the time at which it did so. From then
     /// on, the tester treats the node's sandboxes as released.
-    async fn say<'a>(
+    async fn declare_dead<'a>(
         &self,
         node: &'a str,
         pods: &[Pod],
         plan: &Storm,
     ) -> Result<(&'a str, Instant), Error> {
         let on_it = pods.iter().filter(|pod| pod.node == node);
-        for pod in on_it.filter(|_| !plan.is_word_wrong) {
+        for pod in on_it.filter(|_| !plan.is_notice_wrong) {
             let mut book = self.book.borrow_mut();
-            book.releasing(&pod.container_id);
-            book.released(&pod.container_id);
+            book.record_del_sent(&pod.container_id);
+            book.record_del_done(&pod.container_id);
         }
         let at = Instant::now();
-        match plan.word {
-            Word::Removed => {
+        match plan.notice {
+            DeathNotice::Removed => {
                 let request = RemoveNodeRequest {
                     change: Some(Change {
                         reason: "load test: the node is dead".to_owned(),
@@ -175,7 +177,7 @@ impl Cast {
                 let removed = self.clients[node].remove_node(request).await;
                 removed.map_err(|source| failed(format!("remove node {node}"), source))?;
             }
-            Word::OutOfService => self.prepared.report(|| {
+            DeathNotice::OutOfService => self.prepared.report(|| {
                 Report::Node(NodeFact {
                     name: node.to_owned(),
                     out_of_service: true,
@@ -187,7 +189,7 @@ impl Cast {
     }
 
     /// Sends the pod's ADD. Returns the time of the answer, or `None` if the ADD failed.
-    async fn come(&self, pod: &Pod) -> Option<Instant> {
+    async fn add_pod(&self, pod: &Pod) -> Option<Instant> {
         self.prepared.report(|| pod.fact(false));
         let request = pod.allocate(&self.prepared.cluster);
         match self.clients[&pod.node].allocate(request).await {
@@ -197,14 +199,14 @@ impl Cast {
                 let addresses: Vec<String> = addresses.map(|given| given.address).collect();
                 let (name, holder) = (&pod.name, &pod.container_id);
                 let mut book = self.book.borrow_mut();
-                book.acquired_static(name, holder, &addresses);
+                book.record_static_add(name, holder, &addresses);
                 let given = (addresses, setup::now_ms());
                 self.given.borrow_mut().insert(holder.clone(), given);
                 Some(at)
             }
             Err(error) => {
                 self.recorder.borrow_mut().failed(&error.to_string());
-                self.book.borrow_mut().unknown(&pod.container_id);
+                self.book.borrow_mut().mark_doubtful(&pod.container_id);
                 None
             }
         }
@@ -212,42 +214,45 @@ impl Cast {
 
     /// Returns, for each address of these pods, a time at which the pod's sandbox definitely held
     /// it. That is the time at which its ADD was answered.
-    pub(super) fn known(&self, pods: &[Pod]) -> Vec<Known> {
+    pub(super) fn known_holdings(&self, pods: &[Pod]) -> Vec<KnownHolding> {
         let given = self.given.borrow();
-        let of = |pod: &Pod| {
+        let holdings_of = |pod: &Pod| {
             let (addresses, at_wall_ms) = given.get(&pod.container_id).cloned().unwrap_or_default();
             let holder = pod.container_id.clone();
-            let known = move |address| Known {
+            let known = move |address| KnownHolding {
                 address,
                 at_wall_ms,
                 holder: holder.clone(),
             };
             addresses.into_iter().map(known)
         };
-        pods.iter().flat_map(of).collect()
+        pods.iter().flat_map(holdings_of).collect()
     }
 
     /// Checks the ledger's history against the clients' records. For each entry of `known`, it asks
     /// who held the address at that time. Returns a description of each answer that differs.
-    pub(super) async fn differing(&self, known: &[Known]) -> Result<Vec<String>, Error> {
-        let ask = |known: &Known| {
+    pub(super) async fn find_history_faults(
+        &self,
+        known: &[KnownHolding],
+    ) -> Result<Vec<String>, Error> {
+        let ask = |known: &KnownHolding| {
             let request = WhoHasRequest {
                 address: known.address.clone(),
                 at_wall_ms: known.at_wall_ms,
                 stale: false,
             };
             async {
-                let told = self.prepared.client.who_has(request).await;
-                let told = told.map_err(|source| failed("query the history", source))?;
-                let key = told.allocation.and_then(|held| held.attachment);
+                let answer = self.prepared.client.who_has(request).await;
+                let answer = answer.map_err(|source| failed("query the history", source))?;
+                let key = answer.allocation.and_then(|held| held.attachment);
                 Ok::<_, Error>(key.map(|key| key.container_id))
             }
         };
-        let told: Vec<Option<String>> = stream::iter(known.iter().map(ask))
-            .buffered(ASKED_TOGETHER)
+        let answers: Vec<Option<String>> = stream::iter(known.iter().map(ask))
+            .buffered(CONCURRENT_QUERIES)
             .try_collect()
             .await?;
-        Ok(differing(known, &told))
+        Ok(describe_mismatches(known, &answers))
     }
 
     pub(super) fn client(&self) -> &Client {
@@ -255,11 +260,11 @@ impl Cast {
     }
 
     /// Returns the prefix that all container ids of this run share.
-    pub(super) fn ids(&self) -> String {
-        self.prepared.ids()
+    pub(super) fn container_id_prefix(&self) -> String {
+        self.prepared.container_id_prefix()
     }
 
-    pub(super) fn book(&self) -> Ref<'_, Book> {
+    pub(super) fn book(&self) -> Ref<'_, AddressBook> {
         self.book.borrow()
     }
 

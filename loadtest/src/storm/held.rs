@@ -4,7 +4,7 @@
 /// A time at which a sandbox definitely held an address, because its ADD had been answered and it
 /// had not been released.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct KnownHolding {
     pub address: String,
     /// The wall-clock time, in milliseconds since the Unix epoch.
     pub at_wall_ms: u64,
@@ -12,33 +12,33 @@ pub struct Known {
     pub holder: String,
 }
 
-/// Describes each case in which the history contradicts `known`. For each entry of `known`, `told`
+/// Describes each case in which the history contradicts `known`. For each entry of `known`, `answers`
 /// has the sandbox that held the address according to the history, or `None` if no sandbox did.
-pub fn differing(known: &[Known], told: &[Option<String>]) -> Vec<String> {
-    let pairs = known.iter().zip(told);
-    let differ = pairs.filter(|(known, told)| told.as_ref() != Some(&known.holder));
-    let faults = differ.map(|(known, told)| {
-        let Known {
+pub fn describe_mismatches(known: &[KnownHolding], answers: &[Option<String>]) -> Vec<String> {
+    let pairs = known.iter().zip(answers);
+    let differ = pairs.filter(|(known, answers)| answers.as_ref() != Some(&known.holder));
+    let faults = differ.map(|(known, answers)| {
+        let KnownHolding {
             address,
             at_wall_ms,
             holder,
         } = known;
-        let told = told.as_deref().unwrap_or("nobody");
+        let answers = answers.as_deref().unwrap_or("nobody");
         format!(
-            "at Unix time {at_wall_ms} ms, {holder} had {address}, but the history shows {told}"
+            "at Unix time {at_wall_ms} ms, {holder} had {address}, but the history shows {answers}"
         )
     });
-    let missing = known.len().abs_diff(told.len());
+    let missing = known.len().abs_diff(answers.len());
     let unasked = (missing > 0).then(|| format!("{missing} history queries have no result"));
     faults.chain(unasked).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Known, differing};
+    use super::{KnownHolding, describe_mismatches};
 
-    fn known(holder: &str) -> Known {
-        Known {
+    fn known(holder: &str) -> KnownHolding {
+        KnownHolding {
             address: "10.0.0.1".to_owned(),
             at_wall_ms: 1_000,
             holder: holder.to_owned(),
@@ -50,7 +50,7 @@ mod tests {
     fn the_same_holders_do_not_differ() {
         let told = ["a", "b"].map(|holder| Some(holder.to_owned()));
         assert_eq!(
-            differing(&[known("a"), known("b")], &told),
+            describe_mismatches(&[known("a"), known("b")], &told),
             Vec::<String>::new()
         );
     }
@@ -58,9 +58,9 @@ mod tests {
     /// Promise (negative control): another holder, none, and a moment that was not asked about are each found.
     #[test]
     fn each_difference_is_found() {
-        let other = differing(&[known("a")], &[Some("b".to_owned())]);
+        let other = describe_mismatches(&[known("a")], &[Some("b".to_owned())]);
         assert!(other[0].contains("a had 10.0.0.1, but the history shows b"));
-        assert!(differing(&[known("a")], &[None])[0].contains("nobody"));
-        assert_eq!(differing(&[known("a")], &[]).len(), 1);
+        assert!(describe_mismatches(&[known("a")], &[None])[0].contains("nobody"));
+        assert_eq!(describe_mismatches(&[known("a")], &[]).len(), 1);
     }
 }

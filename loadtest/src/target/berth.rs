@@ -11,7 +11,7 @@ use prost::Message;
 
 use super::Target;
 use crate::Error;
-use crate::book::Book;
+use crate::book::AddressBook;
 use crate::random::mix;
 use crate::setup::{self, Prepared};
 
@@ -50,14 +50,14 @@ impl BerthAdd {
         })
     }
 
-    /// Checks the answers so far for duplicate addresses, and returns them as a [`Book`]. This
+    /// Checks the answers so far for duplicate addresses, and returns them as a [`AddressBook`]. This
     /// target never releases an address, so the check can be done after the load is over. That
     /// keeps it from slowing the load down.
-    pub(crate) fn into_book(self) -> Book {
-        let mut book = Book::without_releases();
+    pub(crate) fn into_book(self) -> AddressBook {
+        let mut book = AddressBook::without_releases();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         for (number, addresses) in answers.drain(..) {
-            book.acquired(&container_id(self.prepared.run, number), &addresses);
+            book.record_add(&container_id(self.prepared.run, number), &addresses);
         }
         book
     }

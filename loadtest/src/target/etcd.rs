@@ -31,10 +31,10 @@ const ELECTED_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(crate) struct EtcdCreate {
     channel: Channel,
-    about: Arc<About>,
+    about: Arc<EtcdInfo>,
 }
 
-struct About {
+struct EtcdInfo {
     run: u64,
     version: String,
     term: u64,
@@ -51,7 +51,7 @@ impl EtcdCreate {
             match leader(endpoints, pem.as_deref()).await {
                 Ok((channel, status)) => {
                     let members = endpoints.len();
-                    let about = Arc::new(About {
+                    let about = Arc::new(EtcdInfo {
                         run,
                         version: status.version,
                         term: status.raft_term,

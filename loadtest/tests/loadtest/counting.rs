@@ -1,7 +1,7 @@
 //! Runs whole scenarios against a fake that is honest, and against fakes that are wrong in one way each: a load test that
 //! cannot see a fault proves nothing.
 
-use berth_loadtest::fill::{Fill, Filled, fill};
+use berth_loadtest::fill::{Fill, FillReport, fill};
 use berth_loadtest::report::{Correctness, Report};
 use berth_loadtest::scenario::{Amount, Scenario};
 use berth_loadtest::{Cluster, Plan, System, Watched, run};
@@ -53,7 +53,7 @@ fn correctness(report: &Report) -> &Correctness {
 #[test]
 fn an_honest_system_is_correct() {
     let report = load(Fault::None, allocate(&[1, 8]));
-    assert!(report.holds(), "{}", report.table());
+    assert!(report.has_passed(), "{}", report.table());
     assert_eq!(report.rounds.len(), 3);
     assert!(
         (220..=280).contains(&report.payload_bytes),
@@ -83,7 +83,7 @@ fn an_honest_system_is_correct() {
 #[test]
 fn an_honest_churn_is_correct() {
     let report = load(Fault::None, churn());
-    assert!(report.holds(), "{}", report.table());
+    assert!(report.has_passed(), "{}", report.table());
     let counts = &correctness(&report).counts;
     assert!(
         counts.releases > 0 && counts.statics_recreated > 0,
@@ -99,7 +99,7 @@ fn an_honest_churn_is_correct() {
 #[test]
 fn duplicates_are_found() {
     let report = load(Fault::Twice, allocate(&[]));
-    assert!(!report.holds());
+    assert!(!report.has_passed());
     assert!(correctness(&report).counts.duplicates > 0);
     assert!(report.table().contains("WRONG"));
 }
@@ -109,7 +109,7 @@ fn duplicates_are_found() {
 fn losses_are_found() {
     let report = load(Fault::Forgets, allocate(&[]));
     let audit = &correctness(&report).audit;
-    assert!(!report.holds() && audit.lost > 0, "{audit:?}");
+    assert!(!report.has_passed() && audit.lost > 0, "{audit:?}");
 }
 
 /// Promise (negative control): static pods that come back with other addresses are found.
@@ -118,7 +118,7 @@ fn moved_statics_are_found() {
     let report = load(Fault::MovesStatics, churn());
     let counts = &correctness(&report).counts;
     assert!(
-        !report.holds() && counts.statics_kept < counts.statics_recreated,
+        !report.has_passed() && counts.statics_kept < counts.statics_recreated,
         "{counts:?}"
     );
 }
@@ -128,10 +128,10 @@ fn moved_statics_are_found() {
 fn what_is_left_over_is_found() {
     let report = load(Fault::KeepsReleased, churn());
     let audit = &correctness(&report).audit;
-    assert!(!report.holds() && audit.left_over > 0, "{audit:?}");
+    assert!(!report.has_passed() && audit.left_over > 0, "{audit:?}");
 }
 
-fn filled(fault: Fault) -> Filled {
+fn filled(fault: Fault) -> FillReport {
     let plan = Fill {
         cluster: Cluster::at([Fake::start(fault).endpoint]),
         allocations: 1_500,
@@ -145,9 +145,9 @@ fn filled(fault: Fault) -> Filled {
 fn filling_is_counted() {
     let good = filled(Fault::None);
     assert_eq!(
-        (good.allocations, good.nodes, good.holds()),
+        (good.allocations, good.nodes, good.passed()),
         (1_500, 8, true)
     );
     let wrong = filled(Fault::Twice);
-    assert!(wrong.duplicates > 0 && !wrong.holds(), "{}", wrong.line());
+    assert!(wrong.duplicates > 0 && !wrong.passed(), "{}", wrong.line());
 }

@@ -2,13 +2,13 @@
 
 use std::process::{Command, Stdio};
 
-use berth_loadtest::plugins::resident::{VERB, Weight};
+use berth_loadtest::plugins::resident::{ProcessUsage, SUBCOMMAND};
 
 const MIB: u64 = 1024 * 1024;
 
-fn weight(script: &str) -> Weight {
+fn weight(script: &str) -> ProcessUsage {
     let mut command = Command::new(env!("CARGO_BIN_EXE_berth-loadtest"));
-    command.args([VERB, "sh", "-c", script]);
+    command.args([SUBCOMMAND, "sh", "-c", script]);
     let output = command.stdin(Stdio::null()).output().expect("it runs");
     assert!(output.status.success(), "{output:?}");
     serde_json::from_slice(&output.stdout).expect("a weight")

@@ -14,9 +14,9 @@ impl ServiceGenerator for Stubs {
         let module = String::from_iter(name.char_indices().map(word)).to_lowercase();
         let full_name = format!("{}.{}", service.package, service.proto_name);
         let methods = |write: fn(&Method, &str) -> String| -> String {
-            let one =
+            let item =
                 |method: &Method| write(method, &format!("/{full_name}/{}", method.proto_name));
-            service.methods.iter().map(one).collect()
+            service.methods.iter().map(item).collect()
         };
         out.push_str(
             &MODULES

@@ -25,7 +25,7 @@ struct Queue<A: Actor>(actix::Addr<Shell<A>>);
 pub(crate) fn spawn<A: Actor>(actor: A, capacity: usize, clock: Arc<dyn Clock>) -> Address<A> {
     let context = actix::Context::<Shell<A>>::new();
     let core = Core::new(Box::new(Queue(context.address())), capacity);
-    let address = Address::of(&core);
+    let address = Address::from_core(&core);
     let body = Box::new(Body::new(actor, core, clock));
     context.run(Shell { body, armed: None });
     address
@@ -36,7 +36,7 @@ pub(crate) fn spawn<A: Actor>(actor: A, capacity: usize, clock: Arc<dyn Clock>) 
 impl<A: Actor> Shell<A> {
     /// Stops the actix actor if our actor has stopped, and otherwise arms the actix timer for the
     /// next due time. Called after every message and timer.
-    fn settle(&mut self, context: &mut actix::Context<Self>) {
+    fn stop_or_arm_timer(&mut self, context: &mut actix::Context<Self>) {
         if self.body.is_stopped() {
             context.stop();
             return;
@@ -57,7 +57,7 @@ impl<A: Actor> Shell<A> {
     fn wake(&mut self, context: &mut actix::Context<Self>) {
         self.armed = None;
         self.body.run_due(Instant::now());
-        self.settle(context);
+        self.stop_or_arm_timer(context);
     }
 }
 
@@ -66,7 +66,7 @@ impl<A: Actor> actix::Actor for Shell<A> {
 
     fn started(&mut self, context: &mut Self::Context) {
         self.body.start();
-        self.settle(context);
+        self.stop_or_arm_timer(context);
     }
 }
 
@@ -79,7 +79,7 @@ impl<A: Actor> actix::Handler<Work<A>> for Shell<A> {
 
     fn handle(&mut self, work: Work<A>, context: &mut Self::Context) {
         self.body.run(work.0);
-        self.settle(context);
+        self.stop_or_arm_timer(context);
     }
 }
 

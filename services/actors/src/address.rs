@@ -81,11 +81,11 @@ impl<A: Actor> Core<A> {
     }
 
     /// Records that a message has left the mailbox, which makes room for another.
-    pub(crate) fn taken(&self) {
+    pub(crate) fn record_dequeued(&self) {
         self.waiting.fetch_sub(1, Ordering::AcqRel);
     }
 
-    fn reserve(&self) -> bool {
+    fn try_reserve_slot(&self) -> bool {
         let one_more = |waiting| (waiting < self.capacity).then_some(waiting + 1);
         let order = Ordering::AcqRel;
         self.waiting
@@ -102,7 +102,7 @@ impl<A: Actor> Core<A> {
 // === impl Address ===
 
 impl<A: Actor> Address<A> {
-    pub(crate) fn of(core: &Arc<Core<A>>) -> Self {
+    pub(crate) fn from_core(core: &Arc<Core<A>>) -> Self {
         core.addresses.fetch_add(1, Ordering::AcqRel);
         let core = Arc::clone(core);
         Self { core }
@@ -116,7 +116,7 @@ impl<A: Actor> Address<A> {
         if !self.core.mailbox.is_open() {
             return Err(Undelivered::Closed(message));
         }
-        if !self.core.reserve() {
+        if !self.core.try_reserve_slot() {
             return Err(Undelivered::Busy(message));
         }
         self.core
@@ -189,7 +189,7 @@ impl<A: Handler<M>, M: Send + 'static> Recipient<M> for Address<A> {
 
 impl<A: Actor> Clone for Address<A> {
     fn clone(&self) -> Self {
-        Self::of(&self.core)
+        Self::from_core(&self.core)
     }
 }
 

@@ -32,7 +32,7 @@ impl<A: Actor> Body<A> {
 
     /// Handles one message, or drops it if the actor has stopped.
     pub(crate) fn run(&mut self, job: Job<A>) {
-        self.core.taken();
+        self.core.record_dequeued();
         if !self.is_stopped() {
             job(&mut self.actor, &mut self.context);
         }

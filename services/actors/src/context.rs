@@ -52,7 +52,7 @@ impl<A: Actor> Context<A> {
     /// Returns the actor's own address. An actor normally ends when its last address is dropped.
     /// That never happens if the actor stores this address, so it must then be stopped explicitly.
     pub fn address(&self) -> Address<A> {
-        Address::of(&self.core)
+        Address::from_core(&self.core)
     }
 
     /// Runs `alarm` on this actor after `after_ms` milliseconds. Timers are cheap, so any number of

@@ -13,7 +13,7 @@ pub struct OneTimer {
 
 impl OneTimer {
     /// Runs `alarm` at the time `at_ms` on the actor's clock. Does nothing if the timer is already
-    /// set for that time or an earlier one. The alarm must call [`OneTimer::rang`] first.
+    /// set for that time or an earlier one. The alarm must call [`OneTimer::mark_fired`] first.
     pub fn at<A: Actor>(
         &mut self,
         at_ms: u64,
@@ -31,7 +31,7 @@ impl OneTimer {
     }
 
     /// Records that the timer has fired, so that it can be set again.
-    pub fn rang(&mut self) {
+    pub fn mark_fired(&mut self) {
         self.pending = None;
     }
 }

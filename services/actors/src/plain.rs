@@ -14,7 +14,7 @@ struct Queue<A: Actor>(mpsc::UnboundedSender<Job<A>>);
 pub(crate) fn spawn<A: Actor>(actor: A, capacity: usize, clock: Arc<dyn Clock>) -> Address<A> {
     let (sender, inbox) = mpsc::unbounded_channel();
     let core = Core::new(Box::new(Queue(sender)), capacity);
-    let address = Address::of(&core);
+    let address = Address::from_core(&core);
     tokio::task::spawn_local(run(Body::new(actor, core, clock), inbox));
     address
 }

@@ -81,14 +81,14 @@ impl Family {
     /// Returns the family of `address`, treating an IPv4-mapped IPv6 address such as
     /// `::ffff:10.0.3.7` as IPv4. Cluster versions 1 to 4 accepted such addresses, so the data that
     /// they stored may still contain some.
-    pub fn counted(address: IpAddr) -> Self {
+    pub fn of_canonical(address: IpAddr) -> Self {
         Self::of(address.to_canonical())
     }
 }
 
 /// Returns true if `addresses` contains `address`. An IPv4 address and its IPv4-mapped IPv6 form
 /// count as equal.
-pub fn lists(addresses: &[IpAddr], address: IpAddr) -> bool {
+pub fn contains_address(addresses: &[IpAddr], address: IpAddr) -> bool {
     let same = |own: &IpAddr| own.to_canonical() == address.to_canonical();
     addresses.iter().any(same)
 }

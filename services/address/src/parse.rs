@@ -57,13 +57,13 @@ pub enum Error {
 /// Parses a single IP address. A prefix length, a port, an IPv6 zone, brackets and surrounding
 /// whitespace are accepted and discarded.
 pub fn address(text: &str) -> Result<IpAddr, Error> {
-    let no_address = || Error::Address(clipped(text));
-    let (host, length) = apart(text).ok_or_else(no_address)?;
-    let written = host_of(host, text)?;
+    let no_address = || Error::Address(truncate_for_message(text));
+    let (host, length) = split_host_and_prefix(text).ok_or_else(no_address)?;
+    let written = parse_host(host, text)?;
     if let Some(length) = length {
         let length = prefix_length(written, length).ok_or_else(no_address)?;
-        if joined(written, length).is_some_and(is_whole_network) {
-            return Err(Error::WholeNetwork(clipped(text)));
+        if build_network(written, length).is_some_and(is_whole_network) {
+            return Err(Error::WholeNetwork(truncate_for_message(text)));
         }
     }
     Ok(written.to_canonical())
@@ -94,22 +94,22 @@ pub fn addresses<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<IpA
 /// Parses a network with a prefix length or a netmask. Host bits are preserved, so that the caller
 /// can decide how to handle them.
 pub fn network(text: &str) -> Result<IpNet, Error> {
-    let no_network = || Error::Network(clipped(text));
+    let no_network = || Error::Network(truncate_for_message(text));
     let by_space = || {
         let (host, mask) = trimmed(text).split_once(char::is_whitespace)?;
         Some((host, Some(mask)))
     };
-    let (host, length) = match apart(text) {
+    let (host, length) = match split_host_and_prefix(text) {
         Some((host, None)) => by_space().unwrap_or((host, None)),
         apart => apart.ok_or_else(no_network)?,
     };
-    let written = host_of(host, text).map_err(|error| match error {
+    let written = parse_host(host, text).map_err(|error| match error {
         Error::Address(_) => no_network(),
         other => other,
     })?;
-    let length = length.ok_or_else(|| Error::NoLength(clipped(text)))?;
+    let length = length.ok_or_else(|| Error::NoLength(truncate_for_message(text)))?;
     let length = prefix_length(written, length).ok_or_else(no_network)?;
-    joined(written, length).ok_or_else(no_network)
+    build_network(written, length).ok_or_else(no_network)
 }
 
 /// Parses a non-empty, comma-separated list of addresses, ranges and networks. A range is written
@@ -121,24 +121,24 @@ pub fn ranges(text: &str) -> Result<Vec<AddressRange>, Error> {
 fn range(text: &str) -> Result<AddressRange, Error> {
     if let Some((first, last)) = text.split_once(DASHES) {
         let first = address(first)?;
-        let last = match last_of(first, trimmed(last)) {
+        let last = match expand_range_end(first, trimmed(last)) {
             Some(last) => last,
             None => address(last)?,
         };
         let runs_upwards = first.is_ipv4() == last.is_ipv4() && first <= last;
         let range = runs_upwards.then_some(AddressRange { first, last });
-        return range.ok_or_else(|| Error::Range(clipped(text)));
+        return range.ok_or_else(|| Error::Range(truncate_for_message(text)));
     }
     if !text.contains('/') {
-        return address(text).map(|one| AddressRange {
-            first: one,
-            last: one,
+        return address(text).map(|single| AddressRange {
+            first: single,
+            last: single,
         });
     }
     let network = network(text)?;
     if network.trunc() != network {
         return Err(Error::HostBits {
-            text: clipped(text),
+            text: truncate_for_message(text),
             network: network.trunc(),
         });
     }
@@ -151,7 +151,7 @@ fn range(text: &str) -> Result<AddressRange, Error> {
 /// Expands the abbreviated end of a range by replacing the last component of `first`. For example,
 /// "20" gives 10.0.3.20 after 10.0.3.9, and fd00::20 after fd00::9. Returns `None` if `end` is not
 /// such an abbreviation.
-fn last_of(first: IpAddr, end: &str) -> Option<IpAddr> {
+fn expand_range_end(first: IpAddr, end: &str) -> Option<IpAddr> {
     match first {
         IpAddr::V4(first) => {
             let [a, b, c, _] = first.octets();
@@ -174,13 +174,13 @@ fn last_of(first: IpAddr, end: &str) -> Option<IpAddr> {
 fn items(text: &str) -> Result<impl Iterator<Item = &str>, Error> {
     let items = || text.split([',', ';', '\n']).map(trimmed);
     match items().all(str::is_empty) {
-        true => Err(Error::Address(clipped(text))),
+        true => Err(Error::Address(truncate_for_message(text))),
         false => Ok(items().filter(|item| !item.is_empty())),
     }
 }
 
 /// Truncates `text` so that it can be quoted in an error message.
-fn clipped(text: &str) -> String {
+fn truncate_for_message(text: &str) -> String {
     /// The maximum number of input characters to quote in an error message.
     const CHARS_MAX: usize = 60;
     match text.char_indices().nth(CHARS_MAX) {
@@ -197,7 +197,7 @@ fn trimmed(text: &str) -> &str {
 
 /// Splits `text` into an address and an optional prefix length, and discards any port. Accepts
 /// forms such as "10.0.3.7/24", "[fd00::7]/64", "[fd00::7/64]", "[fd00::7]:443" and "10.0.3.7:443".
-fn apart(text: &str) -> Option<(&str, Option<&str>)> {
+fn split_host_and_prefix(text: &str) -> Option<(&str, Option<&str>)> {
     let text = trimmed(text);
     let by_slash = |text| match str::split_once(text, '/') {
         Some((host, length)) => (host, Some(length)),
@@ -226,7 +226,7 @@ fn is_port(text: &str) -> bool {
 ///
 /// An IPv4-mapped address is returned in its IPv6 form. The caller needs that form to interpret a
 /// prefix length, as in "::ffff:10.0.3.0/120".
-fn host_of(host: &str, text: &str) -> Result<IpAddr, Error> {
+fn parse_host(host: &str, text: &str) -> Result<IpAddr, Error> {
     let host = trimmed(host);
     if let Ok(address) = host.parse() {
         return Ok(address);
@@ -242,8 +242,8 @@ fn host_of(host: &str, text: &str) -> Result<IpAddr, Error> {
     let dotted = host.rsplit(':').next().unwrap_or(host).split('.');
     let has_zero = |part: &str| part.len() > 1 && part.starts_with('0') && digits(part).is_some();
     match dotted.clone().count() == 4 && dotted.clone().any(has_zero) {
-        true => Err(Error::LeadingZero(clipped(text))),
-        false => Err(Error::Address(clipped(text))),
+        true => Err(Error::LeadingZero(truncate_for_message(text))),
+        false => Err(Error::Address(truncate_for_message(text))),
     }
 }
 
@@ -259,13 +259,13 @@ fn prefix_length(address: IpAddr, text: &str) -> Option<u8> {
     let length = ipnet::ip_mask_to_prefix(mask).ok()?;
     match (address.is_ipv4(), mask.is_ipv4()) {
         (false, true) if address.to_canonical().is_ipv4() => Some(96 + length),
-        (ours, masks) => (ours == masks).then_some(length),
+        (address_is_v4, mask_is_v4) => (address_is_v4 == mask_is_v4).then_some(length),
     }
 }
 
 /// Builds a network from an address and a prefix length. An IPv4-mapped IPv6 address gives an IPv4
 /// network, so the 96 bits of the mapping prefix are subtracted from the length.
-fn joined(written: IpAddr, length: u8) -> Option<IpNet> {
+fn build_network(written: IpAddr, length: u8) -> Option<IpNet> {
     let address = written.to_canonical();
     let length = match written.is_ipv4() == address.is_ipv4() {
         true => length,

@@ -9,7 +9,9 @@ pub fn merge(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     let mut merged: Vec<AddressRange> = Vec::with_capacity(ranges.len());
     for range in ranges {
         match merged.last_mut() {
-            Some(before) if before.reaches(&range) => before.last = before.last.max(range.last),
+            Some(before) if before.overlaps_or_adjoins(&range) => {
+                before.last = before.last.max(range.last)
+            }
             _ => merged.push(range),
         }
     }
@@ -34,8 +36,8 @@ pub fn without(ranges: Vec<AddressRange>, removed: &[AddressRange]) -> Vec<Addre
             let Some(first) = rest.map(|rest| number(rest.first)) else {
                 break;
             };
-            left.extend((first < start).then(|| AddressRange::of(first, start - 1)));
-            rest = (end < last).then(|| AddressRange::of(end + 1, last));
+            left.extend((first < start).then(|| AddressRange::from_numbers(first, start - 1)));
+            rest = (end < last).then(|| AddressRange::from_numbers(end + 1, last));
         }
         left.extend(rest);
     }
@@ -62,7 +64,7 @@ impl AddressRange {
 
     /// Creates a range from the numeric values of its first and last address. Both must belong to
     /// the same family.
-    pub fn of(first: u128, last: u128) -> Self {
+    pub fn from_numbers(first: u128, last: u128) -> Self {
         Self {
             first: address(first),
             last: address(last),
@@ -85,7 +87,7 @@ impl AddressRange {
 
     /// Returns true if `next` overlaps this range or directly follows it. `next` must not start
     /// before this range.
-    fn reaches(&self, next: &Self) -> bool {
+    fn overlaps_or_adjoins(&self, next: &Self) -> bool {
         self.first.is_ipv4() == next.first.is_ipv4()
             && number(next.first) <= number(self.last).saturating_add(1)
     }

@@ -69,23 +69,24 @@ impl Subnet {
     /// - Routed IPv6: the subnet-router anycast address (RFC 4291 §2.6.1) and the gateway. A /127
     ///   or /128 has no anycast address (RFC 6164).
     /// - VPC, in both families: the first address and the last three. See also
-    ///   [`Self::kept_by_the_cloud`].
+    ///   [`Self::reserved_by_cloud`].
     pub fn excluded_by_rule(&self, kind: NetworkKind) -> Vec<AddressRange> {
         let (first, last) = self.span();
-        let one = |number| AddressRange::of(number, number);
+        let single = |number| AddressRange::from_numbers(number, number);
         match (kind, self.cidr) {
             (NetworkKind::Vpc, _) => vec![
-                one(first),
-                AddressRange::of(last.saturating_sub(VPC_LAST - 1), last),
+                single(first),
+                AddressRange::from_numbers(last.saturating_sub(VPC_LAST - 1), last),
             ],
             (NetworkKind::Routed, IpNet::V4(net)) => {
-                let ends = [first, last].map(one).into_iter();
+                let ends = [first, last].map(single).into_iter();
                 let ends = ends.filter(|_| net.prefix_len() < 31);
-                ends.chain(self.gateway.map(|at| one(number(at)))).collect()
+                ends.chain(self.gateway.map(|at| single(number(at))))
+                    .collect()
             }
             (NetworkKind::Routed, IpNet::V6(net)) => {
-                let anycast = Some(one(first)).filter(|_| net.prefix_len() < 127);
-                let gateway = self.gateway.map(|at| one(number(at)));
+                let anycast = Some(single(first)).filter(|_| net.prefix_len() < 127);
+                let gateway = self.gateway.map(|at| single(number(at)));
                 anycast.into_iter().chain(gateway).collect()
             }
         }
@@ -97,11 +98,11 @@ impl Subnet {
     ///
     /// Returns `None` unless this is an IPv6 subnet in a VPC. Also returns `None` if the subnet is
     /// so small that no address would be left, which does not happen in a real cloud.
-    pub fn kept_by_the_cloud(&self, kind: NetworkKind) -> Option<AddressRange> {
+    pub fn reserved_by_cloud(&self, kind: NetworkKind) -> Option<AddressRange> {
         let (_, last) = self.span();
-        let is_kept = kind == NetworkKind::Vpc && self.family() == Family::V6;
-        let range = || AddressRange::of(last + 1 - VPC_LAST_IPV6, last - VPC_LAST);
-        (is_kept && self.size() > VPC_LAST_IPV6 + 1).then(range)
+        let is_reserved = kind == NetworkKind::Vpc && self.family() == Family::V6;
+        let range = || AddressRange::from_numbers(last + 1 - VPC_LAST_IPV6, last - VPC_LAST);
+        (is_reserved && self.size() > VPC_LAST_IPV6 + 1).then(range)
     }
 }
 

@@ -393,7 +393,7 @@ impl Arguments {
     }
 
     /// Returns true if /metrics is served without TLS, or not served at all.
-    pub fn is_clear(&self) -> bool {
+    pub fn is_plaintext(&self) -> bool {
         let is_loopback = self.listen.is_none_or(|listen| listen.ip().is_loopback());
         is_loopback || self.insecure_listen
     }

@@ -22,7 +22,7 @@ use crate::{clock, features, state_dir};
 use files::Installed;
 
 /// How often the stage `wait` checks whether pods have ended.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const INSTALLED_AGAIN: &str = "Nothing is removed, because Berth is installed on this node again.";
 
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +54,7 @@ struct Usage {
     ended: BTreeSet<IpAddr>,
     /// Berth's conflists that are safe to remove, because the runtime would then fall back to
     /// another plugin's configuration.
-    succeeded: Vec<PathBuf>,
+    conflists_with_successor: Vec<PathBuf>,
 }
 
 struct Cleaner<'a> {
@@ -147,7 +147,7 @@ impl Cleaner<'_> {
                 }
                 last = Some(now);
             }
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
         Ok(INSTALLED_AGAIN.into())
     }
@@ -173,17 +173,29 @@ impl Cleaner<'_> {
     fn usage(&self) -> Result<Usage, Error> {
         let veths = cleanup::veths()?;
         let (running, ended): (Vec<&Recorded>, Vec<&Recorded>) =
-            self.recorded.iter().partition(|one| {
-                one.sandbox.is_at_its_path()
-                    || one.veth.as_ref().is_some_and(|name| veths.contains(name))
+            self.recorded.iter().partition(|recorded| {
+                recorded.sandbox.is_at_its_path()
+                    || recorded
+                        .veth
+                        .as_ref()
+                        .is_some_and(|name| veths.contains(name))
             });
-        let sandboxes = BTreeSet::from_iter(running.iter().map(|one| one.sandbox.inode));
-        let mut ended = BTreeSet::from_iter(ended.iter().flat_map(|one| &one.addresses).copied());
-        ended.retain(|address| !running.iter().any(|one| one.addresses.contains(address)));
+        let sandboxes = BTreeSet::from_iter(running.iter().map(|recorded| recorded.sandbox.inode));
+        let mut ended = BTreeSet::from_iter(
+            ended
+                .iter()
+                .flat_map(|recorded| &recorded.addresses)
+                .copied(),
+        );
+        ended.retain(|address| {
+            !running
+                .iter()
+                .any(|recorded| recorded.addresses.contains(address))
+        });
         Ok(Usage {
             pod_count: sandboxes.len().max(veths.len()),
             ended,
-            succeeded: self.files.succeeded(),
+            conflists_with_successor: self.files.conflists_with_successor(),
         })
     }
 
@@ -192,7 +204,7 @@ impl Cleaner<'_> {
         // Keep Berth's conflist while pods use Berth and no other network would take over. A
         // runtime without any CNI configuration cannot tear down a pod.
         for conflist in &self.files.conflists {
-            if usage.pod_count == 0 || usage.succeeded.contains(conflist) {
+            if usage.pod_count == 0 || usage.conflists_with_successor.contains(conflist) {
                 files::remove_conflist(conflist)?;
             }
         }
@@ -206,13 +218,13 @@ impl Cleaner<'_> {
     /// another node.
     fn lift_fences(&self) -> Result<(), Error> {
         let mut are_all_lifted = true;
-        for one in self
+        for recorded in self
             .recorded
             .iter()
-            .filter(|one| one.sandbox.is_at_its_path())
+            .filter(|recorded| recorded.sandbox.is_at_its_path())
         {
-            let path = &one.sandbox.path;
-            if !inside(path, || Fence::lift_if_open(&one.interface))?? {
+            let path = &recorded.sandbox.path;
+            if !inside(path, || Fence::lift_if_open(&recorded.interface))?? {
                 note(&format!(
                     "berth-agent: the lease of the static address in {path} has expired, so it stays blocked; delete that pod"
                 ));

@@ -26,7 +26,7 @@ use routes::Routes;
 
 /// How long an ADD waits for the servers' route update that places the pod's new address on this
 /// node. The update normally arrives within a few milliseconds.
-const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
+const LOCATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Holds the node's copy of the cluster's network state, and keeps the routes to other nodes in
 /// line with it.
@@ -228,7 +228,7 @@ impl Cluster {
         let mut applied = self.applied.subscribe();
         // A timeout is not an error. The pod works on this node, and other nodes can reach it as
         // soon as they receive the update.
-        drop(timeout(ANNOUNCED_WITHIN, applied.wait_for(is_here)).await);
+        drop(timeout(LOCATION_TIMEOUT, applied.wait_for(is_here)).await);
     }
 
     /// Returns the node's endpoint and its current network problems, to be sent with the next

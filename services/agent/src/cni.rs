@@ -39,7 +39,7 @@ use call::Call;
 const DEADLINE_MS: (u64, u64) = (1_000, 120_000);
 /// The agent stops working on a call this long before the plugin's deadline, so that its reply
 /// still arrives in time.
-const ANSWER_WITHIN: Duration = Duration::from_millis(100);
+const REPLY_MARGIN: Duration = Duration::from_millis(100);
 
 /// The gRPC service that handles the CNI plugin's calls.
 #[derive(Clone, Copy)]
@@ -65,8 +65,8 @@ impl Service {
         let traceparent = span
             .in_scope(traceparent_of_current_span)
             .or(traceparent.map(str::to_owned));
-        let patience = deadline_ms(&message).clamp(DEADLINE_MS.0, DEADLINE_MS.1);
-        let deadline = Instant::now() + Duration::from_millis(patience) - ANSWER_WITHIN;
+        let timeout_ms = deadline_ms(&message).clamp(DEADLINE_MS.0, DEADLINE_MS.1);
+        let deadline = Instant::now() + Duration::from_millis(timeout_ms) - REPLY_MARGIN;
         let client = self.parts.session.client.until(deadline);
         let call = Call {
             session: self.parts.session,
@@ -135,12 +135,15 @@ impl Service {
         });
         // A generation of 0 means that the agent assigned the address itself, because the servers
         // give every allocation a non-zero generation.
-        let ended = Outcome::of(&outcome, |response| response.generation == 0);
-        self.metrics.answered("ADD", started, ended);
+        let ended = Outcome::classify(&outcome, |response| response.generation == 0);
+        self.metrics.record_call("ADD", started, ended);
         if let Ok(response) = &outcome {
-            attributes::addresses(rpc, response.addresses.iter().map(|one| &one.address));
+            attributes::addresses(
+                rpc,
+                response.addresses.iter().map(|assigned| &assigned.address),
+            );
         }
-        answer(outcome)
+        into_response(outcome)
     }
 
     async fn del(
@@ -156,9 +159,9 @@ impl Service {
         required::field("invoked_at_ms", &request.invoked_at_ms)?;
         let outcome = release::run(call, key, request).instrument(span).await;
         // A revision of 0 means that the DEL was only queued, and has not reached the servers yet.
-        let ended = Outcome::of(&outcome, |done| done.released && done.revision == 0);
-        self.metrics.answered("DEL", started, ended);
-        answer(outcome)
+        let ended = Outcome::classify(&outcome, |done| done.released && done.revision == 0);
+        self.metrics.record_call("DEL", started, ended);
+        into_response(outcome)
     }
 
     async fn check_attachment(
@@ -173,9 +176,9 @@ impl Service {
         self.describe(rpc, &key);
         required::field("addresses", &request.addresses)?;
         let outcome = check::run(call, &key, request).instrument(span).await;
-        let ended = Outcome::of(&outcome, |_| false);
-        self.metrics.answered("CHECK", started, ended);
-        answer(outcome)
+        let ended = Outcome::classify(&outcome, |_| false);
+        self.metrics.record_call("CHECK", started, ended);
+        into_response(outcome)
     }
 
     async fn collect_garbage(
@@ -192,7 +195,7 @@ impl Service {
             required::field("valid.container_id", &valid.container_id)?;
             required::field("valid.interface", &valid.interface)?;
         }
-        answer(collect::run(call, request).instrument(span).await)
+        into_response(collect::run(call, request).instrument(span).await)
     }
 }
 
@@ -203,7 +206,7 @@ impl Allocator for Service {
         request: Request<AllocateRequest>,
     ) -> Result<Response<AllocateResponse>, Status> {
         let rpc = self.span("/berth.v1.Allocator/Allocate", &request);
-        trace::ended(&rpc, self.add(&rpc, request).await)
+        trace::record_outcome(&rpc, self.add(&rpc, request).await)
     }
 
     /// Always fails, because the agent does not support this call. A runtime adds one interface at
@@ -213,7 +216,7 @@ impl Allocator for Service {
         &self,
         _: Request<AllocateAllRequest>,
     ) -> Result<Response<AllocateAllResponse>, Status> {
-        answer(Err(refusal::refusal(
+        into_response(Err(refusal::refusal(
             RefusalCode::Invalid,
             "berth-agent allocates only one interface per call; to allocate all of a pod's interfaces together, list them in its annotation \
              berth.io/interfaces",
@@ -225,7 +228,7 @@ impl Allocator for Service {
         request: Request<ReleaseRequest>,
     ) -> Result<Response<ReleaseResponse>, Status> {
         let rpc = self.span("/berth.v1.Allocator/Release", &request);
-        trace::ended(&rpc, self.del(&rpc, request).await)
+        trace::record_outcome(&rpc, self.del(&rpc, request).await)
     }
 
     async fn check(
@@ -233,7 +236,7 @@ impl Allocator for Service {
         request: Request<CheckRequest>,
     ) -> Result<Response<CheckResponse>, Status> {
         let rpc = self.span("/berth.v1.Allocator/Check", &request);
-        trace::ended(&rpc, self.check_attachment(&rpc, request).await)
+        trace::record_outcome(&rpc, self.check_attachment(&rpc, request).await)
     }
 
     async fn collect(
@@ -241,7 +244,7 @@ impl Allocator for Service {
         request: Request<CollectRequest>,
     ) -> Result<Response<CollectResponse>, Status> {
         let rpc = self.span("/berth.v1.Allocator/Collect", &request);
-        trace::ended(&rpc, self.collect_garbage(&rpc, request).await)
+        trace::record_outcome(&rpc, self.collect_garbage(&rpc, request).await)
     }
 
     async fn status(
@@ -254,11 +257,11 @@ impl Allocator for Service {
         let outcome = status::run(call, self.parts, request)
             .instrument(span)
             .await;
-        trace::ended(&rpc, answer(outcome))
+        trace::record_outcome(&rpc, into_response(outcome))
     }
 }
 
-fn answer<T>(outcome: Result<T, Box<Refusal>>) -> Result<Response<T>, Status> {
+fn into_response<T>(outcome: Result<T, Box<Refusal>>) -> Result<Response<T>, Status> {
     outcome
         .map(Response::new)
         .map_err(|refusal| refusal::status(&refusal))

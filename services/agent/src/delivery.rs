@@ -17,7 +17,7 @@ use crate::clock::boot_time_ms;
 use crate::kernel::fence::Fences;
 use crate::pods::Pods;
 use crate::pods::record::{Allocation, Key};
-use crate::refusal::{of_error, refusal};
+use crate::refusal::{from_client_error, refusal};
 use crate::session::Session;
 use crate::session::outbox::{OfflineAdd, Pending};
 use crate::session::state::State;
@@ -25,63 +25,64 @@ use crate::session::state::State;
 /// The timeout for one attempt to reach the servers. It is long enough for a leader election, which
 /// takes about a second. If a DEL times out, it is queued, so that the runtime does not have to
 /// wait.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between delivery attempts while the servers are unreachable.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long after a DEL to wait for the main plugin to remove the pod's interface. If the interface
 /// is still there by then, the plugin is hanging or was never called.
-const LINK_WITHIN_MS: u64 = 2_000;
+const LINK_REMOVAL_TIMEOUT_MS: u64 = 2_000;
 /// How often to check whether the pod's interface is gone. Plugins normally remove it a few
 /// milliseconds after our reply to the DEL.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The outcome of sending one request to the servers.
 pub enum Delivery {
     /// The servers accepted the request.
-    Yes(ReleaseResponse),
+    Accepted(ReleaseResponse),
     /// The servers rejected the request for good, so retrying is pointless.
     Refused(Box<Refusal>),
     /// The servers are unreachable, or do not accept this agent yet. The request should be retried.
-    NotNow(Box<Refusal>),
+    RetryLater(Box<Refusal>),
 }
 
 /// Sends the queued requests to the servers in order, forever. A request is retried until the
 /// servers accept it or reject it for good.
 pub async fn run(session: &'static Session, pods: &'static Pods, fences: Option<&'static Fences>) {
-    let mut waits = false;
+    let mut is_retrying = false;
     loop {
-        session.outbox.some().await;
-        let Some(waiting) = session.outbox.first() else {
+        session.outbox.wait_until_not_empty().await;
+        let Some(pending) = session.outbox.first() else {
             continue;
         };
-        let told = match &waiting.given {
+        let outcome = match &pending.given {
             Some(given) => report_offline_add(session, pods, given).await,
             None => {
-                let link_gone = link_gone(&waiting).await;
+                let link_gone = wait_for_addresses_gone(&pending).await;
                 // After a restart, wait briefly for the node's session to open. Without a session,
                 // the servers would not trust our report that the pod's interface is gone. Opening
                 // the session also refreshes the agent's list of allocations.
-                session.epoch_by(Instant::now() + PATIENCE).await;
-                let link_gone = link_gone || silence(session, pods, fences, &waiting, !waits).await;
-                tell(session, &waiting, link_gone).await
+                session.epoch_by(Instant::now() + REQUEST_TIMEOUT).await;
+                let link_gone = link_gone
+                    || block_addresses(session, pods, fences, &pending, !is_retrying).await;
+                send_release(session, &pending, link_gone).await
             }
         };
-        match told {
-            Delivery::Yes(_) => {}
-            Delivery::Refused(refusal) => say_refused(&waiting, &refusal),
-            Delivery::NotNow(refusal) => {
-                if !waits {
+        match outcome {
+            Delivery::Accepted(_) => {}
+            Delivery::Refused(refusal) => log_refusal(&pending, &refusal),
+            Delivery::RetryLater(refusal) => {
+                if !is_retrying {
                     info!(
                         reason = refusal.message,
                         "cannot deliver ADD and DEL requests to the servers now; they stay queued"
                     );
                 }
-                waits = true;
-                sleep(PAUSE).await;
+                is_retrying = true;
+                sleep(RETRY_PAUSE).await;
                 continue;
             }
         }
-        waits = false;
+        is_retrying = false;
         if let Ok(Err(reason)) = spawn_blocking(move || session.outbox.delivered()).await {
             warn!(%reason, "cannot remove delivered requests from the queue in --state-dir; they will be sent again after a restart, which \
                 is harmless");
@@ -91,12 +92,12 @@ pub async fn run(session: &'static Session, pods: &'static Pods, fences: Option<
 
 /// Logs a request that the servers rejected for good. Such a request is dropped, because retrying
 /// it would block the rest of the queue.
-pub fn say_refused(waiting: &Pending, refusal: &Refusal) {
-    let container = waiting
+pub fn log_refusal(pending: &Pending, refusal: &Refusal) {
+    let container = pending
         .key()
         .map_or_else(String::new, |key| key.container_id);
     let reason = &refusal.message;
-    match &waiting.given {
+    match &pending.given {
         Some(given) => warn!(
             container,
             reason,
@@ -118,14 +119,14 @@ pub fn say_refused(waiting: &Pending, refusal: &Refusal) {
 /// A denial or a protocol error is final only if the agent has a session. Without a session, the
 /// cause may be that the servers do not accept this agent yet.
 fn is_final(session: &Session, error: &Error) -> bool {
-    let is_heard = session.epoch_now() > 0;
+    let has_session = session.epoch_now() > 0;
     match error {
         Error::Refused(refusal) => match refusal.code() {
-            RefusalCode::Denied => is_heard,
+            RefusalCode::Denied => has_session,
             RefusalCode::Recovering => false,
             _ => true,
         },
-        Error::Protocol { .. } => is_heard,
+        Error::Protocol { .. } => has_session,
         _ => false,
     }
 }
@@ -134,15 +135,15 @@ fn is_final(session: &Session, error: &Error) -> bool {
 /// The report is dropped if the node has rebooted since, because the pod's sandbox is then gone.
 async fn report_offline_add(session: &Session, pods: &Pods, given: &OfflineAdd) -> Delivery {
     let Some(mut request) = given.request.clone() else {
-        return Delivery::Yes(ReleaseResponse::default());
+        return Delivery::Accepted(ReleaseResponse::default());
     };
     if request.boot_id != session.identity.boot_id {
         let message = "the node has rebooted since this queued CNI ADD, so the pod's sandbox no longer exists";
         return Delivery::Refused(refusal(RefusalCode::SessionOver, message));
     }
-    let epoch = session.epoch_by(Instant::now() + PATIENCE).await;
+    let epoch = session.epoch_by(Instant::now() + REQUEST_TIMEOUT).await;
     let Some(epoch) = epoch.filter(|epoch| *epoch > 0) else {
-        return Delivery::NotNow(refusal(
+        return Delivery::RetryLater(refusal(
             RefusalCode::Unavailable,
             "the agent has no session with the servers",
         ));
@@ -162,33 +163,38 @@ async fn report_offline_add(session: &Session, pods: &Pods, given: &OfflineAdd) 
         addresses: given.addresses(),
         wall_time_ms: given.wall_time_ms,
     };
-    let told = match session.client.within(PATIENCE).report_bind(report).await {
+    let outcome = match session
+        .client
+        .within(REQUEST_TIMEOUT)
+        .report_bind(report)
+        .await
+    {
         Ok(response) => {
             delivered(Some(response.generation));
-            Delivery::Yes(ReleaseResponse::default())
+            Delivery::Accepted(ReleaseResponse::default())
         }
         Err(Error::Refused(refusal)) if refusal.code() == RefusalCode::SessionOver => {
             let why = refusal.message.clone();
             let over = |session: &mut State| session.ended(epoch, why, boot_time_ms());
             session.state.send_modify(over);
-            Delivery::NotNow(refusal)
+            Delivery::RetryLater(refusal)
         }
         Err(error) if is_final(session, &error) => {
             delivered(None);
-            Delivery::Refused(of_error(error))
+            Delivery::Refused(from_client_error(error))
         }
-        Err(error) => Delivery::NotNow(of_error(error)),
+        Err(error) => Delivery::RetryLater(from_client_error(error)),
     };
     session.warm_pool.touch(given.addresses());
-    told
+    outcome
 }
 
 /// Sends a DEL to the servers. `link_gone` reports that the pod's interface no longer has the
 /// addresses. The servers trust that report only if it comes with the node's session, so a DEL from
 /// the current boot includes the session.
-pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Delivery {
-    let Some(mut release) = waiting.release.clone() else {
-        return Delivery::Yes(ReleaseResponse::default());
+pub async fn send_release(session: &Session, pending: &Pending, link_gone: bool) -> Delivery {
+    let Some(mut release) = pending.release.clone() else {
+        return Delivery::Accepted(ReleaseResponse::default());
     };
     let is_of_this_boot = release.boot_id == session.identity.boot_id;
     release.session_epoch = if is_of_this_boot {
@@ -197,9 +203,9 @@ pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Deli
         0
     };
     release.link_gone = link_gone && release.session_epoch > 0;
-    let mut client = session.client.within(PATIENCE);
-    if !waiting.traceparent.is_empty() {
-        client = client.traced(&waiting.traceparent);
+    let mut client = session.client.within(REQUEST_TIMEOUT);
+    if !pending.traceparent.is_empty() {
+        client = client.traced(&pending.traceparent);
     }
     let mut outcome = client.release(release.clone()).await;
     if release.session_epoch > 0 && matches!(outcome, Err(Error::Refused(_))) {
@@ -209,19 +215,19 @@ pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Deli
         outcome = client.release(release).await;
     }
     match outcome {
-        Ok(response) => Delivery::Yes(response),
-        Err(error) if is_final(session, &error) => Delivery::Refused(of_error(error)),
-        Err(error) => Delivery::NotNow(of_error(error)),
+        Ok(response) => Delivery::Accepted(response),
+        Err(error) if is_final(session, &error) => Delivery::Refused(from_client_error(error)),
+        Err(error) => Delivery::RetryLater(from_client_error(error)),
     }
 }
 
 /// Checks whether a deleted pod's static addresses are gone from its network namespace. Returns
 /// `None` if the DEL has no sandbox to check, or if the check fails.
-pub async fn look(waiting: &Pending) -> Option<bool> {
-    let sandbox = waiting.sandbox.clone()?;
-    let addresses = waiting.held();
-    let looked = spawn_blocking(move || sandbox.has_lost(&addresses)).await;
-    match looked {
+pub async fn are_addresses_gone(pending: &Pending) -> Option<bool> {
+    let sandbox = pending.sandbox.clone()?;
+    let addresses = pending.static_addresses();
+    let checked = spawn_blocking(move || sandbox.has_lost(&addresses)).await;
+    match checked {
         Ok(Ok(gone)) => Some(gone),
         Ok(Err(reason)) => {
             info!(%reason, "cannot check whether a deleted pod's addresses are gone from its network namespace, so the agent assumes \
@@ -234,8 +240,8 @@ pub async fn look(waiting: &Pending) -> Option<bool> {
 
 /// Returns true if a deleted pod's static addresses are gone from its network namespace. Waits
 /// until two seconds after the DEL, because the main plugin may be about to remove the interface.
-async fn link_gone(waiting: &Pending) -> bool {
-    let invoked_at_ms = waiting
+async fn wait_for_addresses_gone(pending: &Pending) -> bool {
+    let invoked_at_ms = pending
         .release
         .as_ref()
         .map_or(0, |release| release.invoked_at_ms);
@@ -243,9 +249,9 @@ async fn link_gone(waiting: &Pending) -> bool {
     // future. In that case this returns `None`, and we do not wait.
     let age_ms = || boot_time_ms().checked_sub(invoked_at_ms);
     loop {
-        match look(waiting).await {
-            Some(false) if age_ms().is_some_and(|age_ms| age_ms < LINK_WITHIN_MS) => {
-                sleep(LOOK_EVERY).await
+        match are_addresses_gone(pending).await {
+            Some(false) if age_ms().is_some_and(|age_ms| age_ms < LINK_REMOVAL_TIMEOUT_MS) => {
+                sleep(POLL_INTERVAL).await
             }
             gone => return gone == Some(true),
         }
@@ -257,23 +263,23 @@ async fn link_gone(waiting: &Pending) -> bool {
 ///
 /// Returns true if the addresses are now blocked. If they are not, the servers wait for their usual
 /// delay before reusing them. A failure is logged only on the first attempt (`is_first`).
-async fn silence(
+async fn block_addresses(
     session: &Session,
     pods: &'static Pods,
     fences: Option<&'static Fences>,
-    waiting: &Pending,
+    pending: &Pending,
     is_first: bool,
 ) -> bool {
-    let (Some(release), Some(sandbox)) = (&waiting.release, &waiting.sandbox) else {
+    let (Some(release), Some(sandbox)) = (&pending.release, &pending.sandbox) else {
         return false;
     };
-    let Some(key) = waiting.key() else {
+    let Some(key) = pending.key() else {
         return false;
     };
     if release.boot_id != session.identity.boot_id {
         return false;
     }
-    let (addresses, container) = (waiting.held(), key.container_id.clone());
+    let (addresses, container) = (pending.static_addresses(), key.container_id.clone());
     let sandbox = sandbox.clone();
     let invoked_at_ms = release.invoked_at_ms;
     let silenced = spawn_blocking(move || {

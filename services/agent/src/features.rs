@@ -97,7 +97,7 @@ pub struct Parts {
     pub streams: &'static Streams,
     pub bgp: &'static bgp::Bgp,
     pub announcer: &'static announce::Announcer,
-    pub egress_ips: &'static egress_claim::EgressIps,
+    pub egress_claims: &'static egress_claim::EgressClaims,
     pub policy: &'static policy::Policy,
     pub services: &'static services::Services,
     /// Records the pods' connections. `None` if flow recording is disabled.

@@ -26,7 +26,7 @@ use crate::session::Session;
 
 /// How often to probe unreachable nodes, and to check which of their pods' packets this node now
 /// drops.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Fencing {
     pods: &'static Pods,
@@ -66,10 +66,10 @@ impl Fencing {
     pub async fn run(&'static self, session: &'static Session) {
         let mut changed = self.kernel.links.changed();
         while self.cluster.is_needed() {
-            if spawn_blocking(|| self.look()).await.unwrap_or(false) {
+            if spawn_blocking(|| self.check()).await.unwrap_or(false) {
                 session.renew_soon();
             }
-            drop(timeout(LOOK_EVERY, changed.changed()).await);
+            drop(timeout(CHECK_INTERVAL, changed.changed()).await);
         }
     }
 
@@ -95,11 +95,13 @@ impl Fencing {
         let is_done = |order: &&BlockOrder| {
             before.contains(&order.generation)
                 || block::carry_out(order, self.pods, self.kernel)
-                    .inspect_err(|reason| warn_of(order, reason))
+                    .inspect_err(|reason| warn_block_failed(order, reason))
                     .is_ok()
         };
         let blocked = Vec::from_iter(orders.iter().filter(is_done).map(|order| order.generation));
-        let has_news = blocked.iter().any(|one| !before.contains(one));
+        let has_news = blocked
+            .iter()
+            .any(|generation| !before.contains(generation));
         self.state.lock().blocked = blocked;
         has_news
     }
@@ -107,13 +109,13 @@ impl Fencing {
     /// Checks which pods on other nodes this node has cut off by dropping their packets. Also
     /// probes the unreachable nodes. Returns true if the result should be reported to the servers
     /// now.
-    fn look(&self) -> bool {
+    fn check(&self) -> bool {
         let is_witness = is_vxlan_only(&self.cluster.settings);
         let can_drop = is_witness && self.cluster.mirror().is_current;
         // First check which packets we drop, and only then probe the other nodes. The report must
         // not pair a new packet filter with a probe result from before that filter existed.
         let dropped = if is_witness {
-            routes::dropped(self.cluster)
+            routes::enforced_fences(self.cluster)
         } else {
             Vec::new()
         };
@@ -126,7 +128,9 @@ impl Fencing {
         let tunnelled = self.tunnelled();
         let mut state = self.state.lock();
         let has_news = witnessed != state.witnessed
-            || tunnelled.iter().any(|one| !state.tunnelled.contains(one));
+            || tunnelled
+                .iter()
+                .any(|network| !state.tunnelled.contains(network));
         state.witnessed = witnessed;
         has_news
     }
@@ -142,7 +146,7 @@ impl Fencing {
         if suspects.is_empty() {
             return HashMap::new();
         }
-        peers::answers(self.cluster, &suspects)
+        peers::probe_nodes(self.cluster, &suspects)
     }
 
     /// Returns the networks and subnets whose pod addresses are never visible outside the VXLAN
@@ -176,7 +180,11 @@ impl Fencing {
                 None => continue,
             };
             for subnet in &hidden {
-                if allocation.addresses.iter().any(|one| subnet.contains(one)) {
+                if allocation
+                    .addresses
+                    .iter()
+                    .any(|address| subnet.contains(address))
+                {
                     *networks.entry((&key.network, subnet)).or_insert(true) &= is_overlay;
                 }
             }
@@ -213,7 +221,7 @@ fn unreachable_peer(problem: Problem) -> Option<String> {
         .filter(|_| problem.reason == Reason::PeerUnreachable)
 }
 
-fn warn_of(order: &BlockOrder, reason: &std::io::Error) {
+fn warn_block_failed(order: &BlockOrder, reason: &std::io::Error) {
     warn!(addresses = ?order.addresses, %reason, "cannot block a pod whose static address is to move to another node; stop its sandbox, \
         or reboot this node");
 }

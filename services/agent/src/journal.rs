@@ -125,7 +125,7 @@ impl Journal {
     /// Atomically replaces all records. After a crash, the file has either the old records or the
     /// new ones.
     pub fn replace(&mut self, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
-        let fresh = self.path.with_extension("new");
+        let temporary = self.path.with_extension("new");
         // Make the file readable only by its owner, because the saved cluster state contains BGP
         // passwords. Set the mode explicitly too, since a crash may have left a temporary file with
         // another mode.
@@ -134,7 +134,7 @@ impl Journal {
             .create(true)
             .truncate(true)
             .mode(OWNER_ONLY)
-            .open(&fresh)?;
+            .open(&temporary)?;
         file.set_permissions(Permissions::from_mode(OWNER_ONLY))?;
         let mut length = 0;
         for record in records {
@@ -143,7 +143,7 @@ impl Journal {
             length += bytes.len() as u64;
         }
         file.sync_all()?;
-        fs::rename(&fresh, &self.path)?;
+        fs::rename(&temporary, &self.path)?;
         // Switch to the new file even if the folder sync below fails, because the rename has
         // already made it the current one.
         (self.file, self.length) = (file, length);

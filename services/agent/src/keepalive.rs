@@ -32,14 +32,14 @@ use crate::kernel::fence::Fences;
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
 use crate::session::outbox::Pending;
-use crate::session::state::{Grant, News, Right, State, Step};
+use crate::session::state::{Authority, Grant, RenewalOutcome, State, Step};
 use crate::session::warm_pool::List;
 use crate::session::{RenewalRequests, Session};
 use recovery::Recovery;
 
 /// The timeout for opening or renewing the session. It is longer than a leader election, and
 /// shorter than the interval between renewals.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of vanished sandboxes that one session renewal can report, as defined in
 /// sessions.proto.
@@ -60,16 +60,16 @@ pub struct Keepalive {
 impl Keepalive {
     /// Keeps the node's session open until `stop` fires.
     ///
-    /// Other tasks can request a renewal through `asked`. Such a request is answered when the
+    /// Other tasks can request a renewal through `requests`. Such a request is answered when the
     /// servers confirm a renewal that started after it.
-    pub async fn run(self, mut asked: RenewalRequests, mut stop: oneshot::Receiver<()>) {
+    pub async fn run(self, mut requests: RenewalRequests, mut stop: oneshot::Receiver<()>) {
         let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
         let mut warnings = Vec::new();
         // Check for `stop` only between renewals, never during one. At shutdown we request a long
         // lease for the static addresses. A renewal that was still running could put that longer
         // timer into effect before the servers have granted it.
         while stop.try_recv() == Err(TryRecvError::Empty) {
-            waiting.retain(|one| !one.is_closed());
+            waiting.retain(|waiter| !waiter.is_closed());
             let step = self
                 .parts
                 .session
@@ -79,19 +79,19 @@ impl Keepalive {
             match step {
                 Step::Wait(ms) => tokio::select! {
                     () = sleep(Duration::from_millis(ms)) => {}
-                    Some(one) = asked.recv() => waiting.push(one),
+                    Some(waiter) = requests.recv() => waiting.push(waiter),
                     _ = &mut stop => break,
                 },
                 Step::Open(fenced_revision) => self.open(fenced_revision).await,
                 Step::Renew(grant) => {
-                    while let Ok(one) = asked.try_recv() {
-                        waiting.push(one);
+                    while let Ok(waiter) = requests.try_recv() {
+                        waiting.push(waiter);
                     }
                     let is_extra = self.parts.session.state.borrow().is_early(boot_time_ms());
                     if self.renew(grant, is_extra, &mut warnings).await {
-                        for one in waiting.drain(..) {
+                        for waiter in waiting.drain(..) {
                             // Ignore an error, because the requester may have stopped waiting.
-                            let _ = one.send(());
+                            let _ = waiter.send(());
                         }
                     }
                 }
@@ -104,7 +104,7 @@ impl Keepalive {
         self.parts.pods.update(Attachments::expect_list);
         self.parts.session.warm_pool.expect_list();
         let sent_ms = boot_time_ms();
-        let outcome = self.ask(fenced_revision, false).await;
+        let outcome = self.request_session(fenced_revision, false).await;
         let now_ms = boot_time_ms();
         let change: Box<dyn FnOnce(&mut State)> = match outcome {
             Ok(response) => {
@@ -122,21 +122,21 @@ impl Keepalive {
                 // Write this boot's ID and the current time to the boot file. After a reboot, the
                 // agent uses that file to prove that it runs on the same machine. The write only
                 // goes to the page cache, and is synced in the background.
-                self.parts.session.boot.note(sent_ms);
+                self.parts.session.boot.record_renewal(sent_ms);
                 spawn_blocking(move || self.parts.session.boot.sync());
                 info!(epoch = grant.epoch, "the session is open");
                 Box::new(move |session| session.opened(grant, sent_ms, revision, has_fenced))
             }
-            Err(error) if are_older(&error) => {
+            Err(error) if are_servers_too_old(&error) => {
                 info!(
                     "the servers are too old to support sessions; the agent forwards CNI calls without one until you upgrade them"
                 );
-                Box::new(move |session| session.unknown(now_ms))
+                Box::new(move |session| session.unsupported(now_ms))
             }
             Err(Error::Refused(refusal)) => {
                 // A refusal usually needs an administrator's action. Keep retrying, but log each
                 // reason only once.
-                if self.parts.session.state.borrow().trouble() != Some(&refusal.message) {
+                if self.parts.session.state.borrow().last_error() != Some(&refusal.message) {
                     warn!(
                         reason = refusal.message,
                         "the servers refused to open a session for this node; retrying, but new pods may not start here until the reason \
@@ -164,11 +164,11 @@ impl Keepalive {
                 Box::new(move |session| {
                     session.refused(refusal.message, now_ms);
                     if is_over {
-                        session.hurry();
+                        session.retry_now();
                     }
                 })
             }
-            Err(error) => return unanswered(self.parts.session, &error, now_ms),
+            Err(error) => return record_failed_call(self.parts.session, &error, now_ms),
         };
         self.parts.session.state.send_modify(change);
         self.withdraw_lost().await;
@@ -191,12 +191,12 @@ impl Keepalive {
 
     /// Sends the request to open a session. Tries each of the node's possible identities until the
     /// servers accept one.
-    async fn ask(
+    async fn request_session(
         self,
         fenced_revision: u64,
         long_lease: bool,
     ) -> Result<OpenSessionResponse, Error> {
-        let client = self.parts.session.client.within(PATIENCE);
+        let client = self.parts.session.client.within(REQUEST_TIMEOUT);
         let mut identities = self.parts.session.identity.identities.iter().peekable();
         loop {
             let request = OpenSessionRequest {
@@ -230,9 +230,9 @@ impl Keepalive {
                 .ledger
                 .set_registration(response.registration);
             for ended in self.recovery.last.ended_since_backup(&response.allocations) {
-                end_again(self.parts.session, ended);
+                queue_lost_release(self.parts.session, ended);
             }
-            let is_pending = |key: &Key, at_ms| self.parts.session.outbox.concern(key, at_ms);
+            let is_pending = |key: &Key, at_ms| self.parts.session.outbox.affects(key, at_ms);
             self.parts
                 .pods
                 .apply_list(&response.allocations, is_pending);
@@ -241,11 +241,11 @@ impl Keepalive {
             // Leave out the pods that the servers have ordered us to block, because their addresses
             // must stay blocked. The servers keep listing those allocations until we confirm the
             // block.
-            held.retain(|(_, one)| {
+            held.retain(|(_, allocation)| {
                 response
                     .block
                     .iter()
-                    .all(|order| order.generation != one.generation)
+                    .all(|order| order.generation != allocation.generation)
             });
             // The servers may want some warm (pre-allocated) addresses back. We return those in the
             // renewal that follows immediately.
@@ -279,9 +279,9 @@ impl Keepalive {
         })
     }
 
-    /// Tries to renew the node's session, and returns true if the servers confirmed it. `warnings`
+    /// Tries to renew the node's session, and returns true if the servers confirmed it. `last_warnings`
     /// holds the warnings from the last successful renewal, so that only new ones are logged.
-    async fn renew(self, grant: Grant, is_extra: bool, warnings: &mut Vec<String>) -> bool {
+    async fn renew(self, grant: Grant, is_extra: bool, last_warnings: &mut Vec<String>) -> bool {
         let (absent, living, sent_at_ms) = self.arm(grant, is_extra).await;
         let (returned, returned_revision) = self.parts.session.warm_pool.expect_list();
         let announced = self.parts.kernel.links.summary().statics;
@@ -290,16 +290,16 @@ impl Keepalive {
             let attachments = self.parts.pods.attachments();
             // Also report the static addresses that have no fence, if this node routes them. Their
             // traffic comes to this node, so the servers must tell us when their allocations end.
-            let linked = attachments
-                .iter()
-                .filter(|(key, one)| !one.is_fenced() && announced.contains(&key.owner()));
+            let linked = attachments.iter().filter(|(key, allocation)| {
+                !allocation.is_fenced() && announced.contains(&key.owner())
+            });
             (
                 attachments
                     .fenced_generations()
                     .into_iter()
-                    .chain(linked.map(|(_, one)| one.generation))
+                    .chain(linked.map(|(_, allocation)| allocation.generation))
                     .collect(),
-                self.parts.scanner.drift.of_held(&attachments),
+                self.parts.scanner.drift.for_renewal(&attachments),
             )
         };
         let unshaped = self
@@ -336,20 +336,24 @@ impl Keepalive {
             .parts
             .session
             .client
-            .within(PATIENCE)
+            .within(REQUEST_TIMEOUT)
             .renew_session(request)
             .await;
         let now_ms = boot_time_ms();
         match outcome {
             Ok(mut response) => {
                 self.parts.kernel.links.set_enis(response.enis.take());
-                let before = std::mem::replace(warnings, std::mem::take(&mut response.warnings));
-                for warning in warnings.iter().filter(|one| !before.contains(one)) {
+                let before =
+                    std::mem::replace(last_warnings, std::mem::take(&mut response.warnings));
+                for warning in last_warnings
+                    .iter()
+                    .filter(|warning| !before.contains(warning))
+                {
                     warn!(%warning, "the servers report a problem with this node's configuration");
                 }
                 let news = spawn_blocking(move || self.confirm(response));
                 // If this panicked, the fences stay closed until the next renewal opens them.
-                let news = News {
+                let news = RenewalOutcome {
                     is_extra,
                     ..news.await.unwrap_or_default()
                 };
@@ -365,14 +369,14 @@ impl Keepalive {
                     "the servers have ended this node's session"
                 );
                 if refusal.code() == RefusalCode::NotFound {
-                    self.silence_all().await;
+                    self.close_all_fences().await;
                 }
                 self.parts
                     .session
                     .state
                     .send_modify(|session| session.ended(grant.epoch, refusal.message, now_ms));
             }
-            Err(error) => unanswered(self.parts.session, &error, now_ms),
+            Err(error) => record_failed_call(self.parts.session, &error, now_ms),
         }
         false
     }
@@ -380,7 +384,7 @@ impl Keepalive {
     /// Blocks every static address on this node that needs a lease. This is called when the servers
     /// no longer know this node. It has then been declared dead, and its addresses are being
     /// reassigned.
-    async fn silence_all(self) {
+    async fn close_all_fences(self) {
         let silenced = spawn_blocking(move || {
             let fences = self.parts.kernel.fences.iter();
             fences.for_each(|fences| fences.retain(|_| false));
@@ -395,7 +399,7 @@ impl Keepalive {
     /// - blocks the pods whose allocations have ended,
     /// - extends the leases of the other static addresses, by opening their fences,
     /// - updates the node's warm (pre-allocated) addresses.
-    fn confirm(self, response: RenewSessionResponse) -> News {
+    fn confirm(self, response: RenewSessionResponse) -> RenewalOutcome {
         let ended = self
             .parts
             .pods
@@ -425,8 +429,8 @@ impl Keepalive {
                 revision: response.revision,
             },
         );
-        let is_asked = self.parts.pods.orphans.listed(&response.doubted);
-        News {
+        let is_asked = self.parts.pods.orphans.replace(&response.doubted);
+        RenewalOutcome {
             open_again: response.open_again,
             all_fenced,
             has_reply: returns || is_asked || has_blocked || !ended.is_empty(),
@@ -442,33 +446,35 @@ impl Keepalive {
     /// - the generation numbers of the allocations whose sandboxes still exist,
     /// - the send time.
     async fn arm(self, grant: Grant, is_extra: bool) -> (Vec<AbsentSandbox>, Vec<u64>, u64) {
-        let looked = spawn_blocking(move || {
+        let prepared = spawn_blocking(move || {
             if let Some(fences) = &self.parts.kernel.fences {
                 fences.arm(grant.fence_after_ms, is_extra);
             }
             let held = self.parts.pods.attachments().with_sandbox();
-            let (gone, living): (Vec<_>, Vec<_>) = held.iter().partition(|(_, one)| one.is_gone());
-            let living = living.iter().map(|(_, one)| one.generation);
+            let (gone, living): (Vec<_>, Vec<_>) = held
+                .iter()
+                .partition(|(_, allocation)| allocation.is_gone());
+            let living = living.iter().map(|(_, allocation)| allocation.generation);
             let living = living.filter(|generation| *generation > 0);
-            let gone = gone.into_iter().map(|(key, one)| AbsentSandbox {
+            let gone = gone.into_iter().map(|(key, allocation)| AbsentSandbox {
                 attachment: Some(AttachmentKey::from(key)),
-                generation: one.generation,
+                generation: allocation.generation,
             });
             let is_placed = |key: &Key| held.iter().any(|(held, _)| held == key);
             let gone = gone.chain(self.parts.pods.orphans.gone(is_placed));
             (
                 gone.take(ABSENT_MAX).collect(),
                 living.take(LIVING_MAX).collect(),
-                self.parts.session.boot.note(boot_time_ms()),
+                self.parts.session.boot.record_renewal(boot_time_ms()),
             )
         });
-        looked.await.unwrap_or_default()
+        prepared.await.unwrap_or_default()
     }
 }
 
 /// Returns true if the error shows that a server is too old to support sessions. The old server is
 /// either the one that we called, or another one that keeps the cluster at an older version.
-fn are_older(error: &Error) -> bool {
+fn are_servers_too_old(error: &Error) -> bool {
     match error {
         Error::Protocol { code, .. } => *code == Code::Unimplemented,
         Error::Refused(refusal) => refusal.code() == RefusalCode::ClusterVersion,
@@ -479,7 +485,7 @@ fn are_older(error: &Error) -> bool {
 /// Queues a release for an allocation that has ended, but that reappeared when the servers were
 /// restored from a backup. Its original DEL was sent after the backup was taken, so the restore
 /// lost it.
-fn end_again(session: &Session, ended: NodeAllocation) {
+fn queue_lost_release(session: &Session, ended: NodeAllocation) {
     let release = ReleaseRequest {
         attachment: ended.attachment,
         node: session.identity.node.clone(),
@@ -512,13 +518,13 @@ fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), Stri
     done.map_err(|reason| reason.to_string())
 }
 
-fn unanswered(session: &Session, error: &Error, now_ms: u64) {
+fn record_failed_call(session: &Session, error: &Error, now_ms: u64) {
     if berth_client::says_revoked(&error.to_string()) {
         // Treat a revoked certificate as a refusal, not as an outage. In an outage, the agent would
         // assign its pre-allocated addresses by itself. But this node may have been removed, and
         // those addresses given to another node.
         return session.state.send_modify(|session| {
-            if !session.trouble().is_some_and(berth_client::says_revoked) {
+            if !session.last_error().is_some_and(berth_client::says_revoked) {
                 warn!(%error, "this node's certificate is revoked; running pods keep running, but new pods get no address. Give the node \
                     a new certificate, or see `berthctl identity list` and `berthctl identity restore`");
             }
@@ -526,12 +532,12 @@ fn unanswered(session: &Session, error: &Error, now_ms: u64) {
         });
     }
     session.state.send_modify(|session| {
-        if session.trouble().is_none() {
+        if session.last_error().is_none() {
             warn!(%error, "cannot reach the servers; retrying");
         }
         session.unanswered(error.to_string(), now_ms);
     });
-    if session.state.borrow().right(now_ms) == Right::None {
+    if session.state.borrow().authority(now_ms) == Authority::None {
         info!(
             warm = session.warm_pool.len(),
             "this node has no session with the servers: running pods keep running, new pods get warm addresses, new pods with static \

@@ -18,7 +18,7 @@ use crate::clock::boot_time_ms;
 use crate::pods::Pods;
 use crate::pods::attachments::Ended;
 use crate::pods::record::Key;
-use dad::{Cache, Dad};
+use dad::{Dad, ProbeCache};
 use eni_config::EniConfig;
 use fence::Fences;
 use links::Links;
@@ -60,7 +60,7 @@ impl Kernel {
             fences: fences(),
             dad: Dad {
                 wait: arguments.probe(),
-                cache: Cache::default(),
+                cache: ProbeCache::default(),
             },
         })
     }
@@ -94,7 +94,7 @@ impl Kernel {
     ///
     /// If a pod cannot be disconnected, the next call tries again.
     pub async fn cut_off_all(&'static self, pods: &'static Pods) {
-        let all = pods.attachments().binds(|_, _| true);
+        let all = pods.attachments().select_generations(|_, _| true);
         let mut detached = Ended::new();
         for (key, generation) in all {
             match self.links.detach(&key, boot_time_ms()).await {

@@ -36,9 +36,9 @@ fn share_one_heap() {
     if env::var_os(ARENAS).is_none()
         && let Ok(program) = env::current_exe()
     {
-        let mut words = env::args_os();
-        let mut again = Command::new(program);
-        again.arg0(words.next().unwrap_or_default()).args(words);
-        drop(again.env(ARENAS, "1").exec());
+        let mut args = env::args_os();
+        let mut command = Command::new(program);
+        command.arg0(args.next().unwrap_or_default()).args(args);
+        drop(command.env(ARENAS, "1").exec());
     }
 }

@@ -26,7 +26,7 @@ use crate::features::Parts;
 use crate::features::bgp;
 use crate::features::health::is_note;
 use crate::mutex::Mutex;
-use crate::session::state::Right;
+use crate::session::state::Authority;
 use crate::watch::Resource;
 
 /// The pause between attempts to listen on the metrics port.
@@ -71,7 +71,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 impl Outcome {
     /// Classifies the result of a CNI call. `is_alone` must return true for a response that the
     /// agent produced without the servers.
-    pub fn of<T, E>(answer: &Result<T, E>, is_alone: impl Fn(&T) -> bool) -> Self {
+    pub fn classify<T, E>(answer: &Result<T, E>, is_alone: impl Fn(&T) -> bool) -> Self {
         match answer {
             Ok(answer) if is_alone(answer) => Self::Alone,
             Ok(_) => Self::Ok,
@@ -79,7 +79,7 @@ impl Outcome {
         }
     }
 
-    fn word(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Alone => "alone",
@@ -161,8 +161,8 @@ impl Metrics {
         }
     }
 
-    pub fn answered(&self, call: &str, started: Instant, outcome: Outcome) {
-        self.calls.with(&[call, outcome.word()]).increase();
+    pub fn record_call(&self, call: &str, started: Instant, outcome: Outcome) {
+        self.calls.with(&[call, outcome.label()]).increase();
         let took = started.elapsed().as_secs_f64();
         self.seconds.with(&[call]).observe(took);
     }
@@ -170,7 +170,7 @@ impl Metrics {
     pub fn round_ended(&self, task: &str, problems: &[Problem]) {
         let is_failing = problems
             .iter()
-            .any(|one| one.reason == Reason::AgentTaskFailing);
+            .any(|problem| problem.reason == Reason::AgentTaskFailing);
         self.failing.with(&[task]).set(f64::from(is_failing));
     }
 
@@ -181,7 +181,7 @@ impl Metrics {
     }
 
     fn text(&self, parts: &'static Parts) -> String {
-        let is_open = parts.session.state.borrow().right(boot_time_ms()) != Right::None;
+        let is_open = parts.session.state.borrow().authority(boot_time_ms()) != Authority::None;
         self.session.set(f64::from(is_open));
         self.warm.set(parts.session.warm_pool.len() as f64);
         self.waiting.set(parts.session.outbox.len() as f64);
@@ -228,7 +228,7 @@ impl Metrics {
         let is_paused = links
             .fast_path_problem
             .iter()
-            .any(|one| parts.is_auto || one.reason == Reason::DataPathPaused);
+            .any(|problem| parts.is_auto || problem.reason == Reason::DataPathPaused);
         self.datapath_v2_paused.set(f64::from(is_paused));
         for (map, count) in berth_datapath::take_refused_entries() {
             self.map_errors.with(&[map]).add(count);
@@ -255,12 +255,12 @@ pub async fn serve(
     address: SocketAddr,
     certificates: Option<Certificates>,
 ) {
-    let mut said = String::new();
+    let mut last_error = String::new();
     loop {
         match serve_once(metrics, parts, address, certificates.as_ref()).await {
-            Err(reason) if reason.to_string() != said => {
+            Err(reason) if reason.to_string() != last_error => {
                 warn!(%address, %reason, "cannot serve /metrics; retrying");
-                said = reason.to_string();
+                last_error = reason.to_string();
             }
             _ => {}
         }

@@ -77,14 +77,14 @@ impl Pods {
     /// blocked when the lease expires.
     fn find_fenced_sandboxes(&self) {
         let mut lost = self.attachments().statics();
-        lost.retain(|(_, one)| one.is_fenced() && one.sandbox.is_none());
+        lost.retain(|(_, allocation)| allocation.is_fenced() && allocation.sandbox.is_none());
         let mut sandboxes = None;
         for (key, _) in lost {
             if let Ok(veth) = if_nametoindex(key.owner().veth_name().as_str())
                 && let Ok(all) = sandboxes.get_or_insert_with(namespaces::by_node_link)
                 && let Some(sandbox) = all.remove(&veth)
             {
-                self.store.attachments().place(&key, sandbox);
+                self.store.attachments().set_sandbox(&key, sandbox);
             }
         }
     }

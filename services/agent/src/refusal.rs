@@ -19,7 +19,7 @@ pub fn refusal(code: RefusalCode, message: impl Into<String>) -> Box<Refusal> {
 /// Converts a failed call to the servers into an error for the CNI plugin. If the servers gave a
 /// specific reason, it is passed on. Any other failure becomes `Unavailable`, which the plugin
 /// retries until its own deadline.
-pub fn of_error(error: Error) -> Box<Refusal> {
+pub fn from_client_error(error: Error) -> Box<Refusal> {
     match error {
         Error::Refused(refusal)
         | Error::DeadlineExceeded {
@@ -38,7 +38,7 @@ pub fn of_error(error: Error) -> Box<Refusal> {
 
 /// Converts a data path error into a refusal. Its `field` tells the plugin whether the CNI
 /// environment or the configuration is at fault.
-pub fn of_link(error: berth_datapath::Error) -> Box<Refusal> {
+pub fn from_link_error(error: berth_datapath::Error) -> Box<Refusal> {
     use berth_datapath::Error as E;
     let (code, field) = match error {
         E::Sandbox(_) => (RefusalCode::Invalid, "attachment.interface"),

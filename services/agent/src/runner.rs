@@ -24,7 +24,7 @@ use crate::mutex::Mutex;
 pub const USUAL_INTERVAL: Duration = Duration::from_secs(5);
 /// After a round, a reconciler waits at least this long before it reacts to changes in the host's
 /// network. All changes during that pause are handled in one round.
-const REST_MIN: Duration = Duration::from_millis(20);
+const MIN_PAUSE: Duration = Duration::from_millis(20);
 /// How long a reconciler must fail continuously before that is reported as
 /// [`Reason::AgentTaskFailing`].
 const FAILING_AFTER: Duration = Duration::from_secs(60);
@@ -169,7 +169,7 @@ impl Reconciler {
         while let Ok(done) = spawn_blocking(|| work.run()).await {
             work = done;
             report(&work.problems());
-            let rested_at = Instant::now() + work.pace.rest().max(REST_MIN);
+            let rested_at = Instant::now() + work.pace.min_wait().max(MIN_PAUSE);
             // Keep the earlier deadline, so that triggered rounds do not postpone the periodic one.
             let next = work.pause().map(|pause| Instant::now() + pause);
             due_at = next.map(|next| next.min(due_at.unwrap_or(next)));

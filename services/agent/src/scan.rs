@@ -32,7 +32,7 @@ const AGE_MAX_MS: u64 = 2_500;
 const RENEWAL_BYTES_MAX: usize = 63 * 1024;
 /// Before the first ADD for a CNI network, the agent scans the node for addresses and sends the
 /// result to the leader. This is the longest that the ADD waits for that. It then continues anyway.
-const COMPARED_WITHIN: Duration = Duration::from_secs(5);
+const FIRST_SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Scans the node's network namespaces for addresses in the background. ADDs do not wait for a
 /// scan, except for the first ADD in each CNI network.
@@ -113,15 +113,15 @@ impl Scanner {
         }
         // Limit the wait, because on an overloaded node the scan can take longer than the ADD's
         // deadline. The scan then finishes in the background.
-        let patience = COMPARED_WITHIN.min(deadline.duration_since(Instant::now()) / 3);
+        let wait = FIRST_SCAN_TIMEOUT.min(deadline.duration_since(Instant::now()) / 3);
         let compared = tokio::spawn(self.compare_now(network.to_owned()));
-        drop(timeout(patience, compared).await);
+        drop(timeout(wait, compared).await);
     }
 
     async fn compare_now(&'static self, network: String) {
         let _turn = self.first_add.lock().await;
         let is_known = self.networks.lock().contains(&network);
-        if is_known || self.session.is_alone() {
+        if is_known || self.session.is_leader_unreachable() {
             return;
         }
         let has_foreign =
@@ -129,7 +129,7 @@ impl Scanner {
         if has_foreign.await.unwrap_or(false) {
             self.latest.lock().scan.is_urgent = true;
             self.session
-                .renewed_by(Instant::now() + COMPARED_WITHIN)
+                .renewed_by(Instant::now() + FIRST_SCAN_TIMEOUT)
                 .await;
             self.latest.lock().scan.is_urgent = false;
         }
@@ -148,8 +148,8 @@ impl Scanner {
             .scan
             .addresses
             .iter()
-            .filter(|one| matches!(one.kind(), Kind::Unspecified | Kind::Released));
-        let found = BTreeSet::from_iter(record::addresses(found.map(|one| &one.address)));
+            .filter(|seen| matches!(seen.kind(), Kind::Unspecified | Kind::Released));
+        let found = BTreeSet::from_iter(record::addresses(found.map(|seen| &seen.address)));
         let is_sure = latest.scan.incomplete.is_empty() && namespaces::has_runtime();
         (is_sure || !found.is_empty()).then_some(found)
     }
@@ -159,7 +159,7 @@ impl Scanner {
     /// Blocks the thread.
     pub fn update_emptiness(&self) {
         let attachments = self.pods.attachments();
-        let held = Vec::from_iter(attachments.iter().map(|(_, one)| one.clone()));
+        let held = Vec::from_iter(attachments.iter().map(|(_, allocation)| allocation.clone()));
         let has_all = attachments.is_exhaustive() && attachments.records().len() == held.len();
         drop(attachments);
         let is_empty = held.iter().all(record::Allocation::is_gone)
@@ -183,10 +183,10 @@ impl Scanner {
             .flat_map(|(_, all)| all);
         let added: Vec<String> = added
             .flat_map(|(.., allocation)| allocation)
-            .flat_map(|one| &one.addresses)
+            .flat_map(|allocation| &allocation.addresses)
             .map(IpAddr::to_string)
             .collect();
-        addresses.retain(|one| !is_foreign(&one) || !added.contains(&one.address));
+        addresses.retain(|seen| !is_foreign(&seen) || !added.contains(&seen.address));
         let mut latest = self.latest.lock();
         let has_news = !addresses.iter().filter(is_foreign).eq(latest
             .scan
@@ -207,15 +207,15 @@ impl Scanner {
     }
 }
 
-fn is_foreign(one: &&SeenAddress) -> bool {
-    one.kind() == Kind::Unspecified
+fn is_foreign(seen: &&SeenAddress) -> bool {
+    seen.kind() == Kind::Unspecified
 }
 
 /// Shrinks a scan to at most `bytes_max`. It first drops the descriptions of what uses each
 /// address, and then addresses from the end.
 fn shortened(mut scan: AddressScan, bytes_max: usize) -> AddressScan {
     if scan.encoded_len() > bytes_max {
-        scan.addresses.iter_mut().for_each(|one| one.user.clear());
+        scan.addresses.iter_mut().for_each(|seen| seen.user.clear());
     }
     while scan.encoded_len() > bytes_max && !scan.addresses.is_empty() {
         scan.addresses.truncate(scan.addresses.len() * 9 / 10);

@@ -25,14 +25,14 @@ use boot::BootFile;
 pub use identity::Identity;
 use ledger::LedgerFile;
 use outbox::Outbox;
-use state::{Right, State};
+use state::{Authority, State};
 use warm_pool::{List, Offer, WarmPool};
 
 /// How long `renew_soon` keeps waiting for the session renewal that it requested. After this time,
 /// the renewal has been sent or is no longer needed.
 const RENEWED_WITHIN: Duration = Duration::from_secs(5);
 /// The capacity of the queue of renewal requests. Further callers wait until there is room.
-const RENEWALS_ASKED_MAX: usize = 64;
+const RENEWAL_REQUESTS_MAX: usize = 64;
 
 /// The queue through which tasks ask `keepalive` to renew the session immediately. A request is
 /// answered when the servers confirm a renewal that started after the request.
@@ -73,12 +73,12 @@ impl Session {
         if boot.is_copy() {
             // The state folder was copied from another machine. Discard the saved warm
             // (pre-allocated) addresses, because the servers lent them to that machine.
-            warm_pool.listed(List::default(), |_| false);
+            warm_pool.apply_list(List::default(), |_| false);
         }
         let path = state_dir.join(ledger::FILE);
         let ledger =
             Arc::new(LedgerFile::open(&path, &identity.node, boot.is_copy()).map_err(at(&path))?);
-        let (renewals, requests) = mpsc::channel(RENEWALS_ASKED_MAX);
+        let (renewals, requests) = mpsc::channel(RENEWAL_REQUESTS_MAX);
         let session = Self {
             identity,
             client: client.tracking(ledger.clone()),
@@ -94,31 +94,31 @@ impl Session {
     }
 
     /// Returns whether the agent currently has a valid session, and if so, its epoch.
-    pub fn right(&self) -> Right {
-        self.state.borrow().right(boot_time_ms())
+    pub fn authority(&self) -> Authority {
+        self.state.borrow().authority(boot_time_ms())
     }
 
     /// Waits for a session, and returns its epoch. The epoch is 0 if the servers are too old to
     /// support sessions. Returns `None` if there is no session by the deadline.
     pub async fn epoch_by(&self, deadline: Instant) -> Option<u64> {
         let mut state = self.state.subscribe();
-        let open = state.wait_for(|state| state.right(boot_time_ms()) != Right::None);
+        let open = state.wait_for(|state| state.authority(boot_time_ms()) != Authority::None);
         let right = timeout_at(deadline, open)
             .await
             .ok()?
             .ok()?
-            .right(boot_time_ms());
+            .authority(boot_time_ms());
         epoch(right)
     }
 
     /// Returns the current session's epoch, or 0 if there is no session.
     pub fn epoch_now(&self) -> u64 {
-        epoch(self.right()).unwrap_or(0)
+        epoch(self.authority()).unwrap_or(0)
     }
 
     /// Returns true if the last attempt to open or renew the session got no response from a leader.
-    pub fn is_alone(&self) -> bool {
-        self.state.borrow().is_alone()
+    pub fn is_leader_unreachable(&self) -> bool {
+        self.state.borrow().is_leader_unreachable()
     }
 
     /// Takes a set of warm (pre-allocated) addresses that an ADD can suggest to the leader.
@@ -155,9 +155,9 @@ impl Session {
             let is_held = address
                 .parse()
                 .is_ok_and(|at| pods.attachments().has_address(at));
-            is_held || unreported.iter().any(|one| one == address)
+            is_held || unreported.iter().any(|queued| queued == address)
         };
-        self.warm_pool.listed(list, is_used)
+        self.warm_pool.apply_list(list, is_used)
     }
 
     /// Requests an immediate session renewal, without waiting for it.
@@ -174,10 +174,10 @@ impl Session {
     }
 }
 
-fn epoch(right: Right) -> Option<u64> {
+fn epoch(right: Authority) -> Option<u64> {
     match right {
-        Right::Session(epoch) => Some(epoch),
-        Right::Shim => Some(0),
-        Right::None => None,
+        Authority::Session(epoch) => Some(epoch),
+        Authority::Shim => Some(0),
+        Authority::None => None,
     }
 }

@@ -22,7 +22,7 @@ use crate::cni::spool::Spool;
 use crate::cni::{Service, socket};
 use crate::features::announce::{self, Announcer};
 use crate::features::bgp::Bgp;
-use crate::features::egress_claim::{self, EgressIps};
+use crate::features::egress_claim::{self, EgressClaims};
 use crate::features::flows::export::Export;
 use crate::features::flows::{self, Flows};
 use crate::features::health::limits;
@@ -141,7 +141,7 @@ fn telemetry(arguments: &Arguments) -> Result<Guard, Error> {
 }
 
 async fn serve(arguments: &Arguments) -> Result<(), Error> {
-    if !arguments.is_clear() && arguments.tls_cert.is_none() {
+    if !arguments.is_plaintext() && arguments.tls_cert.is_none() {
         return Err(Error::ClearText);
     }
     if arguments.flows_export && !arguments.flows {
@@ -149,7 +149,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     }
     let _lock = state_dir::lock_for_agent(&arguments.state_dir)?
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
-    let (parts, asked) = open(arguments)?;
+    let (parts, renewal_requests) = open(arguments)?;
     // Pass the saved masquerading settings and egress addresses to the data path before serving any
     // call. The first DEL rewrites the pods' nftables table, and would otherwise drop those rules.
     let saved = parts.cluster.subnets();
@@ -191,7 +191,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     tokio::spawn(berth_client::renew(certificates, hangups));
     spawn_features(parts, metrics, arguments);
     let (end_session, session_ends) = oneshot::channel();
-    let keepalive = spawn_tasks(parts, arguments, asked, session_ends);
+    let keepalive = spawn_tasks(parts, arguments, renewal_requests, session_ends);
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     let serving = Server::builder()
         .add_service(AllocatorServer::new(Service { parts, metrics }))
@@ -246,7 +246,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
     let (state_dir, settings) = (&arguments.state_dir, arguments.settings());
     let host = leak(Host::open()?);
     let identity = Identity::of_this_node(arguments)?;
-    let (session, asked) = Session::open(state_dir, identity, client(arguments)?)?;
+    let (session, renewal_requests) = Session::open(state_dir, identity, client(arguments)?)?;
     let (session, streams) = (leak(session), leak(Streams::default()));
     let Identity { node, boot_id, .. } = &session.identity;
     let pods = Pods::open(state_dir, boot_id, session.boot.is_copy());
@@ -272,7 +272,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
     let config = eni_config(arguments)?;
     let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
     let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
-    let egress_ips = leak(EgressIps::open(state_dir, node));
+    let egress_claims = leak(EgressClaims::open(state_dir, node));
     let parts = Parts {
         host,
         session,
@@ -289,9 +289,9 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
             cluster,
             streams,
             bgp,
-            egress_ips,
+            egress_claims,
         })),
-        egress_ips,
+        egress_claims,
         policy: leak(policy),
         services: leak(services),
         streams,
@@ -303,7 +303,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
         is_auto: arguments.data_path == DataPath::Auto,
         probes_announced: arguments.probe_announced,
     };
-    Ok((leak(parts), asked))
+    Ok((leak(parts), renewal_requests))
 }
 
 /// Spawns the tasks that follow the servers' streams of routes, policies, Services and flow
@@ -366,7 +366,7 @@ fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &
     }));
     if let Some(address) = arguments.listen {
         let tls = parts.session.client.certificates();
-        let tls = tls.filter(|_| !arguments.is_clear());
+        let tls = tls.filter(|_| !arguments.is_plaintext());
         tokio::spawn(metrics::serve(metrics, parts, address, tls));
     }
 }
@@ -376,7 +376,7 @@ fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &
 fn spawn_tasks(
     parts: &'static Parts,
     arguments: &Arguments,
-    asked: RenewalRequests,
+    renewal_requests: RenewalRequests,
     stop: oneshot::Receiver<()>,
 ) -> JoinHandle<()> {
     let Parts {
@@ -400,7 +400,7 @@ fn spawn_tasks(
     let keepalive = tokio::spawn(async move {
         takeover.wait_for_import().await;
         tokio::spawn(takeover.run());
-        keepalive.run(asked, stop).await;
+        keepalive.run(renewal_requests, stop).await;
     });
     tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
     tokio::spawn(parts.announcer.keep_reported());

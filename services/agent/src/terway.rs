@@ -20,7 +20,7 @@ use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
 use crate::features::{Parts, fast_path, policy};
-use crate::kernel::links::options::Asked;
+use crate::kernel::links::options::AddDetails;
 use crate::pods::record::{Allocation, Key};
 use crate::session::state::State;
 use sandboxes::{Found, Pod};
@@ -30,10 +30,10 @@ use sandboxes::{Found, Pod};
 const STATE: &str = "var/lib/cni/terway";
 const SOCKET: &str = "run/eni/eni.socket";
 /// The pause between checks of Terway's state.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The timeout for each call to the servers during the takeover.
-const PATIENCE_MS: u64 = 5_000;
-const PATIENCE: Duration = Duration::from_millis(PATIENCE_MS);
+const REQUEST_TIMEOUT_MS: u64 = 5_000;
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(REQUEST_TIMEOUT_MS);
 
 /// The result of a takeover step. An error is logged, and the next round tries again.
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -84,9 +84,9 @@ impl Takeover {
                 .session
                 .state
                 .send_modify(|state| state.refused(obstacle, boot_time_ms()));
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
-        self.parts.session.state.send_modify(State::hurry);
+        self.parts.session.state.send_modify(State::retry_now);
     }
 
     /// Runs forever, and adopts Terway's pods until none is left. Starts again if Terway's daemon
@@ -101,7 +101,7 @@ impl Takeover {
                     self.warn(reason.to_string());
                 }
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -112,7 +112,11 @@ impl Takeover {
         if !obstacle.is_empty() {
             return Err(obstacle.into());
         }
-        let epoch = self.parts.session.epoch_by(Instant::now() + PATIENCE).await;
+        let epoch = self
+            .parts
+            .session
+            .epoch_by(Instant::now() + REQUEST_TIMEOUT)
+            .await;
         let Some(epoch) = epoch.filter(|_| !self.was_running) else {
             return Ok(false);
         };
@@ -151,7 +155,7 @@ impl Takeover {
             .parts
             .session
             .client
-            .within(PATIENCE)
+            .within(REQUEST_TIMEOUT)
             .report_terway(report)
             .await
         {
@@ -169,8 +173,8 @@ impl Takeover {
     fn leave_out_own(&self, found: &mut Found) {
         let attachments = self.parts.pods.attachments();
         let requests = attachments.links().map(|link| &link.request);
-        let finished = requests.filter(|one| !self.unfinished.contains(&one.owner));
-        let own = BTreeSet::from_iter(finished.flat_map(|one| one.ips()));
+        let finished = requests.filter(|request| !self.unfinished.contains(&request.owner));
+        let own = BTreeSet::from_iter(finished.flat_map(|request| request.ips()));
         found.pods.retain(|pod| !own.contains(&pod.addresses[0]));
         found.others.retain(|address| !own.contains(address));
     }
@@ -192,14 +196,14 @@ impl Takeover {
             node: self.parts.session.identity.node.clone(),
             boot_id: self.parts.session.identity.boot_id.clone(),
             session_epoch: epoch,
-            deadline_ms: PATIENCE_MS,
+            deadline_ms: REQUEST_TIMEOUT_MS,
             ..AllocateRequest::default()
         };
         let given = self
             .parts
             .session
             .client
-            .within(PATIENCE)
+            .within(REQUEST_TIMEOUT)
             .allocate(repeat)
             .await?;
         let mut allocation = Allocation::new(&given, Some(pod.identity.clone()), 0);
@@ -212,7 +216,7 @@ impl Takeover {
                 .is_some()
                 .then(|| all.insert(key.clone(), allocation))
         });
-        let mut request = asked(pod, &key).request(&LinkOptions::default(), &given)?;
+        let mut request = add_details(pod, &key).request(&LinkOptions::default(), &given)?;
         if pod.veth.is_none() || !matches!(request.mode, Mode::Shared(_)) {
             self.need_restart.insert(owner);
             return Ok(());
@@ -268,8 +272,8 @@ impl Takeover {
     }
 }
 
-fn asked(pod: &Pod, key: &Key) -> Asked {
-    Asked {
+fn add_details(pod: &Pod, key: &Key) -> AddDetails {
+    AddDetails {
         key: key.clone(),
         pod: pod.name(),
         pod_uid: pod.identity.uid.clone(),

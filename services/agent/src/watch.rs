@@ -21,7 +21,7 @@ use tracing::info;
 
 use crate::clock::boot_time_ms;
 use crate::session::Session;
-use crate::session::state::Right;
+use crate::session::state::Authority;
 use status::Status;
 use updates::Updates;
 
@@ -119,7 +119,7 @@ pub async fn run<H: Handler>(
 /// its first session is what registers it.
 pub async fn wait_for_session(session: &Session) {
     let mut state = session.state.subscribe();
-    let opened = state.wait_for(|state| state.right(boot_time_ms()) != Right::None);
+    let opened = state.wait_for(|state| state.authority(boot_time_ms()) != Authority::None);
     drop(timeout(OPENED_WITHIN, opened).await);
 }
 

@@ -228,7 +228,9 @@ fn known_capabilities(bytes: &[u8]) -> Option<Vec<&[u8]>> {
             known.push(list.split_off(..length)?);
         }
     }
-    known.retain(|one| [MULTIPROTOCOL, GRACEFUL_RESTART, FOUR_BYTE_ASN].contains(&one[0]));
+    known.retain(|capability| {
+        [MULTIPROTOCOL, GRACEFUL_RESTART, FOUR_BYTE_ASN].contains(&capability[0])
+    });
     bytes.is_empty().then_some(known)
 }
 

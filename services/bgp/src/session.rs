@@ -63,7 +63,7 @@ pub struct Session {
     refresh: BTreeSet<Family>,
     has_changes: bool,
     /// The reason why some routes cannot be announced on this session, if any.
-    gap: Option<Error>,
+    unannounced_reason: Option<Error>,
 }
 
 impl Export {
@@ -124,7 +124,7 @@ impl Session {
             announced: BTreeMap::new(),
             refresh: BTreeSet::new(),
             has_changes: true,
-            gap: None,
+            unannounced_reason: None,
         })
     }
 
@@ -202,7 +202,7 @@ impl Session {
             };
         }
         if self.state == State::Established && take(&mut self.has_changes) {
-            self.gap = None;
+            self.unannounced_reason = None;
             Family::ALL
                 .into_iter()
                 .try_for_each(|family| self.update(family))?;
@@ -240,7 +240,7 @@ impl Session {
     /// Queues the UPDATEs that bring the router's routes for one family up to date. Announcements
     /// are sent before withdrawals, because a new prefix may replace an old one.
     fn update(&mut self, family: Family) -> Result<(), Error> {
-        let wanted = self.wanted(family);
+        let wanted = self.routes_to_announce(family);
         let Some(remote) = self
             .remote
             .as_ref()
@@ -284,7 +284,7 @@ impl Session {
 
     /// Returns the routes to announce in this address family. If the session cannot carry that
     /// family, returns no routes and records the reason in `gap`.
-    fn wanted(&mut self, family: Family) -> Routes {
+    fn routes_to_announce(&mut self, family: Family) -> Routes {
         let mut routes = Routes::clone(&self.export.routes);
         routes.retain(|prefix, _| {
             Family::of(prefix.addr()) == family && self.export.attributes.carries(*prefix)
@@ -299,7 +299,7 @@ impl Session {
             (false, _) => Error::NoFamily(family),
         };
         if !routes.is_empty() && !self.export.optional.contains(&family) {
-            self.gap = Some(gap);
+            self.unannounced_reason = Some(gap);
         }
         Routes::new()
     }
@@ -355,7 +355,7 @@ impl Session {
             routes: self.announced.values().map(Routes::len).sum(),
             graceful_restart: self.peer.graceful_restart
                 && self.remote.iter().any(|open| open.graceful_restart),
-            error: self.gap.clone(),
+            error: self.unannounced_reason.clone(),
         }
     }
 }

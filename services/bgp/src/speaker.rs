@@ -228,7 +228,7 @@ impl PeerTask {
         connection: &mut Connection,
         reporter: &mut Reporter<impl Fn(Status)>,
     ) -> Result<(), Error> {
-        let mut look_at = Instant::now() + NEXT_HOPS_EVERY;
+        let mut next_hops_at = Instant::now() + NEXT_HOPS_EVERY;
         let mut rivals_at = Instant::now() + RIVALS_EVERY;
         loop {
             connection.exchange()?;
@@ -252,13 +252,13 @@ impl PeerTask {
                     continue;
                 }
                 Ok(()) = self.config.changed() => {}
-                () = sleep_until(look_at.into()) => {
-                    look_at = Instant::now() + NEXT_HOPS_EVERY;
+                () = sleep_until(next_hops_at.into()) => {
+                    next_hops_at = Instant::now() + NEXT_HOPS_EVERY;
                     if let Some(next_hops) = self.host.next_hops(connection.local) {
                         connection.next_hops = next_hops;
                     }
                 }
-                () = connection.ready(look_at) => continue,
+                () = connection.ready(next_hops_at) => continue,
             }
             match self.export(peer, &connection.next_hops) {
                 Some(export)

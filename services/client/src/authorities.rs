@@ -48,7 +48,7 @@ impl Authorities {
         for root in CertificateDer::pem_slice_iter(pem).flatten() {
             let key_id = parse(&root).and_then(|root| {
                 let mut extensions = root.extensions().iter();
-                extensions.find_map(|one| match one.parsed_extension() {
+                extensions.find_map(|extension| match extension.parsed_extension() {
                     ParsedExtension::SubjectKeyIdentifier(id) => Some(hexadecimal(id.0)),
                     _ => None,
                 })
@@ -89,9 +89,9 @@ impl Authorities {
 
     /// Returns true if a CRL revokes any certificate in the chain.
     pub fn revokes<'a>(&self, chain: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> bool {
-        let is_listed = |one: X509Certificate<'_>| {
-            let issuers = self.revoked.get(&hexadecimal(one.raw_serial()));
-            issuers.is_some_and(|all| all.iter().any(|name| name == one.issuer().as_raw()))
+        let is_listed = |certificate: X509Certificate<'_>| {
+            let issuers = self.revoked.get(&hexadecimal(certificate.raw_serial()));
+            issuers.is_some_and(|all| all.iter().any(|name| name == certificate.issuer().as_raw()))
         };
         !self.revoked.is_empty() && chain.into_iter().filter_map(parse).any(is_listed)
     }
@@ -114,7 +114,11 @@ impl Authorities {
             // A removed CA is still trusted if another certificate in the file has the same key, as
             // after a renewal.
             !kept.any(|kept| kept.public_key() == root.public_key())
-                && chain.any(|one| one.verify_signature(Some(root.public_key())).is_ok())
+                && chain.any(|certificate| {
+                    certificate
+                        .verify_signature(Some(root.public_key()))
+                        .is_ok()
+                })
         };
         dropped
             .any(|(der, _)| parse(der).is_some_and(has_signed))
@@ -126,7 +130,7 @@ impl Authorities {
     pub fn peer(&self, chain: Vec<CertificateDer<'static>>) -> Option<PeerCertificate> {
         let own = parse(chain.first()?)?;
         let mut extensions = own.extensions().iter();
-        let authority = extensions.find_map(|one| match one.parsed_extension() {
+        let authority = extensions.find_map(|extension| match extension.parsed_extension() {
             ParsedExtension::AuthorityKeyIdentifier(id) => {
                 Some(hexadecimal(id.key_identifier.as_ref()?.0))
             }

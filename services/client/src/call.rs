@@ -23,7 +23,7 @@ use crate::ledger::{self, REPLACED_FIELD};
 use crate::methods::Carried;
 use crate::route::{Connection, Failure, Route};
 use plan::Plan;
-use verdict::{Verdict, judge};
+use verdict::{Verdict, classify};
 
 /// Describes how a gRPC method may be retried.
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ pub(crate) struct Method {
     /// True if the response is a stream. The deadline then applies only to opening the stream.
     pub(crate) stream: bool,
     /// The minimum time that must remain before the deadline to send the request again.
-    pub(crate) least: Duration,
+    pub(crate) min_time_left: Duration,
 }
 
 struct Call<'a, Q, S, F, M> {
@@ -49,7 +49,7 @@ struct Call<'a, Q, S, F, M> {
     failures: BTreeMap<usize, String>,
     /// The indexes of the endpoints where one side rejected the other's TLS certificate.
     distrusted: BTreeSet<usize>,
-    not_now: Option<Box<Refusal>>,
+    temporary_refusal: Option<Box<Refusal>>,
     sent: bool,
     answer: std::marker::PhantomData<fn() -> F>,
 }
@@ -61,7 +61,7 @@ enum Event<S> {
 
 /// Converts the status that ended a stream into an error, using the server's refusal if the status
 /// has one.
-pub(crate) fn of_stream(endpoint: &str, status: &Status) -> Error {
+pub(crate) fn stream_error(endpoint: &str, status: &Status) -> Error {
     match crate::details::refusal(status) {
         Some(refusal) => Error::Refused(Box::new(refusal)),
         None => Error::Protocol {
@@ -93,13 +93,13 @@ where
         method,
         request,
         send,
-        deadline: client.patience.deadline(now),
+        deadline: client.time_limit.deadline(now),
         plan: Plan::new(routes.len(), method.repeatable, now),
         routes,
         running: FuturesUnordered::new(),
         failures: BTreeMap::new(),
         distrusted: BTreeSet::new(),
-        not_now: None,
+        temporary_refusal: None,
         sent: false,
         answer: std::marker::PhantomData,
     };
@@ -131,7 +131,7 @@ where
                 }
                 () = sleep_until(due) => {
                     if Instant::now() >= self.deadline {
-                        return Err(self.too_late());
+                        return Err(self.deadline_error());
                     }
                 }
             }
@@ -154,18 +154,18 @@ where
 
     fn dialled(&mut self, at: usize, connection: Connection) {
         let now = Instant::now();
-        let enough = self.deadline.saturating_duration_since(now) >= self.method.least;
+        let enough = self.deadline.saturating_duration_since(now) >= self.method.min_time_left;
         if !self.plan.may_send(at, enough || !self.sent, now) {
             return;
         }
         self.sent = true;
-        let request = self.stamped(now);
+        let request = self.build_request(now);
         let answer = (self.send)(connection.channel.clone(), request);
         let answer = async move { Event::Answered(at, connection, answer.await) };
         self.running.push(Box::pin(answer));
     }
 
-    fn stamped(&self, now: Instant) -> Request<Q> {
+    fn build_request(&self, now: Instant) -> Request<Q> {
         let remaining = self.deadline.saturating_duration_since(now);
         let mut message = self.request.clone();
         message.set_remaining(remaining);
@@ -206,7 +206,7 @@ where
                 self.distrusted.remove(&at);
                 self.failures.insert(at, reason);
                 self.plan.failed(at, Instant::now());
-                let nobody = self.plan.nobody_listens() && !self.client.wait_for_server();
+                let nobody = self.plan.is_unreachable() && !self.client.wait_for_server();
                 nobody.then(|| {
                     Err(Error::Unreachable {
                         attempts: self.attempts(),
@@ -214,7 +214,7 @@ where
                 })
             }
             Event::Answered(at, _, Ok(response)) => {
-                self.routes[at].answered();
+                self.routes[at].mark_answered();
                 self.client.prefer(&self.routes[at]);
                 if let Some(tracker) = &self.client.tracker {
                     tracker.answered(ledger::get(response.metadata()));
@@ -230,12 +230,12 @@ where
     fn refused(&mut self, at: usize, connection: &Connection, status: Status) -> Option<Error> {
         let now = Instant::now();
         let endpoint = self.routes[at].name();
-        let verdict = judge(endpoint, self.routes[at].own_file(), status);
+        let verdict = classify(endpoint, self.routes[at].own_file(), status);
         if !matches!(
             verdict,
             Verdict::Broken(_) | Verdict::Distrust(_) | Verdict::TooLate
         ) {
-            self.routes[at].answered();
+            self.routes[at].mark_answered();
         }
         match verdict {
             Verdict::Final(error) => {
@@ -257,9 +257,9 @@ where
             }
             Verdict::NotLeader { leader, .. } => {
                 let named = leader.as_deref();
-                let said = named.map_or("and knows no leader".into(), |to| format!("but {to} is"));
+                let hint = named.map_or("and knows no leader".into(), |to| format!("but {to} is"));
                 self.failures
-                    .insert(at, format!("is not the leader, {said}"));
+                    .insert(at, format!("is not the leader, {hint}"));
                 match named.and_then(|leader| self.follow(at, leader)) {
                     Some(to) => self.plan.hinted(at, to, now),
                     None => self.plan.failed(at, now),
@@ -272,11 +272,11 @@ where
             }
             Verdict::NotNow { wait, refusal } => {
                 self.failures.insert(at, refusal.message.clone());
-                self.not_now = Some(refusal);
-                self.plan.told_to_wait(at, wait, now);
+                self.temporary_refusal = Some(refusal);
+                self.plan.retry_later(at, wait, now);
             }
             Verdict::Broken(reason) => {
-                let reason = self.routes[at].broken(reason);
+                let reason = self.routes[at].explain_broken(reason);
                 self.routes[at].forget(connection);
                 if !self.method.repeatable {
                     let endpoint = endpoint.to_owned();
@@ -323,10 +323,10 @@ where
         }))
     }
 
-    fn too_late(&mut self) -> Error {
+    fn deadline_error(&mut self) -> Error {
         Error::DeadlineExceeded {
             sent: self.sent,
-            refusal: self.not_now.take(),
+            refusal: self.temporary_refusal.take(),
             attempts: self.attempts(),
         }
     }
@@ -337,7 +337,7 @@ where
         let attempt = |(at, route): (usize, &Arc<Route>)| {
             let failure = match self.failures.get(&at) {
                 Some(failure) => failure.clone(),
-                None => self.plan.standing(at)?.to_owned(),
+                None => self.plan.describe_pending(at)?.to_owned(),
             };
             let endpoint = route.name().to_owned();
             Some(Attempt { endpoint, failure })

@@ -28,7 +28,7 @@ use pair::Unusable;
 
 /// The minimum interval between checks of the certificate files when they are used. There can be
 /// thousands of connections, but the files change only every few weeks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the certificate files are checked in the background, even if no connection is made.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// How often an open connection rechecks its peer's certificate against the wall clock. A single
@@ -62,16 +62,16 @@ struct Shared {
 
 struct CertificatesState {
     pem: Arc<Pem>,
-    seen: Seen,
-    looked_at: Instant,
+    seen: FileStamps,
+    checked_at: Instant,
     reminded_at: Option<Instant>,
     /// The reason why the changed files could not be loaded, if any.
-    complaint: Option<String>,
+    reload_error: Option<String>,
 }
 
 /// The inode, size and modification time of each file, used to detect changes. `None` for a missing
 /// file.
-type Seen = Vec<Option<(u64, u64, i64, i64)>>;
+type FileStamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 /// The validated contents of the CA, certificate and key files.
 pub struct Pem {
@@ -107,14 +107,14 @@ impl Certificates {
         options: [&'static str; 3],
         pause: impl FnMut(Duration),
     ) -> Result<Self, Error> {
-        let read = || Ok((seen(&files), Pem::read(&files, options, 0)?));
+        let read = || Ok((file_stamps(&files), Pem::read(&files, options, 0)?));
         let (seen, pem) = pair::read_matching(read, pause)?;
         let state = CertificatesState {
             pem: Arc::new(pem),
             seen,
-            looked_at: Instant::now(),
+            checked_at: Instant::now(),
             reminded_at: None,
-            complaint: None,
+            reload_error: None,
         };
         let authorities = watch::Sender::new(Arc::clone(&state.pem.authorities));
         let state = Mutex::new(state);
@@ -132,8 +132,8 @@ impl Certificates {
     /// done within the last second.
     pub fn current(&self) -> Arc<Pem> {
         let mut state = self.state();
-        if state.looked_at.elapsed() >= LOOK_EVERY {
-            self.look(&mut state);
+        if state.checked_at.elapsed() >= CHECK_INTERVAL {
+            self.reload_if_changed(&mut state);
         }
         Arc::clone(&state.pem)
     }
@@ -171,11 +171,11 @@ impl Certificates {
 
     /// Reloads the files if they have changed. If the new files are invalid or inconsistent, as
     /// when they are half written, the previous certificates stay in use.
-    fn look(&self, state: &mut CertificatesState) {
+    fn reload_if_changed(&self, state: &mut CertificatesState) {
         let Shared { files, options, .. } = &*self.shared;
-        state.looked_at = Instant::now();
-        let seen = seen(files);
-        if seen == state.seen && state.complaint.is_none() {
+        state.checked_at = Instant::now();
+        let seen = file_stamps(files);
+        if seen == state.seen && state.reload_error.is_none() {
             return;
         }
         let fresh = Pem::read(files, *options, state.pem.number + 1).map_err(|why| why.to_string());
@@ -194,14 +194,14 @@ impl Certificates {
                     state.pem = Arc::new(fresh);
                     state.reminded_at = None;
                 }
-                state.complaint = None;
+                state.reload_error = None;
             }
             Err(reason) => {
-                if state.complaint.as_ref() != Some(&reason) {
+                if state.reload_error.as_ref() != Some(&reason) {
                     warn!(%reason, "cannot load the changed certificate files; still using the previous certificates. Correct the files; \
                         they are loaded again when they change");
                 }
-                state.complaint = Some(reason);
+                state.reload_error = Some(reason);
             }
         }
         state.seen = seen;
@@ -209,14 +209,14 @@ impl Certificates {
 
     /// Logs a warning, at most once an hour, if our certificate has expired or will expire soon.
     fn remind(&self, state: &mut CertificatesState) {
-        let said = state
+        let was_logged = state
             .reminded_at
             .is_some_and(|at| at.elapsed() < REMIND_EVERY);
         let now = now();
         let Some((file, from, until)) = &state.pem.valid else {
             return;
         };
-        if said || until - now > (until - from) / REMINDED_SHARE {
+        if was_logged || until - now > (until - from) / REMINDED_SHARE {
             return;
         }
         let when = date(*until);
@@ -239,18 +239,18 @@ impl Certificates {
 }
 
 /// Keeps the certificates up to date with their files, forever. Checks them periodically, and
-/// immediately whenever `asked` yields, as on SIGHUP. Meant for long-running programs.
-pub async fn renew(all: Vec<Certificates>, asked: impl Stream<Item = ()>) {
-    let mut asked = std::pin::pin!(asked.fuse());
+/// immediately whenever `reload_requests` yields, as on SIGHUP. Meant for long-running programs.
+pub async fn renew(all: Vec<Certificates>, reload_requests: impl Stream<Item = ()>) {
+    let mut reload_requests = std::pin::pin!(reload_requests.fuse());
     loop {
         for certificates in &all {
             let mut state = certificates.state();
-            certificates.look(&mut state);
+            certificates.reload_if_changed(&mut state);
             certificates.remind(&mut state);
         }
         tokio::select! {
             () = tokio::time::sleep(RENEW_EVERY) => {}
-            Some(()) = asked.next() => info!(files = all.len() * OPTIONS.len(), "reloading the certificate files"),
+            Some(()) = reload_requests.next() => info!(files = all.len() * OPTIONS.len(), "reloading the certificate files"),
         }
     }
 }
@@ -274,7 +274,7 @@ impl Pem {
             valid: None,
             connector: OnceLock::new(),
         };
-        pem.try_out(of_authority, &files.authority)?;
+        pem.check_usable(of_authority, &files.authority)?;
         if let Some((certificate, key)) = &files.identity {
             let text = read(of_certificate, certificate, CERTIFICATE)?;
             pem.valid = validity(&text)
@@ -284,7 +284,7 @@ impl Pem {
                 return Err(pair::mismatch(of_certificate, certificate, key));
             }
             pem.identity = Some((text, key_text));
-            pem.try_out(of_certificate, certificate)?;
+            pem.check_usable(of_certificate, certificate)?;
         }
         Ok(pem)
     }
@@ -406,7 +406,7 @@ impl Pem {
     }
 
     /// Checks that the TLS library accepts the files that have been read so far.
-    fn try_out(&self, option: &'static str, path: &Path) -> Result<(), Error> {
+    fn check_usable(&self, option: &'static str, path: &Path) -> Result<(), Error> {
         match Endpoint::from_static("https://127.0.0.1").tls_config(self.client_tls()) {
             Ok(_) => Ok(()),
             Err(error) => Err(Error::Option {
@@ -453,17 +453,17 @@ fn validity(pem: &[u8]) -> Option<(i64, i64)> {
     ))
 }
 
-fn seen(files: &TlsFiles) -> Seen {
+fn file_stamps(files: &TlsFiles) -> FileStamps {
     let own = files
         .identity
         .iter()
         .flat_map(|(certificate, key)| [certificate, key]);
     let all = std::iter::once(&files.authority).chain(own);
-    let look = |path: &std::path::PathBuf| {
+    let stamp = |path: &std::path::PathBuf| {
         let found = std::fs::metadata(path).ok()?;
         Some((found.ino(), found.len(), found.mtime(), found.mtime_nsec()))
     };
-    all.map(look).collect()
+    all.map(stamp).collect()
 }
 
 pub(crate) fn now() -> i64 {

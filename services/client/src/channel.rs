@@ -163,7 +163,7 @@ impl Channel {
         let origin = origin(endpoint)?;
         let attempt = |address| dial_in_time(endpoint, &origin, address, pem);
         let (stream, server) = hosts.connect(host(&origin), attempt).await?;
-        let (socket, heard) = Socket::new(stream);
+        let (socket, last_read) = Socket::new(stream);
         let authorities = pem.map(|pem| pem.authorities.clone());
         let invalid = async move { Some(files?.until_invalid(&server?, authorities?).await) };
         let (sender, mut connection) = h2::client::Builder::new()
@@ -174,7 +174,7 @@ impl Channel {
             .enable_push(false)
             .handshake(socket)
             .await?;
-        let gone = heard.gone(
+        let gone = last_read.wait_until_dead(
             connection.ping_pong(),
             KEEPALIVE_INTERVAL,
             KEEPALIVE_TIMEOUT,

@@ -20,7 +20,7 @@ use crate::{Certificates, Error, HostsFile, Options};
 const HINTED_ROUTES_MAX: usize = 8;
 /// The upper limit for a call's timeout. It is longer than anyone would wait, and small enough that
 /// computing the deadline cannot overflow.
-const PATIENCE_MOST: Duration = Duration::from_secs(365 * 24 * 3_600);
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 /// The gRPC header in which the CNI plugin sends the path of a pod's network namespace
 /// (`CNI_NETNS`) to the agent. The servers ignore it.
@@ -34,7 +34,7 @@ pub const SANDBOX_HEADER: &str = "berth-netns";
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
-    pub(crate) patience: Patience,
+    pub(crate) time_limit: TimeLimit,
     pub(crate) traceparent: Option<AsciiMetadataValue>,
     /// The path of the pod's network namespace to send with each call. Set by
     /// [`Client::in_sandbox`].
@@ -45,24 +45,24 @@ pub struct Client {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Patience {
+pub(crate) enum TimeLimit {
     Each(Duration),
     Until(Instant),
 }
 
 struct Shared {
-    ways: Ways,
+    ways: RouteFactory,
     wait_for_server: bool,
-    known: Mutex<Known>,
+    known: Mutex<KnownRoutes>,
 }
 
-struct Ways {
+struct RouteFactory {
     tunnels: BTreeMap<String, String>,
     hosts: HostsFile,
     certificates: Option<Certificates>,
 }
 
-struct Known {
+struct KnownRoutes {
     given: Vec<Arc<Route>>,
     hinted: Vec<Arc<Route>>,
     /// The endpoint that responded last, which is usually the leader. It is tried first.
@@ -76,12 +76,12 @@ impl Client {
     /// until the first call.
     pub fn new(options: Options) -> Result<Self, Error> {
         let read = |files| Certificates::read(files, OPTIONS);
-        let ways = Ways {
+        let ways = RouteFactory {
             tunnels: options.tunnels,
             hosts: HostsFile::open(options.hosts_file.as_deref())?,
             certificates: options.tls.map(read).transpose()?,
         };
-        let routes = options.endpoints.iter().map(|name| ways.to(name));
+        let routes = options.endpoints.iter().map(|name| ways.route_to(name));
         let given: Vec<_> = routes.collect::<Result<_, _>>()?;
         let Some(first) = given.first() else {
             let reason =
@@ -91,7 +91,7 @@ impl Client {
                 reason,
             });
         };
-        let known = Known {
+        let known = KnownRoutes {
             preferred: Arc::clone(first),
             given,
             hinted: Vec::new(),
@@ -104,7 +104,7 @@ impl Client {
                 wait_for_server: options.wait_for_server,
                 known: Mutex::new(known),
             }),
-            patience: Patience::Each(options.deadline),
+            time_limit: TimeLimit::Each(options.deadline),
             traceparent,
             sandbox: None,
             tracker: None,
@@ -115,18 +115,18 @@ impl Client {
     /// Returns a clone whose calls must all finish by `deadline`. This suits a program that has one
     /// deadline for its whole run.
     pub fn until(&self, deadline: Instant) -> Self {
-        let patience = Patience::Until(deadline);
+        let patience = TimeLimit::Until(deadline);
         Self {
-            patience,
+            time_limit: patience,
             ..self.clone()
         }
     }
 
     /// Returns a clone in which each call has the timeout `deadline`.
     pub fn within(&self, deadline: Duration) -> Self {
-        let patience = Patience::Each(deadline);
+        let patience = TimeLimit::Each(deadline);
         Self {
-            patience,
+            time_limit: patience,
             ..self.clone()
         }
     }
@@ -180,7 +180,7 @@ impl Client {
 
     /// Returns a client that calls only this endpoint, and follows no leader hints.
     pub fn only(&self, endpoint: &str) -> Result<Self, Error> {
-        let pinned = Some(self.shared.ways.to(endpoint)?);
+        let pinned = Some(self.shared.ways.route_to(endpoint)?);
         Ok(Self {
             pinned,
             ..self.clone()
@@ -234,7 +234,7 @@ impl Client {
         if let Some(route) = all.find(|route| route.name() == endpoint) {
             return Some(Arc::clone(route));
         }
-        let route = self.shared.ways.to(endpoint).ok()?;
+        let route = self.shared.ways.route_to(endpoint).ok()?;
         if known.hinted.len() == HINTED_ROUTES_MAX {
             known.hinted.remove(0);
         }
@@ -267,8 +267,8 @@ impl std::fmt::Debug for Client {
 
 // === impl Ways ===
 
-impl Ways {
-    fn to(&self, name: &str) -> Result<Arc<Route>, Error> {
+impl RouteFactory {
+    fn route_to(&self, name: &str) -> Result<Arc<Route>, Error> {
         let called = self.tunnels.get(name).map_or(name, String::as_str);
         Route::new(name, called, &self.hosts, self.certificates.as_ref()).map(Arc::new)
     }
@@ -277,7 +277,7 @@ impl Ways {
 // === impl Shared ===
 
 impl Shared {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownRoutes> {
         // Ignore poisoning, because no code under this lock can leave the state half changed.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -285,10 +285,10 @@ impl Shared {
 
 // === impl Patience ===
 
-impl Patience {
+impl TimeLimit {
     pub(crate) fn deadline(self, now: Instant) -> Instant {
         match self {
-            Self::Each(duration) => now + duration.min(PATIENCE_MOST),
+            Self::Each(duration) => now + duration.min(TIMEOUT_MAX),
             Self::Until(deadline) => deadline,
         }
     }

@@ -22,7 +22,7 @@ use tonic::Streaming;
 use crate::{Client, Error};
 use age::LeaderClock;
 pub use list::{Facts, PolicyReporting};
-use list::{LeftOut, List, Reporting, Told, report};
+use list::{LeftOut, List, Reporting, StreamPosition, report};
 
 /// The interval between heartbeats. The server requires one at least every 30 s.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ const AGE_HEARTBEAT: Duration = Duration::from_secs(2);
 const REOPEN_AFTER: Duration = Duration::from_millis(200);
 /// The longest pause before reopening the stream. It limits how long it takes to notice that a
 /// problem has been fixed.
-const REOPEN_MOST: Duration = Duration::from_secs(10);
+const REOPEN_MAX: Duration = Duration::from_secs(10);
 /// If the leader is too old to support some kinds of objects, we open a stream without them. That
 /// stream is closed after this time. The next stream tries all kinds again, because an upgraded
 /// server may have become the leader.
@@ -66,14 +66,14 @@ pub struct FactsSource {
 #[derive(Debug)]
 pub struct FactsSession {
     list: Arc<List>,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<Progress>,
     ending: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 /// How much of the reported state the leader has acknowledged, and the state of the stream.
 #[derive(Clone, Debug, Default)]
-struct Standing {
+struct Progress {
     /// The number of the last change that the leader has acknowledged.
     settled: u64,
     /// The reason why there is currently no stream, if any.
@@ -89,8 +89,8 @@ struct Feed {
     /// The reports that the leader has not acknowledged yet, oldest first. Each entry has two
     /// numbers: the report's version within the stream, and the number of the last change that it
     /// includes.
-    unsettled: std::collections::VecDeque<(u64, u64)>,
-    told: Told,
+    unacknowledged: std::collections::VecDeque<(u64, u64)>,
+    sent: StreamPosition,
 }
 
 // === impl FactsSource ===
@@ -164,7 +164,7 @@ impl FactsSource {
     /// Starts reporting like `start`, but takes a list that was built incrementally.
     pub fn start_with(self, client: Client, facts: Facts) -> FactsSession {
         let list = Arc::new(List::new(facts, &self));
-        let (standing, watched) = watch::channel(Standing::default());
+        let (standing, watched) = watch::channel(Progress::default());
         let (ending, asked) = watch::channel(false);
         let task = tokio::spawn(run(self, client, Arc::clone(&list), (standing, asked)));
         FactsSession {
@@ -266,7 +266,7 @@ async fn run(
     source: FactsSource,
     client: Client,
     list: Arc<List>,
-    (standing, mut ending): (watch::Sender<Standing>, watch::Receiver<bool>),
+    (standing, mut ending): (watch::Sender<Progress>, watch::Receiver<bool>),
 ) {
     let mut pause = REOPEN_AFTER;
     while !*ending.borrow() {
@@ -274,13 +274,13 @@ async fn run(
         let failure = match open(&source, &client, &list).await {
             Ok((feed, acks)) => {
                 standing.send_modify(|standing| standing.failure = None);
-                keep(feed, acks, &list, (&standing, &mut ending)).await
+                run_stream(feed, acks, &list, (&standing, &mut ending)).await
             }
             Err(failure) => Some(failure),
         };
         let is_leader_old = failure.as_ref().is_some_and(is_unknown_report);
         list.ended(is_leader_old).warn();
-        if begun.elapsed() > REOPEN_MOST {
+        if begun.elapsed() > REOPEN_MAX {
             pause = REOPEN_AFTER;
         }
         if let Some(failure) = failure.filter(|_| !is_leader_old) {
@@ -295,7 +295,7 @@ async fn run(
         }
         // Cut the pause short if the session is being ended.
         drop(tokio::time::timeout(pause, ending.changed()).await);
-        pause = (pause * 2).min(REOPEN_MOST);
+        pause = (pause * 2).min(REOPEN_MAX);
     }
 }
 
@@ -343,11 +343,11 @@ async fn open(
 
 /// Sends changes and heartbeats until the stream ends. Returns the error that ended it, or `None`
 /// after a normal end.
-async fn keep(
+async fn run_stream(
     mut feed: Feed,
     mut acks: Streaming<FactsAck>,
     list: &List,
-    (standing, ending): (&watch::Sender<Standing>, &mut watch::Receiver<bool>),
+    (standing, ending): (&watch::Sender<Progress>, &mut watch::Receiver<bool>),
 ) -> Option<Error> {
     let period = list.confirmed_at().map_or(HEARTBEAT, |_| AGE_HEARTBEAT);
     let mut heartbeat = interval_at(Instant::now() + period, period);
@@ -356,7 +356,7 @@ async fn keep(
     loop {
         tokio::select! {
             () = list.changed() => feed.catch_up(list)?,
-            () = &mut offer_all, if feed.told.left_out != LeftOut::Nothing => return None,
+            () = &mut offer_all, if feed.sent.left_out != LeftOut::Nothing => return None,
             _ = heartbeat.tick() => {
                 let heartbeat = list.heartbeat(&clock);
                 // Send any pending changes first. The heartbeat confirms those changes, so it must
@@ -379,7 +379,7 @@ async fn keep(
                     }
                 }
                 Ok(None) => return None,
-                Err(status) => return Some(crate::call::of_stream("the leader", &status)),
+                Err(status) => return Some(crate::call::stream_error("the leader", &status)),
             },
         }
     }
@@ -406,18 +406,19 @@ impl Feed {
         let feed = Self {
             reports: sender,
             version,
-            unsettled: [(version, told.changes)].into(),
-            told,
+            unacknowledged: [(version, told.changes)].into(),
+            sent: told,
         };
         (feed, stream::iter(list).chain(receiver))
     }
 
     /// Sends the changes since the last call. Returns `None` if a new stream is needed.
     fn catch_up(&mut self, list: &List) -> Option<()> {
-        for fact in list.since(&mut self.told)? {
+        for fact in list.since(&mut self.sent)? {
             self.send(fact);
         }
-        self.unsettled.push_back((self.version, self.told.changes));
+        self.unacknowledged
+            .push_back((self.version, self.sent.changes));
         Some(())
     }
 
@@ -434,7 +435,10 @@ impl Feed {
     /// the last change in those reports, or `None` if they were all acknowledged before.
     fn acknowledged(&mut self, version: u64) -> Option<u64> {
         let mut settled = None;
-        while let Some((_, change)) = self.unsettled.pop_front_if(|(sent, _)| *sent <= version) {
+        while let Some((_, change)) = self
+            .unacknowledged
+            .pop_front_if(|(sent, _)| *sent <= version)
+        {
             settled = Some(change);
         }
         settled

@@ -30,12 +30,12 @@ const PREFIX_BYTES: usize = 5;
 /// larger than 256 bytes.
 pub struct Socket<T> {
     inner: T,
-    heard: Heard,
+    last_read: LastRead,
 }
 
 /// The time at which a [`Socket`] last read data, shared with the keepalive task.
 #[derive(Clone)]
-pub struct Heard(Arc<Mutex<Instant>>);
+pub struct LastRead(Arc<Mutex<Instant>>);
 
 /// Adapts the receiving side of an HTTP/2 stream into a body that tonic can read.
 pub struct Incoming(pub RecvStream);
@@ -61,13 +61,15 @@ pub async fn read_message<M: Message + Default>(
         let data = data.map_err(broken)?;
         release(stream, &data);
         bytes.extend_from_slice(&data);
-        if announced(&bytes, bytes_max)?.is_some_and(|length| bytes.len() > PREFIX_BYTES + length) {
+        if message_length(&bytes, bytes_max)?
+            .is_some_and(|length| bytes.len() > PREFIX_BYTES + length)
+        {
             return Err(Status::internal(
                 "received more than one message in a unary gRPC call, which allows only one; this is a bug in the sender",
             ));
         }
     }
-    match announced(&bytes, bytes_max)? {
+    match message_length(&bytes, bytes_max)? {
         Some(length) if bytes.len() == PREFIX_BYTES + length => M::decode(&bytes[PREFIX_BYTES..])
             .map(Some)
             .map_err(|error| Status::internal(error.to_string())),
@@ -78,7 +80,7 @@ pub async fn read_message<M: Message + Default>(
 
 /// Returns the message length from the gRPC prefix, or `None` if the prefix is not complete yet.
 /// Fails if the message is compressed or too large.
-fn announced(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
+fn message_length(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
     let Some([flag, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
     };
@@ -189,14 +191,19 @@ impl Body for Incoming {
     }
 }
 
-impl Heard {
+impl LastRead {
     fn at(&self) -> std::sync::MutexGuard<'_, Instant> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns when the connection is dead. If the other side has been silent for `interval`, this
-    /// sends a ping. The connection counts as dead if nothing arrives within `patience` after that.
-    pub async fn gone(self, pings: Option<PingPong>, interval: Duration, patience: Duration) {
+    /// sends a ping. The connection counts as dead if nothing arrives within `ping_timeout` after that.
+    pub async fn wait_until_dead(
+        self,
+        pings: Option<PingPong>,
+        interval: Duration,
+        ping_timeout: Duration,
+    ) {
         let Some(mut pings) = pings else {
             return std::future::pending().await;
         };
@@ -209,7 +216,7 @@ impl Heard {
             // Sending fails while an earlier ping is unanswered. In that case, wait for the reply
             // to that ping instead.
             drop(pings.send_ping(Ping::opaque()));
-            let pong = timeout(patience, poll_fn(|context| pings.poll_pong(context))).await;
+            let pong = timeout(ping_timeout, poll_fn(|context| pings.poll_pong(context))).await;
             if !matches!(pong, Ok(Ok(_))) && *self.at() == before {
                 return;
             }
@@ -219,14 +226,14 @@ impl Heard {
 
 impl<T> Socket<T> {
     /// Wraps a connected socket, and also returns the handle that shows when it last read data.
-    pub fn new(inner: T) -> (Self, Heard) {
-        let heard = Heard(Arc::new(Mutex::new(Instant::now())));
+    pub fn new(inner: T) -> (Self, LastRead) {
+        let last_read = LastRead(Arc::new(Mutex::new(Instant::now())));
         (
             Self {
                 inner,
-                heard: heard.clone(),
+                last_read: last_read.clone(),
             },
-            heard,
+            last_read,
         )
     }
 }
@@ -238,7 +245,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
-        *self.heard.at() = Instant::now();
+        *self.last_read.at() = Instant::now();
         Poll::Ready(read)
     }
 }

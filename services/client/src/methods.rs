@@ -42,7 +42,7 @@ fn deadline_ms(remaining: Duration) -> u64 {
 /// The server may work on an ADD until half a second before the request's deadline, and that
 /// deadline is always at least one second away. With less time left than this, the server could
 /// allocate an address after the caller has given up.
-const ALLOCATE_LEAST: Duration = Duration::from_millis(600);
+const ALLOCATE_MIN_TIME_LEFT: Duration = Duration::from_millis(600);
 
 impl Carried for AllocateRequest {
     fn set_remaining(&mut self, remaining: Duration) {
@@ -66,7 +66,7 @@ impl Carried for ReleaseRequest {
 
 /// Adds a request ID to a request that changes something, unless the caller has set one. The
 /// servers use the ID to recognize a retry, and answer it with the first attempt's result.
-fn identify(change: &mut Option<Change>) {
+fn ensure_request_id(change: &mut Option<Change>) {
     let change = change.get_or_insert_default();
     if change.request_id.is_empty() {
         change.request_id = request_id();
@@ -80,7 +80,7 @@ macro_rules! calls {
         impl Client { $(
             $(#[$doc])*
             pub fn $name(&self, request: $request) -> BoxFuture<'_, Result<$response, Error>> {
-                $(let mut request = request; identify(&mut request.$change);)?
+                $(let mut request = request; ensure_request_id(&mut request.$change);)?
                 let path = concat!("/berth.v1.", stringify!($service), "/", stringify!($inner));
                 let answer = self.forward(PathAndQuery::from_static(path), request.encode_to_vec().into(), $method.repeatable);
                 async move { Message::decode(answer.await?).map_err(|error| self.unreadable(&error)) }.boxed()
@@ -106,10 +106,10 @@ macro_rules! streams {
 pub(crate) const REPEATABLE: Method = Method {
     repeatable: true,
     stream: false,
-    least: Duration::ZERO,
+    min_time_left: Duration::ZERO,
 };
 const ALLOCATE: Method = Method {
-    least: ALLOCATE_LEAST,
+    min_time_left: ALLOCATE_MIN_TIME_LEFT,
     ..REPEATABLE
 };
 pub(crate) const ONCE: Method = Method {

@@ -38,19 +38,19 @@ pub struct Pages<'a, R> {
     client: &'a Client,
     request: R,
     is_begun: bool,
-    is_read: bool,
+    is_finished: bool,
 }
 
 impl<R: PagedRequest> Pages<'_, R> {
     /// Fetches the next page, or returns `None` after the last one. A page may be empty even though
     /// more follow. After an error, the next call requests the same page again.
     pub async fn next(&mut self) -> Result<Option<R::Page>, Error> {
-        if self.is_read {
+        if self.is_finished {
             return Ok(None);
         }
         let page = self.request.clone().send(self.client).await?;
         self.is_begun = true;
-        self.is_read = !self.request.advance(&page);
+        self.is_finished = !self.request.advance(&page);
         Ok(Some(page))
     }
 
@@ -60,8 +60,8 @@ impl<R: PagedRequest> Pages<'_, R> {
     }
 
     /// Returns true if the last page has been fetched.
-    pub fn is_read(&self) -> bool {
-        self.is_read
+    pub fn is_finished(&self) -> bool {
+        self.is_finished
     }
 }
 
@@ -72,7 +72,7 @@ impl Client {
             client: self,
             request,
             is_begun: false,
-            is_read: false,
+            is_finished: false,
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::Mutex;
 
-use crate::trust::{chain, distrust};
+use crate::trust::{chain, explain_tls_failure};
 use crate::{Certificates, Channel, Error, HostsFile, Pem, channel};
 
 pub(crate) struct Route {
@@ -33,7 +33,7 @@ pub(crate) struct Connection {
     pub(crate) channel: Channel,
     number: u64,
     /// The version number of the certificates that the connection was made with.
-    renewal: u64,
+    certificates_version: u64,
 }
 
 /// The reason why a connection could not be opened.
@@ -48,10 +48,10 @@ pub(crate) struct Failure {
 
 impl Route {
     /// Creates a route to a server. `name` is the server's endpoint as the cluster knows it.
-    /// `called` is the endpoint to connect to, which differs if there is a tunnel.
+    /// `endpoint` is the endpoint to connect to, which differs if there is a tunnel.
     pub(crate) fn new(
         name: &str,
-        called: &str,
+        endpoint: &str,
         hosts: &HostsFile,
         certificates: Option<&Certificates>,
     ) -> Result<Self, Error> {
@@ -59,10 +59,10 @@ impl Route {
             option: "endpoint",
             reason,
         };
-        let is_encrypted = check_endpoint(called, certificates).map_err(refused)?;
+        let is_encrypted = check_endpoint(endpoint, certificates).map_err(refused)?;
         Ok(Self {
             name: name.to_owned(),
-            endpoint: called.to_owned(),
+            endpoint: endpoint.to_owned(),
             hosts: hosts.clone(),
             certificates: certificates.filter(|_| is_encrypted).cloned(),
             connecting: Mutex::new(0),
@@ -82,7 +82,7 @@ impl Route {
     }
 
     /// Records that the server has responded, with either a success or an error.
-    pub(crate) fn answered(&self) {
+    pub(crate) fn mark_answered(&self) {
         self.has_answered.store(true, Ordering::Relaxed);
     }
 
@@ -91,7 +91,7 @@ impl Route {
     ///
     /// A rejected certificate can look like a broken connection. With TLS 1.3, the server rejects
     /// it only after the handshake, and the connection may close before we read the alert.
-    pub(crate) fn broken(&self, reason: String) -> String {
+    pub(crate) fn explain_broken(&self, reason: String) -> String {
         let never_answered = !self.has_answered.load(Ordering::Relaxed);
         match self.own_file() {
             Some(path) if never_answered => {
@@ -120,7 +120,8 @@ impl Route {
     pub(crate) fn ready(&self) -> Option<Connection> {
         let mut ready = self.connection().clone()?;
         let renewal = self.certificates.as_ref().map(|all| all.current().number);
-        (renewal.unwrap_or(0) == ready.renewal && ready.channel.is_open()).then_some(ready)
+        (renewal.unwrap_or(0) == ready.certificates_version && ready.channel.is_open())
+            .then_some(ready)
     }
 
     /// Returns the route's connection, and opens one first if there is no usable one.
@@ -135,7 +136,7 @@ impl Route {
         let channel = Channel::connect_by(&self.hosts, &self.endpoint, pem.as_deref(), files)
             .await
             .map_err(|error| {
-                let distrust = distrust(&*error, self.own_file());
+                let distrust = explain_tls_failure(&*error, self.own_file());
                 Failure {
                     is_distrust: distrust.is_some(),
                     reason: distrust
@@ -146,7 +147,7 @@ impl Route {
         let fresh = Connection {
             channel,
             number: *made,
-            renewal,
+            certificates_version: renewal,
         };
         *self.connection() = Some(fresh.clone());
         Ok(fresh)

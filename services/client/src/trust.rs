@@ -30,7 +30,7 @@ pub fn says_revoked(error: &str) -> bool {
 /// Returns an explanation if the error means that one side rejected the other's certificate, or
 /// `None` for any other error. Retrying cannot help until a certificate is replaced. `own` is the
 /// path of our certificate.
-pub fn distrust(error: &(dyn Error + 'static), own: Option<&Path>) -> Option<String> {
+pub fn explain_tls_failure(error: &(dyn Error + 'static), own: Option<&Path>) -> Option<String> {
     let mut cause = Some(error);
     while let Some(error) = cause {
         let inner = error
@@ -38,7 +38,9 @@ pub fn distrust(error: &(dyn Error + 'static), own: Option<&Path>) -> Option<Str
             .and_then(io::Error::get_ref);
         let beneath = inner.and_then(|inner| inner.downcast_ref::<rustls::Error>());
         match beneath {
-            Some(rustls::Error::InvalidCertificate(why)) => return Some(theirs(why)),
+            Some(rustls::Error::InvalidCertificate(why)) => {
+                return Some(explain_server_certificate(why));
+            }
             Some(rustls::Error::InvalidMessage(_)) => {
                 return Some(
                     "does not use TLS; use an http:// endpoint, or configure TLS on the server"
@@ -55,10 +57,10 @@ pub fn distrust(error: &(dyn Error + 'static), own: Option<&Path>) -> Option<Str
     }
     let (_, alert) = text.split_once(ALERT)?;
     let word = alert.split(|c: char| !c.is_ascii_alphanumeric()).next()?;
-    ours(word, own)
+    explain_alert(word, own)
 }
 
-fn theirs(why: &CertificateError) -> String {
+fn explain_server_certificate(why: &CertificateError) -> String {
     let seconds = |time: &rustls::pki_types::UnixTime| {
         date(i64::try_from(time.as_secs()).unwrap_or(i64::MAX))
     };
@@ -83,7 +85,7 @@ fn theirs(why: &CertificateError) -> String {
 
 /// Explains a TLS alert with which the server rejected our certificate (RFC 8446 §6.2). Returns
 /// `None` for other alerts.
-fn ours(alert: &str, own: Option<&Path>) -> Option<String> {
+fn explain_alert(alert: &str, own: Option<&Path>) -> Option<String> {
     let own = match own {
         Some(path) => format!("our certificate {}", path.display()),
         None => "our certificate".to_owned(),
@@ -141,21 +143,21 @@ mod tests {
     use std::io;
     use std::path::Path;
 
-    use super::{date, distrust};
+    use super::{date, explain_tls_failure};
 
     /// Promise: what the other side says of our certificate names the file, and any other trouble is none of certificates.
     #[test]
     fn an_alert_names_the_file() {
         let said = |alert: &str| {
             let error = io::Error::other(format!("received fatal alert: {alert}"));
-            distrust(&error, Some(Path::new("/etc/berth/node.pem")))
+            explain_tls_failure(&error, Some(Path::new("/etc/berth/node.pem")))
         };
         for alert in ["CertificateExpired", "UnknownCA", "BadCertificate"] {
             let said = said(alert).expect("it is about the certificate");
             assert!(said.contains("/etc/berth/node.pem"), "{said}");
         }
         assert_eq!(said("HandshakeFailure"), None);
-        assert_eq!(distrust(&io::Error::other("reset"), None), None);
+        assert_eq!(explain_tls_failure(&io::Error::other("reset"), None), None);
     }
 
     /// Promise: times are written as people read them.

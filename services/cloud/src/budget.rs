@@ -67,7 +67,7 @@ pub struct Ask {
 
 /// The outcome of a cloud API call, as far as it matters for rate limiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum CallOutcome {
     /// The cloud answered, either with success or with a rejection.
     Answered,
     /// The cloud throttled the call.
@@ -154,7 +154,7 @@ impl Budget {
     /// Moves a queued call to a higher-priority lane. The call is placed behind any calls of the
     /// same node that are already in that lane. Does nothing if the call is not queued, or already
     /// has at least that priority.
-    pub fn hasten(&mut self, ticket: Ticket, lane: Lane) {
+    pub fn raise_priority(&mut self, ticket: Ticket, lane: Lane) {
         let mut found = None;
         for ((action, of), queue) in &mut self.queues {
             if *of > lane && found.is_none() {
@@ -174,7 +174,7 @@ impl Budget {
 
     /// Removes the calls that may be sent now from the queues, and returns their tickets in order.
     pub fn grant(&mut self, now_ms: u64) -> Vec<Ticket> {
-        self.levels.pass(now_ms);
+        self.levels.drop_old_outcomes(now_ms);
         let mut granted = Vec::new();
         for action in Action::ALL {
             while let Some(ticket) = self.grant_one(action, now_ms) {
@@ -244,19 +244,19 @@ impl Budget {
     /// number that adds jitter to the pause after throttling.
     ///
     /// If the [`Level`] changes as a result, returns the new level and the reason.
-    pub fn heard(
+    pub fn record_outcome(
         &mut self,
         action: Action,
-        heard: Heard,
+        heard: CallOutcome,
         spread: u64,
         now_ms: u64,
     ) -> Option<(Level, String)> {
         match heard {
-            Heard::Throttled => self.bucket(action).throttled(now_ms, spread),
-            Heard::Answered => self.bucket(action).answered(),
-            Heard::Failed => {}
+            CallOutcome::Throttled => self.bucket(action).throttled(now_ms, spread),
+            CallOutcome::Answered => self.bucket(action).answered(),
+            CallOutcome::Failed => {}
         }
-        self.levels.heard(action, heard, now_ms)
+        self.levels.record_outcome(action, heard, now_ms)
     }
 
     /// Returns the monotonic time at which [`Self::grant`] may next return a ticket. Returns `None`

@@ -293,7 +293,7 @@ impl Action {
     }
 
     /// Returns true if the action only reads, and changes nothing in the cloud.
-    pub fn only_looks(self) -> bool {
+    pub fn is_read_only(self) -> bool {
         self.name().starts_with("Describe") || self == Self::ListVSwitchCidrReservations
     }
 }

@@ -30,7 +30,7 @@ mod seen;
 mod setting;
 
 pub use detach::STUCK_MS;
-pub use look::Look;
+pub use look::EniQuery;
 pub use naming::{TAG_CLUSTER, TAG_ENI, TAG_JOB, tags_of_cluster};
 pub use setting::{Setting, UNKNOWN_INSTANCE};
 
@@ -48,16 +48,16 @@ use std::sync::Arc;
 pub const SETTLE_MS: u64 = 10_000;
 /// The delay before an attach or detach is first checked. These operations take 2 to 5 s. Terway
 /// (Alibaba Cloud's own CNI plugin) uses the same delay.
-const USUAL_MS: u64 = 3_000;
+const FIRST_POLL_MS: u64 = 3_000;
 /// The interval at which an operation in progress is polled. For comparison, an attach takes 2 to 5
 /// s.
-pub const LOOK_EVERY_MS: u64 = 1_000;
+pub const POLL_EVERY_MS: u64 = 1_000;
 /// The delay before the first check of an operation that a pod's static address depends on. It is
 /// short, because the pod has no address until the operation ends.
-const AWAITED_MS: u64 = 500;
+const URGENT_FIRST_POLL_MS: u64 = 500;
 /// The shortest interval between two checks of an operation that a pod is waiting for. The interval
 /// grows with the time waited.
-pub const AWAITED_LOOK_EVERY_MS: u64 = 250;
+pub const URGENT_POLL_EVERY_MS: u64 = 250;
 /// How long to wait for an asynchronous operation to finish before it is started again.
 pub const PATIENCE_MS: u64 = 120_000;
 /// The pause after a job's first failure. It doubles with each consecutive failure.
@@ -76,7 +76,7 @@ pub struct Conductor {
     stage: Stage,
     /// True if only some of the step's addresses were assigned. The call cannot be repeated for
     /// just the remaining addresses, because its idempotency token is tied to the full list.
-    is_short: bool,
+    is_partly_assigned: bool,
     /// The number of consecutive failures in the current step.
     failures: u32,
     /// How often this leader has had to retry a step of the job, or go back to an earlier one.
@@ -97,7 +97,7 @@ pub struct Conductor {
     /// For an ENI that is moving between nodes, the instance that it came from, if known.
     came_from: Option<InstanceId>,
     /// The addresses whose unassignment the cloud has confirmed in its response to a call.
-    taken_off: Vec<IpAddr>,
+    confirmed_unassigned: Vec<IpAddr>,
     /// True if the caller has reported that a pod's static address depends on this job. See
     /// [`Self::hasten`].
     is_hastened: bool,
@@ -115,12 +115,12 @@ pub struct Moment {
 /// The next action that a cloud job needs its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Make this API call, and pass its result to [`Conductor::answered`].
+    /// Make this API call, and pass its result to [`Conductor::on_call_result`].
     Call(Box<Call>),
-    /// Run this query for ENIs, and pass its result to [`Conductor::seen`].
-    Look(Look),
+    /// Run this query for ENIs, and pass its result to [`Conductor::on_query_result`].
+    Look(EniQuery),
     /// Propose this report to the ledger, for the current step and attempt of [`Conductor::job`].
-    /// Then call [`Conductor::moved`] if it was applied, or else [`Conductor::not_reported`].
+    /// Then call [`Conductor::on_rows_changed`] if it was applied, or else [`Conductor::not_reported`].
     Report(Report),
     /// Call [`Conductor::next`] again at this monotonic time.
     Wait(u64),
@@ -138,9 +138,9 @@ enum Stage {
     /// A call is in flight.
     Calling,
     /// A query is due, for this reason.
-    ToLook(Why),
+    ToLook(QueryReason),
     /// A query is in flight. It began at the given monotonic time.
-    Looking(Why, u64),
+    Looking(QueryReason, u64),
     /// A report to the ledger is due.
     ToReport(Report),
     /// A report has been proposed to the ledger, and its result is pending.
@@ -149,7 +149,7 @@ enum Stage {
 
 /// The reason for querying the cloud.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Why {
+enum QueryReason {
     /// An earlier call may already have completed the step.
     BeforeACall,
     /// An asynchronous operation has started, and is being polled.
@@ -171,7 +171,7 @@ impl Conductor {
             job,
             eni,
             stage: Stage::Ready,
-            is_short: false,
+            is_partly_assigned: false,
             failures: 0,
             setbacks: 0,
             step_since_ms: moment.now_ms,
@@ -181,7 +181,7 @@ impl Conductor {
             detaching_since_ms: None,
             left: None,
             came_from: None,
-            taken_off: Vec::new(),
+            confirmed_unassigned: Vec::new(),
             is_hastened: false,
             trouble: None,
         }
@@ -195,7 +195,7 @@ impl Conductor {
         eni: Arc<row::Eni>,
         moment: Moment,
     ) -> Self {
-        let stage = match job.step.only_looks() {
+        let stage = match job.step.only_polls() {
             true => Stage::Ready,
             false => Stage::ToReport(Report::Unknown),
         };
@@ -226,7 +226,7 @@ impl Conductor {
     /// refers to no claim.
     pub fn hasten(&mut self) {
         let is_new = !std::mem::replace(&mut self.is_hastened, true);
-        if is_new && self.job.step.only_looks() && matches!(self.stage, Stage::Resting(_)) {
+        if is_new && self.job.step.only_polls() && matches!(self.stage, Stage::Resting(_)) {
             self.stage = Stage::Ready;
         }
     }
@@ -235,7 +235,7 @@ impl Conductor {
     pub fn next(&mut self, moment: Moment) -> Option<Next> {
         match std::mem::replace(&mut self.stage, Stage::Ready) {
             Stage::Ready => {
-                self.stage = self.first(moment);
+                self.stage = self.initial_stage(moment);
                 self.next(moment)
             }
             Stage::Resting(until_ms) if moment.now_ms < until_ms => {
@@ -246,11 +246,11 @@ impl Conductor {
             Stage::ToCall => {
                 self.stage = Stage::Calling;
                 self.called_at_ms = moment.now_ms;
-                Some(Next::Call(Box::new(self.order())))
+                Some(Next::Call(Box::new(self.call_for_step())))
             }
             Stage::ToLook(why) => {
                 self.stage = Stage::Looking(why, moment.now_ms);
-                Some(Next::Look(self.look(why)))
+                Some(Next::Look(self.query_for(why)))
             }
             Stage::ToReport(report) => {
                 self.stage = Stage::Reporting;
@@ -265,18 +265,18 @@ impl Conductor {
 
     /// Updates the conductor with new ledger rows for the job and its ENI. If the job has ended,
     /// the caller drops the conductor instead.
-    pub fn moved(&mut self, job: Arc<row::Job>, eni: Arc<row::Eni>, moment: Moment) {
+    pub fn on_rows_changed(&mut self, job: Arc<row::Job>, eni: Arc<row::Eni>, moment: Moment) {
         let same_step = (job.step, job.attempt) == (self.job.step, self.job.attempt);
         let is_withdrawn = eni.state != self.eni.state;
-        self.is_short =
-            same_step && (self.is_short || job.addresses.len() < self.job.addresses.len());
+        self.is_partly_assigned = same_step
+            && (self.is_partly_assigned || job.addresses.len() < self.job.addresses.len());
         self.came_from = self.origin().or(self.came_from.take());
         self.job = job;
         self.eni = eni;
         if same_step && matches!(self.stage, Stage::Reporting) {
             self.may_have_been_made = true;
-            self.rest(moment);
-        } else if !same_step || is_withdrawn && !self.is_out() {
+            self.back_off(moment);
+        } else if !same_step || is_withdrawn && !self.is_in_flight() {
             self.begin_step(moment, same_step);
         }
     }
@@ -285,7 +285,7 @@ impl Conductor {
     /// conductor queries the cloud again.
     pub fn not_reported(&mut self, moment: Moment) {
         self.may_have_been_made = true;
-        self.rest(moment);
+        self.back_off(moment);
     }
 
     fn begin_step(&mut self, moment: Moment, same_step: bool) {
@@ -309,33 +309,37 @@ impl Conductor {
 
     /// Returns true if a call or query is in flight, whose result will be passed to
     /// [`Self::answered`] or [`Self::seen`].
-    fn is_out(&self) -> bool {
+    fn is_in_flight(&self) -> bool {
         matches!(self.stage, Stage::Calling | Stage::Looking(..))
     }
 
-    fn first(&self, moment: Moment) -> Stage {
+    fn initial_stage(&self, moment: Moment) -> Stage {
         match self.job.step {
-            step if step.only_looks() => {
+            step if step.only_polls() => {
                 // An earlier call with an unknown outcome may still take effect, and the unassign
                 // job must stay open until that risk has passed. Querying earlier could not end the
                 // job, so wait until then. The exception is an address that a claim is waiting for.
                 let doubt = match step {
-                    Step::AwaitUnassigned if !self.is_awaited() => self.doubt_ends_ms(moment),
+                    Step::AwaitUnassigned if !self.moves_claim_addresses() => {
+                        self.doubt_ends_ms(moment)
+                    }
                     _ => None,
                 };
-                let at_ms = doubt.unwrap_or(self.step_since_ms + self.first_look_ms());
+                let at_ms = doubt.unwrap_or(self.step_since_ms + self.first_query_delay_ms());
                 match moment.now_ms < at_ms {
                     true => Stage::Resting(at_ms),
-                    false => Stage::ToLook(Why::Waiting),
+                    false => Stage::ToLook(QueryReason::Waiting),
                 }
             }
-            _ if self.may_have_been_made => Stage::ToLook(Why::BeforeACall),
+            _ if self.may_have_been_made => Stage::ToLook(QueryReason::BeforeACall),
             Step::Detach | Step::UnassignIpv4 | Step::UnassignIpv6 | Step::Delete
                 if self.setting.is_inherited =>
             {
-                Stage::ToLook(Why::BeforeACall)
+                Stage::ToLook(QueryReason::BeforeACall)
             }
-            Step::Detach if self.is_somewhere() => Stage::ToLook(Why::BeforeACall),
+            Step::Detach if self.needs_attachment_query() => {
+                Stage::ToLook(QueryReason::BeforeACall)
+            }
             // The ENI is no longer needed, and it has not been created yet. Report the create call
             // as rejected without making it, so that the job ends.
             Step::Create if self.is_leaving() => {
@@ -347,21 +351,23 @@ impl Conductor {
 
     /// Returns the delay from the start of the step to its first query. An earlier query would
     /// either show no change yet, or be too stale to trust.
-    fn first_look_ms(&self) -> u64 {
+    fn first_query_delay_ms(&self) -> u64 {
         match self.job.step {
-            Step::AwaitUnassigned if self.has_left() => 0,
+            Step::AwaitUnassigned if self.is_unassign_confirmed() => 0,
             Step::AwaitDeleted | Step::AwaitUnassigned => SETTLE_MS,
             // Query at once if the step was resumed, because the usual delay has already passed
             // under the previous leader.
             _ if self.may_have_been_made => 0,
-            Step::AwaitDetached if self.is_urgent() => AWAITED_MS,
-            Step::AwaitAttached if self.is_urgent() && self.is_new_there() => AWAITED_MS,
+            Step::AwaitDetached if self.is_urgent() => URGENT_FIRST_POLL_MS,
+            Step::AwaitAttached if self.is_urgent() && self.is_attach_result_trustworthy() => {
+                URGENT_FIRST_POLL_MS
+            }
             // Measure the delay from when the attach call was made, because the attach started then
             // and not when its response arrived.
-            _ if self.awaits_new_eni() => (self.called_at_ms + USUAL_MS)
+            _ if self.awaits_new_eni() => (self.called_at_ms + FIRST_POLL_MS)
                 .saturating_sub(self.step_since_ms)
-                .max(USUAL_MS - LOOK_EVERY_MS),
-            _ => USUAL_MS,
+                .max(FIRST_POLL_MS - POLL_EVERY_MS),
+            _ => FIRST_POLL_MS,
         }
     }
 
@@ -375,7 +381,7 @@ impl Conductor {
     ///
     /// A trunk member that is being moved is excluded. A stale result could show its old VLAN ID,
     /// which another ENI may have by now.
-    fn is_new_there(&self) -> bool {
+    fn is_attach_result_trustworthy(&self) -> bool {
         let was_elsewhere =
             { self.came_from.as_ref() }.is_some_and(|on| *on != self.setting.instance);
         self.job.work == row::Work::CreateEni || was_elsewhere && !self.is_member()
@@ -383,24 +389,24 @@ impl Conductor {
 
     /// Returns true if a pod may have to wait for its static address until this job is done.
     pub fn is_urgent(&self) -> bool {
-        self.is_hastened || self.is_awaited()
+        self.is_hastened || self.moves_claim_addresses()
     }
 
     /// Returns true if the job assigns or unassigns a claim's addresses.
-    fn is_awaited(&self) -> bool {
+    fn moves_claim_addresses(&self) -> bool {
         self.job.claim.is_some() && !self.job.addresses.is_empty()
     }
 
     /// Returns true if the job is for a claim, and the cloud has confirmed the unassignment of all
     /// its addresses.
-    fn has_left(&self) -> bool {
+    fn is_unassign_confirmed(&self) -> bool {
         let mut addresses = self.job.addresses.iter();
-        self.is_awaited() && addresses.all(|at| self.taken_off.contains(at))
+        self.moves_claim_addresses() && addresses.all(|at| self.confirmed_unassigned.contains(at))
     }
 
     /// Returns true if the cloud must be queried before the ENI is detached, because it is unknown
     /// which instance or trunk the ENI is attached to.
-    fn is_somewhere(&self) -> bool {
+    fn needs_attachment_query(&self) -> bool {
         let moves = self.job.work == row::Work::MoveEni && self.origin().is_none();
         moves || self.is_member() && self.on.is_none()
     }
@@ -422,7 +428,7 @@ impl Conductor {
         (left_ms > 0).then(|| moment.now_ms + left_ms)
     }
 
-    fn rest(&mut self, moment: Moment) {
+    fn back_off(&mut self, moment: Moment) {
         self.failures = self.failures.saturating_add(1);
         self.stage = Stage::Resting(moment.now_ms + self.pause_ms());
     }

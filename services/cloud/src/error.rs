@@ -6,7 +6,7 @@ use std::fmt;
 
 /// The error of a failed cloud API call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{action}: {cause}{}{}", said(code, message, call), cause.advice(code))]
+#[error("{action}: {cause}{}{}", error_details(code, message, call), cause.advice(code))]
 pub struct Error {
     /// The name of the API action that failed.
     pub action: &'static str,
@@ -108,14 +108,14 @@ impl Cause {
 
     /// Returns true if the error is transient, so that the same call may succeed later without any
     /// intervention.
-    pub fn may_pass(self) -> bool {
+    pub fn is_transient(self) -> bool {
         matches!(
             self,
             Self::NotSent | Self::Unknown | Self::Throttled | Self::Internal | Self::Conflict
         )
     }
 
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::NotSent => "the request was not sent",
             Self::Unknown => "it is unknown whether the request took effect",
@@ -206,22 +206,22 @@ impl Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.words())
+        f.write_str(self.description())
     }
 }
 
-fn said(code: &str, message: &str, call: &Option<CallId>) -> String {
-    let mut words = String::new();
+fn error_details(code: &str, message: &str, call: &Option<CallId>) -> String {
+    let mut details = String::new();
     if !code.is_empty() || !message.is_empty() {
         let between = if code.is_empty() || message.is_empty() {
             ""
         } else {
             ": "
         };
-        words.push_str(&format!(" ({code}{between}{message})"));
+        details.push_str(&format!(" ({code}{between}{message})"));
     }
     if let Some(call) = call {
-        words.push_str(&format!(" [{call}]"));
+        details.push_str(&format!(" [{call}]"));
     }
-    words
+    details
 }

@@ -65,8 +65,8 @@ pub struct Finding {
 
 /// Queries all resources that `question` names. A failed query does not stop the others, and is
 /// recorded in [`Seen::rights`].
-pub async fn look(cloud: &dyn Cloud, question: &Question) -> Seen {
-    looks::look(cloud, question).await
+pub async fn inspect(cloud: &dyn Cloud, question: &Question) -> Seen {
+    looks::inspect(cloud, question).await
 }
 
 /// Returns the action's name as it is written in a RAM (access control) policy, such as
@@ -76,7 +76,7 @@ pub fn permission(action: Action) -> String {
 }
 
 /// Returns the error message for credentials that lack these permissions.
-pub(crate) fn lacking(permissions: &str) -> String {
+pub(crate) fn missing_permission_message(permissions: &str) -> String {
     format!(
         "the credentials lack the RAM permission for {permissions}; attach Berth's policy, deploy/ram-policy.json, to their user or role; \
          if it is attached for one resource group, set ALIBABA_CLOUD_RESOURCE_GROUP_ID to that group"
@@ -109,6 +109,6 @@ impl Seen {
     pub fn untried() -> impl Iterator<Item = Action> {
         Action::ALL
             .into_iter()
-            .filter(|action| !action.only_looks())
+            .filter(|action| !action.is_read_only())
     }
 }

@@ -49,7 +49,7 @@ pub async fn run(
         return report;
     }
     for &behaviour in &plan.behaviours {
-        if !cleanup::known(&trial).await.is_empty() {
+        if !cleanup::delete_known(&trial).await.is_empty() {
             report.failure = Some("a test ENI could not be deleted".to_owned());
             break;
         }
@@ -62,7 +62,7 @@ pub async fn run(
             result => report.results.push((behaviour, result)),
         }
     }
-    report.left = cleanup::all(&trial).await;
+    report.left = cleanup::delete_all(&trial).await;
     report
 }
 
@@ -71,7 +71,7 @@ pub async fn run(
 impl Report {
     /// Returns true if the run completed, the cloud behaved as assumed in every check, and all test
     /// ENIs were deleted.
-    pub fn holds(&self) -> bool {
+    pub fn is_success(&self) -> bool {
         let differs = self
             .results
             .iter()

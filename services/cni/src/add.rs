@@ -21,22 +21,22 @@ pub async fn run(request: &Request, client: &Client) -> Result<Value, Error> {
     let mut allocate = request.allocate()?;
     allocate.host_local = host_local::leases(request);
     let response = client.allocate(allocate).await?;
-    let mut result = result_of(request, response)?;
+    let mut result = build_result(request, response)?;
     if let Some(dns) = &request.config.ipam.definition.dns {
         result["dns"] = dns.clone();
     }
     Ok(result)
 }
 
-fn result_of(request: &Request, response: AllocateResponse) -> Result<Value, Error> {
+fn build_result(request: &Request, response: AllocateResponse) -> Result<Value, Error> {
     if request.config.link.is_some() {
-        let old = || {
+        let agent_too_old = || {
             Error::new(
                 Code::TryAgainLater,
                 "berth-agent on this node is too old to create pod interfaces; upgrade it",
             )
         };
-        return result::with_link(request, &*response.link.ok_or_else(old)?);
+        return result::with_link(request, &*response.link.ok_or_else(agent_too_old)?);
     }
     check_vlan(&response)?;
     result::success(

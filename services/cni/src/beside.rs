@@ -41,15 +41,15 @@ const DEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Outcome = Result<Option<Value>, Error>;
 
-/// Sends a CNI call to the other pod network, to Berth, or to both. The callback `own` handles the
+/// Sends a CNI call to the other pod network, to Berth, or to both. The callback `call_berth` handles the
 /// call with Berth. It receives the pod's annotations if this function had to look them up.
 pub fn route(
     environment: &Environment,
     input: &Value,
-    own: impl FnOnce(Option<PodAnnotations>) -> Outcome,
+    call_berth: impl FnOnce(Option<PodAnnotations>) -> Outcome,
 ) -> Outcome {
     if !Config::is_main_plugin(input) || (plugin::is_nested() && environment.verb != Verb::Add) {
-        return own(None);
+        return call_berth(None);
     }
     let setting = Some(&input["beside"]).filter(|setting| !setting.is_null());
     let setting = setting.map(Beside::parse).transpose();
@@ -57,27 +57,27 @@ pub fn route(
         // Ignore an invalid `beside` setting here, because it must not prevent a pod from
         // terminating.
         return follow_record(environment, input, setting.ok().flatten().as_ref(), || {
-            own(None)
+            call_berth(None)
         });
     }
     let Some(beside) = setting.map_err(Error::config)? else {
-        return own(None);
+        return call_berth(None);
     };
     let version = SpecVersion::read(input)?;
     match environment.verb {
         Verb::Add => {
             let pod = Arguments::parse(&environment.arguments)?.pod;
-            let looked_up = look_up(environment, input, &beside, &pod);
+            let looked_up = look_up_annotations(environment, input, &beside, &pod);
             let annotations = looked_up.clone().or_else(|| config::annotations(input));
             let annotations = annotations.unwrap_or_default().own.into_iter().collect();
             if beside.chooses(&pod.namespace, &annotations) {
-                return own(looked_up);
+                return call_berth(looked_up);
             }
             let result = add(environment, input, &beside)?;
             Ok(Some(result::convert(result, version)))
         }
         Verb::Status if beside.serve != Serve::All => {
-            version.must_have("STATUS", SpecVersion::V1_1_0)?;
+            version.require("STATUS", SpecVersion::V1_1_0)?;
             let status = conf_dir::other_network(&beside).and_then(|chain| chain.status());
             status.map(|()| None).map_err(|error| Error {
                 code: Code::NotAvailable,
@@ -85,11 +85,11 @@ pub fn route(
             })
         }
         Verb::Gc => {
-            version.must_have("GC", SpecVersion::V1_1_0)?;
+            version.require("GC", SpecVersion::V1_1_0)?;
             // Run GC on both networks, even if it fails on one of them.
-            collect(input, &beside).and(own(None))
+            collect_garbage(input, &beside).and(call_berth(None))
         }
-        _ => own(None),
+        _ => call_berth(None),
     }
 }
 
@@ -99,7 +99,7 @@ pub fn route(
 /// Returns `None` if the lookup fails, because a failure must not block the other network's pods.
 /// The pod is then attached to the other network. If its annotations did ask for Berth, the Berth
 /// servers report that as a problem.
-fn look_up(
+fn look_up_annotations(
     environment: &Environment,
     input: &Value,
     beside: &Beside,
@@ -108,7 +108,7 @@ fn look_up(
     // Check that the key is present, whatever its value. Runtimes written in Go pass `null` for a
     // pod without annotations.
     let are_passed = input["runtimeConfig"].get(POD_ANNOTATIONS).is_some();
-    if are_passed || !beside.goes_by_annotations(&pod.namespace) {
+    if are_passed || !beside.depends_on_annotations(&pod.namespace) {
         return None;
     }
     // If an earlier ADD for this sandbox went to the other network, this ADD must go there too. The
@@ -143,20 +143,20 @@ fn add(environment: &Environment, input: &Value, beside: &Beside) -> Result<Valu
     Ok(result)
 }
 
-/// Sends a DEL or CHECK to the network that is recorded for the sandbox. Calls Berth (`own`) if no
+/// Sends a DEL or CHECK to the network that is recorded for the sandbox. Calls Berth (`call_berth`) if no
 /// other network is recorded.
 fn follow_record(
     environment: &Environment,
     input: &Value,
     beside: Option<&Beside>,
-    own: impl FnOnce() -> Outcome,
+    call_berth: impl FnOnce() -> Outcome,
 ) -> Outcome {
     let damaged = || {
         let chain = conf_dir::other_network(beside?).ok()?;
         Some(Record::new(environment, input, chain)).filter(Record::is_damaged)
     };
     let Some(mut record) = Record::find(environment).or_else(damaged) else {
-        return own();
+        return call_berth();
     };
     if environment.verb == Verb::Check {
         record
@@ -169,7 +169,7 @@ fn follow_record(
     // network completely. The sandbox's address may have been imported into Berth, so send the DEL
     // to Berth too.
     if beside.is_none() && record.delegated_by().is_none() {
-        return own();
+        return call_berth();
     }
     Ok(None)
 }
@@ -179,7 +179,7 @@ fn follow_record(
 /// A failure is returned to the runtime as long as a retry may still free the pod's address. If the
 /// network seems to be uninstalled, the failure is only logged.
 fn delete(record: &mut Record, beside: Option<&Beside>) -> Result<(), Error> {
-    let file = conf_dir::file_of(record.chain.name(), beside);
+    let file = conf_dir::find_config_file(record.chain.name(), beside);
     let is_serving = file.is_some() && beside.is_some_and(|beside| beside.serve != Serve::All);
     let timeout = (!is_serving).then_some(DEL_TIMEOUT);
     if let Err(mut error) = record
@@ -208,7 +208,7 @@ fn delete(record: &mut Record, beside: Option<&Beside>) -> Result<(), Error> {
 ///
 /// The runtime lists only the attachments that it created through Berth's network. So we add the
 /// other network's older attachments to the list, to keep them from being removed.
-fn collect(input: &Value, beside: &Beside) -> Outcome {
+fn collect_garbage(input: &Value, beside: &Beside) -> Outcome {
     let Ok(chain) = conf_dir::other_network(beside) else {
         return Ok(None);
     };
@@ -216,7 +216,7 @@ fn collect(input: &Value, beside: &Beside) -> Outcome {
     valid.extend(cache::attachments(chain.name(), input["name"].as_str()));
     let valid = valid
         .iter()
-        .map(|one| json!({"containerID": one.container_id, "ifname": one.interface}));
+        .map(|attachment| json!({"containerID": attachment.container_id, "ifname": attachment.interface}));
     let valid = Value::from_iter(valid);
     chain.collect(&Value::from_iter(
         VALID_ATTACHMENTS.map(|key| (key, valid.clone())),

@@ -22,7 +22,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     request
         .config
         .version
-        .must_have("CHECK", SpecVersion::V0_4_0)?;
+        .require("CHECK", SpecVersion::V0_4_0)?;
     let Some(previous) = &request.config.previous_result else {
         return Err(Error::config(
             "prevResult is missing; CHECK needs the result of the ADD, so pass that result as prevResult",
@@ -45,14 +45,18 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     };
     match client.check(check).await {
         Ok(_) => Ok(()),
-        Err(error) => Err(not_held(request, &expected, error)),
+        Err(error) => Err(to_check_error(request, &expected, error)),
     }
 }
 
 /// Converts a failed request into CHECK's error. The server's `NotFound` and `ParametersChanged`
 /// codes both mean that the interface does not have the expected addresses, so they become
 /// `NotHeld`. Other errors are converted as usual.
-fn not_held(request: &Request, expected: &BTreeSet<IpAddr>, error: berth_client::Error) -> Error {
+fn to_check_error(
+    request: &Request,
+    expected: &BTreeSet<IpAddr>,
+    error: berth_client::Error,
+) -> Error {
     let held = match error.code() {
         RefusalCode::NotFound => "no address",
         RefusalCode::ParametersChanged => "other addresses",
@@ -81,7 +85,7 @@ fn addresses_of(previous: &Value, interface: &str) -> Result<BTreeSet<IpAddr>, E
     };
     let mut addresses = BTreeSet::new();
     for (at, ip) in ips.iter().enumerate() {
-        if !is_of(previous, ip, interface) {
+        if !belongs_to_interface(previous, ip, interface) {
             continue;
         }
         let text = ip
@@ -103,7 +107,7 @@ fn addresses_of(previous: &Value, interface: &str) -> Result<BTreeSet<IpAddr>, E
     Ok(addresses)
 }
 
-fn is_of(previous: &Value, ip: &Value, interface: &str) -> bool {
+fn belongs_to_interface(previous: &Value, ip: &Value, interface: &str) -> bool {
     let Some(at) = ip.get("interface").and_then(Value::as_u64) else {
         return true;
     };

@@ -14,7 +14,7 @@ mod section;
 mod spelling;
 mod version;
 
-pub use above::Above;
+pub use above::MainPluginInfo;
 pub use definition::Definition;
 pub use ipam::{Ipam, Server, Tls};
 pub use routes::Route;
@@ -39,7 +39,7 @@ const INPUT_BYTES_MAX: u64 = 1024 * 1024;
 const NETWORK_BYTES_MAX: usize = 63;
 /// The error message for a user who passes a whole conflist file to the plugin, instead of one
 /// plugin's entry.
-const WHOLE_LIST: &str = "the input has the key plugins, so it is a whole conflist; pass only one plugin's entry, with the list's \
+const WHOLE_CONFLIST_MESSAGE: &str = "the input has the key plugins, so it is a whole conflist; pass only one plugin's entry, with the list's \
     cniVersion and name added, as a container runtime does";
 /// The value of `type` that selects this plugin in a CNI configuration.
 pub const PLUGIN_TYPE: &str = "berth-cni";
@@ -60,7 +60,7 @@ pub struct Config {
     pub link: Option<LinkOptions>,
     /// Describes the main plugin that will use the allocated address, such as `bridge` or
     /// `macvlan`. `None` if berth-cni does not recognize that plugin.
-    pub above: Option<Above>,
+    pub above: Option<MainPluginInfo>,
     /// The specific addresses that the caller requests in `runtimeConfig.ips`, or else in
     /// `args.cni.ips`. `None` if neither key is present.
     pub requested: Option<Requested>,
@@ -154,7 +154,7 @@ impl Config {
             .or(is_main.then_some(Section::new("ipam", &nothing)?))
         else {
             if top.value("plugins").is_some() {
-                return Err(Error::config(WHOLE_LIST));
+                return Err(Error::config(WHOLE_CONFLIST_MESSAGE));
             }
             let message = format!(
                 "ipam is missing from the CNI configuration; an example is {}",
@@ -172,7 +172,7 @@ impl Config {
             network,
             link: is_main.then(|| link::read(&top, &ipam)).transpose()?,
             ipam,
-            above: Above::read(&top),
+            above: MainPluginInfo::read(&top),
             requested: requested(&top)?,
             annotations: annotations(input),
             previous_result: top.value("prevResult").cloned(),
@@ -202,7 +202,7 @@ impl Config {
 /// Returns true if an agent has run since the node booted. It checks for the agent's socket and for
 /// the agent's folder of queued DELs, which both remain after the agent stops.
 pub fn has_agent(socket: &str) -> bool {
-    std::path::Path::new(socket).exists() || crate::spool::is_there(socket)
+    std::path::Path::new(socket).exists() || crate::spool::exists(socket)
 }
 
 fn network_name(top: &Section<'_>) -> Result<String, Error> {
@@ -263,8 +263,8 @@ pub const POD_ANNOTATIONS: &str = "io.kubernetes.cri.pod-annotations";
 /// annotations. Values that are not strings are skipped, because no real annotation has such a
 /// value.
 pub fn annotations(input: &Value) -> Option<PodAnnotations> {
-    let said = input["runtimeConfig"][POD_ANNOTATIONS].as_object()?;
-    let own = said.iter().filter(|(key, _)| is_read(key));
+    let passed = input["runtimeConfig"][POD_ANNOTATIONS].as_object()?;
+    let own = passed.iter().filter(|(key, _)| is_read(key));
     let text = |(key, value): (&String, &Value)| Some((key.clone(), value.as_str()?.to_owned()));
     let own = own.filter_map(text).collect();
     Some(PodAnnotations { own })

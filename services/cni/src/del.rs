@@ -38,7 +38,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         attachment: Some(attachment),
         node: config.ipam.node.clone(),
         boot_id: request::boot_id()?,
-        machine_id: berth_conventions::machine::lasting_id(),
+        machine_id: berth_conventions::machine::persistent_id(),
         invoked_at_ms: request.invoked_at_ms,
         // The other fields keep their defaults: the client fills in the deadline, and the agent
         // adds its session. The attachment and `invoked_at_ms` are enough to tell whether this DEL
@@ -58,7 +58,9 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
             refusal.message
         )),
         Err(error) => match &config.ipam.server {
-            Server::Socket(socket) if is_silence(&error) => leave(socket, &release, error)?,
+            Server::Socket(socket) if is_unanswered(&error) => {
+                queue_for_agent(socket, &release, error)?
+            }
             _ => return Err(error.into()),
         },
     }
@@ -67,7 +69,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
 
 /// Returns true if the call got no response at all. If the agent rejected the request, that counts
 /// as a response, because it shows that the agent is running.
-fn is_silence(error: &Error) -> bool {
+fn is_unanswered(error: &Error) -> bool {
     match error {
         Error::Unreachable { .. } => true,
         Error::DeadlineExceeded { refusal, .. } => refusal.is_none(),
@@ -76,8 +78,12 @@ fn is_silence(error: &Error) -> bool {
 }
 
 /// Queues the DEL on disk for the unreachable agent. If that fails too, returns the original error.
-fn leave(socket: &str, release: &ReleaseRequest, silence: Error) -> Result<(), error::Error> {
-    match spool::leave(socket, release) {
+fn queue_for_agent(
+    socket: &str,
+    release: &ReleaseRequest,
+    original_error: Error,
+) -> Result<(), error::Error> {
+    match spool::enqueue(socket, release) {
         Ok(()) => {
             note(
                 "berth-cni: cannot reach berth-agent; the DEL is queued, and the addresses are released when the agent is back",
@@ -88,7 +94,7 @@ fn leave(socket: &str, release: &ReleaseRequest, silence: Error) -> Result<(), e
             note(&format!(
                 "berth-cni: cannot reach berth-agent, and cannot queue the DEL for it: {reason}; the container runtime retries the DEL, so check that berth-agent is running on this node"
             ));
-            Err(silence.into())
+            Err(original_error.into())
         }
     }
 }

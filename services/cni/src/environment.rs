@@ -121,7 +121,7 @@ impl Verb {
 
 impl Environment {
     /// Reads and validates this process's environment variables.
-    pub fn of_process() -> Result<Self, Error> {
+    pub fn from_process() -> Result<Self, Error> {
         Self::read(|name| env::var_os(name))
     }
 
@@ -230,10 +230,10 @@ fn check_interface(text: &str) -> Result<(), Error> {
 /// tracing must never make a call fail.
 fn trace_parent(value: Option<OsString>) -> Option<String> {
     let text = value?.into_string().ok()?;
-    let sound = !text.is_empty()
+    let is_valid = !text.is_empty()
         && text.len() <= TRACE_PARENT_BYTES_MAX
         && text.bytes().all(|byte| byte.is_ascii_graphic());
-    sound.then_some(text)
+    is_valid.then_some(text)
 }
 
 #[cfg(test)]

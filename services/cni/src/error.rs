@@ -100,7 +100,7 @@ impl Error {
         Self {
             code: code_of(refusal),
             foreign_code: None,
-            message: sentence(refusal),
+            message: full_message(refusal),
             details: Some(details(refusal)),
         }
     }
@@ -189,7 +189,7 @@ fn invalid(field: &str) -> Code {
 }
 
 /// Joins the messages of a refusal and of its causes into one line, outermost first.
-fn sentence(refusal: &Refusal) -> String {
+fn full_message(refusal: &Refusal) -> String {
     let mut text = if refusal.message.is_empty() {
         refusal.code().as_str_name().to_owned()
     } else {
@@ -197,7 +197,7 @@ fn sentence(refusal: &Refusal) -> String {
     };
     for cause in &refusal.causes {
         text.push_str(": ");
-        text.push_str(&sentence(cause));
+        text.push_str(&full_message(cause));
     }
     text
 }

@@ -17,7 +17,7 @@ const KEY: &str = "cni.dev/valid-attachments";
 /// empty would release the addresses of running pods.
 pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     let Request { config, .. } = request;
-    config.version.must_have("GC", SpecVersion::V1_1_0)?;
+    config.version.require("GC", SpecVersion::V1_1_0)?;
     let valid = valid_attachments(config.valid_attachments.as_ref())?;
     let collect = CollectRequest {
         cluster: config.ipam.cluster.clone(),
@@ -26,7 +26,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
         boot_id: request::boot_id()?,
         invoked_at_ms: request.invoked_at_ms,
         valid,
-        machine_id: berth_conventions::machine::lasting_id(),
+        machine_id: berth_conventions::machine::persistent_id(),
     };
     let response = client.collect(collect).await?;
     note(&format!(

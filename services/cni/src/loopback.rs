@@ -18,7 +18,7 @@ use crate::error::{Code, Error};
 const LINK: &str = "lo";
 
 /// Returns true if the configuration is for the `loopback` plugin.
-pub fn is_asked(input: &Value) -> bool {
+pub fn is_requested(input: &Value) -> bool {
     input["type"] == "loopback"
 }
 

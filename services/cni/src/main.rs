@@ -61,7 +61,7 @@ use crate::request::Request;
 
 fn main() -> ExitCode {
     let started = Started::now();
-    let environment = Environment::of_process();
+    let environment = Environment::from_process();
     // If the CNI variables are invalid and stdin is a terminal, a person is probably running the
     // plugin by hand. Skip reading stdin, so that the error appears at once.
     let input = if environment.is_err() && io::stdin().is_terminal() {
@@ -75,7 +75,9 @@ fn main() -> ExitCode {
     let cni_version = config::version_to_echo(input).to_owned();
     let outcome = environment.and_then(|environment| match environment.verb {
         Verb::Version => Ok(Some(version::run(&cni_version))),
-        _ if decoded.as_ref().is_ok_and(loopback::is_asked) => loopback::run(&environment, input),
+        _ if decoded.as_ref().is_ok_and(loopback::is_requested) => {
+            loopback::run(&environment, input)
+        }
         // A DEL must also work with an invalid configuration, because the sandbox is gone anyway.
         // So it does not use the strict `Config::read`.
         Verb::Del => beside::route(&environment, input, |_| {
@@ -84,7 +86,7 @@ fn main() -> ExitCode {
         _ => beside::route(&environment, input, |looked_up| {
             let mut config = Config::read(decoded.as_ref().map_err(Error::clone)?)?;
             config.annotations = config.annotations.or(looked_up);
-            answer(environment.clone(), config, started)
+            run_request(environment.clone(), config, started)
         }),
     });
     finish(outcome, &cni_version)
@@ -102,7 +104,7 @@ fn release(
 ) -> Result<Option<Value>, Error> {
     let nothing = Value::Null;
     let input = decoded.as_ref().unwrap_or(&nothing);
-    match Config::read_patiently(input) {
+    match Config::read_leniently(input) {
         read if Config::is_main_plugin(input)
             && !read
                 .as_ref()
@@ -113,7 +115,7 @@ fn release(
             );
             Ok(None)
         }
-        Ok(config) => answer(environment, config, started),
+        Ok(config) => run_request(environment, config, started),
         Err(_) if Config::is_minimal(input) => {
             note(
                 "berth-cni: nothing to release: berth-agent is not running on this node, and the configuration lists no server",
@@ -143,13 +145,13 @@ fn may_have_link(config: &Config, input: &Value) -> bool {
 
 /// Builds the request from the environment and the configuration, and runs it on a single-threaded
 /// async runtime.
-fn answer(
+fn run_request(
     environment: Environment,
     config: Config,
     started: Started,
 ) -> Result<Option<Value>, Error> {
     let request = Request::new(environment, config, started)?;
-    berth_client::block_on(ask(&request)).map_err(|error| {
+    berth_client::block_on(dispatch(&request)).map_err(|error| {
         Error::new(
             Code::Io,
             format!("cannot initialize asynchronous I/O: {error}; check the node's free memory and its limit on open files"),
@@ -157,7 +159,7 @@ fn answer(
     })?
 }
 
-async fn ask(request: &Request) -> Result<Option<Value>, Error> {
+async fn dispatch(request: &Request) -> Result<Option<Value>, Error> {
     let client = &service::open(request)?;
     match request.environment.verb {
         Verb::Add => add::run(request, client).await.map(Some),

@@ -8,7 +8,7 @@ use berth_address::parse;
 use berth_proto::v1::{AllocateRequest, AttachmentKey, LinkOptions, PodIdentity};
 
 use crate::arguments::Arguments;
-use crate::config::{Above, Config, Requested, Server};
+use crate::config::{Config, MainPluginInfo, Requested, Server};
 use crate::environment::{Environment, Started, Verb};
 use crate::error::{Code, Error};
 
@@ -104,12 +104,12 @@ impl Request {
             pod: Some(self.pod.clone()),
             node: self.config.ipam.node.clone(),
             boot_id: boot_id()?,
-            machine_id: berth_conventions::machine::lasting_id(),
+            machine_id: berth_conventions::machine::persistent_id(),
             invoked_at_ms: self.invoked_at_ms,
             vswitch: self.config.ipam.vswitch.clone(),
             requested_addresses: self.addresses.iter().map(IpAddr::to_string).collect(),
             annotations: self.config.annotations.clone(),
-            main_plugin: self.config.above.as_ref().map(Above::to_wire),
+            main_plugin: self.config.above.as_ref().map(MainPluginInfo::to_wire),
             link: self.link().map(Box::new),
             definition: self.config.ipam.definition.wire.clone().map(Box::new),
             // The client fills in the deadline, and the agent adds its session.

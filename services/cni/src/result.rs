@@ -24,7 +24,10 @@ pub fn success(
             "the Berth server's response has no address; this is a bug, please report it",
         ));
     }
-    let ips: Result<Vec<Value>, Error> = addresses.iter().map(|one| ip(version, one)).collect();
+    let ips: Result<Vec<Value>, Error> = addresses
+        .iter()
+        .map(|address| ip(version, address))
+        .collect();
     let mut object = json!({ "cniVersion": version.as_str(), "ips": ips? });
     if !routes.is_empty() {
         object["routes"] = routes.iter().map(Route::to_json).collect();
@@ -48,16 +51,16 @@ pub fn with_link(request: &Request, link: &PodLink) -> Result<Value, Error> {
         interfaces.push(json!({ "name": link.node_link, "mac": link.node_mac }));
     }
     for address in &link.addresses {
-        let mut one = ip(version, address)?;
-        one["interface"] = interfaces.len().into();
-        ips.push(one);
+        let mut entry = ip(version, address)?;
+        entry["interface"] = interfaces.len().into();
+        ips.push(entry);
     }
-    let mut own =
+    let mut pod_interface =
         json!({ "name": environment.interface, "mac": link.mac, "sandbox": environment.sandbox });
     if version >= SpecVersion::V1_1_0 {
-        own["mtu"] = link.mtu.into();
+        pod_interface["mtu"] = link.mtu.into();
     }
-    interfaces.push(own);
+    interfaces.push(pod_interface);
     routes.extend(
         link.routes
             .iter()

@@ -15,7 +15,7 @@ use crate::spool;
 
 /// The time limit for STATUS. The runtime calls STATUS frequently and blocks on it, so an
 /// unreachable server must be reported quickly.
-const STATUS_PATIENCE: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates the client, without connecting yet. All of its calls end by the configured deadline,
 /// which counts from the start of this process.
@@ -25,7 +25,7 @@ pub fn open(request: &Request) -> Result<Client, Error> {
         Server::Socket(path) => Options {
             // A DEL does not wait for an agent that is down, provided that it can be queued on disk
             // instead.
-            wait_for_server: request.environment.verb != Verb::Del || !spool::is_there(path),
+            wait_for_server: request.environment.verb != Verb::Del || !spool::exists(path),
             ..Options::socket(path)
         },
         Server::Endpoints { endpoints, tls } => {
@@ -37,11 +37,11 @@ pub fn open(request: &Request) -> Result<Client, Error> {
     options
         .traceparent
         .clone_from(&request.environment.trace_parent);
-    let patience = match request.environment.verb {
-        Verb::Status => ipam.deadline.min(STATUS_PATIENCE),
+    let timeout = match request.environment.verb {
+        Verb::Status => ipam.deadline.min(STATUS_TIMEOUT),
         _ => ipam.deadline,
     };
-    let deadline = Instant::from_std(request.started + patience);
+    let deadline = Instant::from_std(request.started + timeout);
     let client = Client::new(options)?.until(deadline);
     Ok(match (&ipam.server, request.environment.sandbox.as_str()) {
         (Server::Socket(_), path) if !path.is_empty() => client.in_sandbox(path),
@@ -84,17 +84,22 @@ impl From<berth_client::Error> for Error {
             E::Option { option, reason } => {
                 return Self::config(format!("ipam.{option}: {reason}"));
             }
-            E::Unreachable { attempts } | E::Distrusted { attempts } => {
-                (Code::TryAgainLater, away("UNAVAILABLE", attempts))
-            }
+            E::Unreachable { attempts } | E::Distrusted { attempts } => (
+                Code::TryAgainLater,
+                failure_details("UNAVAILABLE", attempts),
+            ),
             E::DeadlineExceeded {
                 sent: false,
                 attempts,
                 ..
-            } => (Code::TryAgainLater, away("UNAVAILABLE", attempts)),
-            E::DeadlineExceeded { attempts, .. } => {
-                (Code::TryAgainLater, away("OUTCOME_UNKNOWN", attempts))
-            }
+            } => (
+                Code::TryAgainLater,
+                failure_details("UNAVAILABLE", attempts),
+            ),
+            E::DeadlineExceeded { attempts, .. } => (
+                Code::TryAgainLater,
+                failure_details("OUTCOME_UNKNOWN", attempts),
+            ),
             E::OutcomeUnknown { .. } => {
                 (Code::TryAgainLater, json!({ "reason": "OUTCOME_UNKNOWN" }))
             }
@@ -107,7 +112,7 @@ impl From<berth_client::Error> for Error {
     }
 }
 
-fn away(reason: &str, attempts: &[Attempt]) -> Value {
+fn failure_details(reason: &str, attempts: &[Attempt]) -> Value {
     let attempt = |attempt: &Attempt| format!("{} {}", attempt.endpoint, attempt.failure);
     let attempts: Vec<String> = attempts.iter().map(attempt).collect();
     json!({ "reason": reason, "attempts": attempts })

@@ -17,13 +17,13 @@ fn folder(socket: &str) -> PathBuf {
 }
 
 /// Returns true if the agent with this socket has created a folder for queued DELs.
-pub fn is_there(socket: &str) -> bool {
+pub fn exists(socket: &str) -> bool {
     folder(socket).is_dir()
 }
 
 /// Writes a DEL to the queue and syncs it to disk. A later DEL for the same attachment replaces the
 /// file.
-pub fn leave(socket: &str, release: &ReleaseRequest) -> io::Result<()> {
+pub fn enqueue(socket: &str, release: &ReleaseRequest) -> io::Result<()> {
     let folder = folder(socket);
     let attachment = release.attachment.clone().unwrap_or_default();
     // Neither part contains a colon, so the file name is unambiguous. A container ID cannot start
@@ -31,16 +31,16 @@ pub fn leave(socket: &str, release: &ReleaseRequest) -> io::Result<()> {
     let name = format!("{}:{}", attachment.container_id, attachment.interface);
     // Write to a hidden file first and then rename it. The agent ignores hidden files, so it never
     // reads a partial DEL.
-    let fresh = folder.join(format!(".{}", std::process::id()));
-    let mut file = File::create(&fresh)?;
+    let temporary = folder.join(format!(".{}", std::process::id()));
+    let mut file = File::create(&temporary)?;
     let written = file
         .write_all(&release.encode_to_vec())
         .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&fresh, folder.join(name)))
+        .and_then(|()| fs::rename(&temporary, folder.join(name)))
         .and_then(|()| File::open(&folder)?.sync_all());
     if written.is_err() {
         // Remove the partial file, so that it does not waste space on a disk that may be full.
-        let _ = fs::remove_file(&fresh);
+        let _ = fs::remove_file(&temporary);
     }
     written
 }

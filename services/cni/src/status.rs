@@ -15,7 +15,7 @@ use crate::request::Request;
 /// pods do not depend on Berth being available.
 pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     let Request { config, .. } = request;
-    config.version.must_have("STATUS", SpecVersion::V1_1_0)?;
+    config.version.require("STATUS", SpecVersion::V1_1_0)?;
     let status = StatusRequest {
         node: config.ipam.node.clone(),
         vswitch: config.ipam.vswitch.clone(),

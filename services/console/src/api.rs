@@ -1,6 +1,6 @@
 //! Handles the JSON API by translating each HTTP request into a gRPC call.
 
-use crate::{Backend, Call, Messages, SignIn, json, methods, path, reads, refusal};
+use crate::{Backend, Call, Messages, SignIn, is_read_only, json, methods, path, refusal};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
@@ -22,18 +22,22 @@ const BODY_BYTES_MAX: usize = 128 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How far in the future a time in a request may be. This allows for differences between the
 /// client's clock and the server's.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of streamed messages that are converted to JSON in one batch.
-const STREAMED_TOGETHER: usize = 64;
+const STREAM_BATCH_MAX: usize = 64;
 
 pub(crate) async fn serve(State(sign_in): State<SignIn>, request: Request) -> Response {
     let answer = answer(&sign_in, request).await;
     answer.unwrap_or_else(|status| {
-        (refusal::code(&status), typed(JSON, refusal::body(&status))).into_response()
+        (
+            refusal::code(&status),
+            response_with_type(JSON, refusal::body(&status)),
+        )
+            .into_response()
     })
 }
 
-fn typed(kind: &'static str, body: impl Into<Body>) -> Response {
+fn response_with_type(kind: &'static str, body: impl Into<Body>) -> Response {
     ([(header::CONTENT_TYPE, kind)], body.into()).into_response()
 }
 
@@ -56,7 +60,7 @@ async fn answer(sign_in: &SignIn, request: Request) -> Result<Response, Status> 
         let rights = serde_json::json!({
             "name": session.name, "may_read": session.may_read, "may_change": session.may_change,
         });
-        return Ok(typed(JSON, rights.to_string()));
+        return Ok(response_with_type(JSON, rights.to_string()));
     }
     let method = methods().find(|method| asked.ends_with(method.name()) && path(method) == asked);
     let method = method.ok_or_else(|| {
@@ -65,19 +69,19 @@ async fn answer(sign_in: &SignIn, request: Request) -> Result<Response, Status> 
         ))
     })?;
     let mut message = message(&method, &head, body).await?;
-    check_moment(&message)?;
+    check_timestamps(&message)?;
     let cluster = check_cursor(&*session.backend, &method, &mut message).await?;
     let messages = session.backend.call(call(&method, message)?).await?;
     if method.is_server_streaming() {
-        return Ok(typed(
+        return Ok(response_with_type(
             "application/x-ndjson",
             lines(method.output(), messages),
         ));
     }
-    let encoded = only(messages).await?;
-    Ok(typed(
+    let encoded = single_message(messages).await?;
+    Ok(response_with_type(
         JSON,
-        aside(move || json::written(method.output(), &encoded, &cluster)).await??,
+        run_blocking(move || json::to_json_line(method.output(), &encoded, &cluster)).await??,
     ))
 }
 
@@ -86,8 +90,8 @@ async fn message(
     head: &Parts,
     body: Body,
 ) -> Result<DynamicMessage, Status> {
-    if head.method != Method::POST && reads(method) {
-        return json::of_query(&method.input(), head.uri.query().unwrap_or_default());
+    if head.method != Method::POST && is_read_only(method) {
+        return json::from_query(&method.input(), head.uri.query().unwrap_or_default());
     }
     // Require the JSON content type. An HTML form on another site cannot send it, which prevents
     // cross-site request forgery.
@@ -104,7 +108,7 @@ async fn message(
         ));
     }
     match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await {
-        Ok(Ok(body)) => json::of_body(&method.input(), body.into()),
+        Ok(Ok(body)) => json::from_body(&method.input(), body.into()),
         _ => Err(Status::invalid_argument(
             "cannot read the request body; it must be at most 128 KiB and arrive within 10 s",
         )),
@@ -123,7 +127,7 @@ fn number(message: &DynamicMessage, name: &str) -> u64 {
 ///
 /// The gRPC method `WhoHas` does not reject a future time. For compatibility, it must keep
 /// returning the present state in that case. So the JSON API makes the check here.
-fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
+fn check_timestamps(message: &DynamicMessage) -> Result<(), Status> {
     if (1_000_000_000..10_000_000_000).contains(&number(message, "at_wall_ms")) {
         return Err(Status::invalid_argument(
             "at_wall_ms looks like seconds; give milliseconds since 1970",
@@ -132,7 +136,8 @@ fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    let is_ahead = |name: &&str| Duration::from_millis(number(message, name)) > now + CLOCKS_DIFFER;
+    let is_ahead =
+        |name: &&str| Duration::from_millis(number(message, name)) > now + CLOCK_SKEW_MAX;
     match ["at_wall_ms", "from_wall_ms"].into_iter().find(is_ahead) {
         Some(name) => Err(Status::invalid_argument(format!(
             "{name} is in the future; choose an earlier time"
@@ -189,7 +194,8 @@ async fn status(backend: &dyn Backend) -> Result<ClusterStatusResponse, Status> 
             streams: false,
         })
         .await?;
-    Message::decode(only(messages).await?).map_err(|error| Status::from_error(error.into()))
+    Message::decode(single_message(messages).await?)
+        .map_err(|error| Status::from_error(error.into()))
 }
 
 /// Builds the gRPC call for `message`. If the request changes something and has no request ID, this
@@ -199,7 +205,7 @@ fn call(method: &MethodDescriptor, mut message: DynamicMessage) -> Result<Call, 
         .get_field_by_name_mut("change")
         .and_then(|change| change.as_message_mut());
     let id = change.and_then(|change| change.get_field_by_name_mut("request_id")?.as_string_mut());
-    let repeatable = id.is_some() || reads(method);
+    let repeatable = id.is_some() || is_read_only(method);
     if let Some(id) = id.filter(|id| id.is_empty()) {
         *id = berth_client::request_id();
     }
@@ -212,7 +218,7 @@ fn call(method: &MethodDescriptor, mut message: DynamicMessage) -> Result<Call, 
     })
 }
 
-async fn only(mut messages: Messages) -> Result<Bytes, Status> {
+async fn single_message(mut messages: Messages) -> Result<Bytes, Status> {
     messages.next().await.unwrap_or_else(|| {
         Err(Status::unavailable(
             "the server ended the call without a response; try again",
@@ -224,12 +230,12 @@ async fn only(mut messages: Messages) -> Result<Bytes, Status> {
 /// produced only as fast as the client reads them. An error becomes the last line.
 fn lines(kind: MessageDescriptor, messages: Messages) -> Body {
     let line = move |message: Result<Bytes, Status>| {
-        let line = message.and_then(|encoded| json::written(kind.clone(), &encoded, ""));
+        let line = message.and_then(|encoded| json::to_json_line(kind.clone(), &encoded, ""));
         line.unwrap_or_else(|status| refusal::body(&status))
     };
-    let chunks = messages.ready_chunks(STREAMED_TOGETHER).then(move |chunk| {
+    let chunks = messages.ready_chunks(STREAM_BATCH_MAX).then(move |chunk| {
         let line = line.clone();
-        aside(move || chunk.into_iter().flat_map(line).collect())
+        run_blocking(move || chunk.into_iter().flat_map(line).collect())
     });
     Body::from_stream(
         chunks.map(|chunk| {
@@ -240,7 +246,9 @@ fn lines(kind: MessageDescriptor, messages: Messages) -> Body {
 
 /// Runs `work` on a blocking thread. In berthd, the calling thread also serves the pods' requests,
 /// and must not be held up.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
     tokio::task::spawn_blocking(work)
         .await
         .map_err(|_| Status::unavailable("this server is stopping; use another server"))

@@ -43,8 +43,8 @@ impl Backend for Client {
             false => self
                 .forward(call.path, call.message, call.repeatable)
                 .await
-                .map(|one| stream::iter([Ok(one)]).boxed()),
+                .map(|message| stream::iter([Ok(message)]).boxed()),
         };
-        answer.map_err(|error| refusal::of_client(&error))
+        answer.map_err(|error| refusal::from_client_error(&error))
     }
 }

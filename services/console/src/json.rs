@@ -11,14 +11,15 @@ const OPTIONS: SerializeOptions = SerializeOptions::new()
 
 /// Parses the JSON body of a POST request into a message of type `kind`. An empty body gives a
 /// message with no fields set.
-pub(crate) fn of_body(kind: &MessageDescriptor, body: Vec<u8>) -> Result<DynamicMessage, Status> {
-    let text = berth_conventions::input::text(body).map_err(|error| unreadable(kind, &error))?;
+pub(crate) fn from_body(kind: &MessageDescriptor, body: Vec<u8>) -> Result<DynamicMessage, Status> {
+    let text =
+        berth_conventions::input::text(body).map_err(|error| invalid_request(kind, &error))?;
     let value = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
-    of_value(kind, value.map_err(|error| unreadable(kind, &error))?)
+    from_value(kind, value.map_err(|error| invalid_request(kind, &error))?)
 }
 
 /// Parses the query parameters of a GET request into a message of type `kind`.
-pub(crate) fn of_query(kind: &MessageDescriptor, query: &str) -> Result<DynamicMessage, Status> {
+pub(crate) fn from_query(kind: &MessageDescriptor, query: &str) -> Result<DynamicMessage, Status> {
     let mut fields = Map::new();
     for (name, text) in form_urlencoded::parse(query.as_bytes()) {
         let field = kind
@@ -33,19 +34,19 @@ pub(crate) fn of_query(kind: &MessageDescriptor, query: &str) -> Result<DynamicM
         // Validate each parameter separately, so that an error can name the invalid parameter.
         let alone = Value::Object(Map::from_iter([(name.to_string(), value.clone())]));
         DynamicMessage::deserialize(kind.clone(), alone)
-            .map_err(|error| unreadable(kind, &format!("{name}: {error}")))?;
+            .map_err(|error| invalid_request(kind, &format!("{name}: {error}")))?;
         if fields.insert(name.to_string(), value).is_some() {
-            return Err(unreadable(kind, &format!("{name} is given twice")));
+            return Err(invalid_request(kind, &format!("{name} is given twice")));
         }
     }
-    of_value(kind, fields.into())
+    from_value(kind, fields.into())
 }
 
-fn of_value(kind: &MessageDescriptor, value: Value) -> Result<DynamicMessage, Status> {
-    DynamicMessage::deserialize(kind.clone(), value).map_err(|error| unreadable(kind, &error))
+fn from_value(kind: &MessageDescriptor, value: Value) -> Result<DynamicMessage, Status> {
+    DynamicMessage::deserialize(kind.clone(), value).map_err(|error| invalid_request(kind, &error))
 }
 
-fn unreadable(kind: &MessageDescriptor, why: &dyn std::fmt::Display) -> Status {
+fn invalid_request(kind: &MessageDescriptor, why: &dyn std::fmt::Display) -> Status {
     let fields: Vec<String> = kind.fields().map(|field| field.name().to_owned()).collect();
     Status::invalid_argument(format!(
         "{why}; {} has the fields [{}], see /openapi.json",
@@ -56,7 +57,7 @@ fn unreadable(kind: &MessageDescriptor, why: &dyn std::fmt::Display) -> Status {
 
 /// Converts an encoded protobuf message to one line of JSON. If the message has a page token, the
 /// cluster's ID (`cluster`) is appended to it, so that other clusters reject the token.
-pub(crate) fn written(
+pub(crate) fn to_json_line(
     kind: MessageDescriptor,
     encoded: &[u8],
     cluster: &str,

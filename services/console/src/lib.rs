@@ -14,7 +14,7 @@ mod refusal;
 mod schema;
 
 pub use backend::{Backend, Call, Messages};
-pub use schema::{methods, path, reads};
+pub use schema::{is_read_only, methods, path};
 
 use axum::Router;
 use axum::http::request::Parts;
@@ -52,10 +52,10 @@ pub fn router(sign_in: SignIn) -> Router {
         .route("/api/{*method}", get(api::serve).post(api::serve))
         .with_state(sign_in)
         .fallback(get(files::serve))
-        .layer(axum::middleware::map_response(guarded))
+        .layer(axum::middleware::map_response(add_security_headers))
 }
 
-async fn guarded(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),

@@ -1,7 +1,7 @@
 //! Generates `web/openapi.json` from the .proto files. After changing them, run `BERTH_REGENERATE=1
 //! cargo test -p berth-console`.
 
-use crate::schema::{POOL, methods, path, reads};
+use crate::schema::{POOL, is_read_only, methods, path};
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::{Map, Value, json};
 
@@ -27,13 +27,13 @@ impl Schemas {
     }
 
     fn field(&mut self, field: &FieldDescriptor) -> Value {
-        let one = match field.kind() {
+        let schema = match field.kind() {
             Kind::Message(entry) if field.is_map() => {
                 json!({"type": "object", "additionalProperties": self.field(&entry.map_entry_value_field())})
             }
             Kind::Message(message) => self.message(&message),
             Kind::Enum(all) => {
-                json!({"type": "string", "enum": all.values().map(|one| one.name().to_owned()).collect::<Vec<_>>()})
+                json!({"type": "string", "enum": all.values().map(|value| value.name().to_owned()).collect::<Vec<_>>()})
             }
             Kind::String | Kind::Bytes => json!({"type": "string"}),
             Kind::Bool => json!({"type": "boolean"}),
@@ -45,11 +45,11 @@ impl Schemas {
             _ => json!({"type": "integer"}),
         };
         let all = if field.is_list() {
-            json!({"type": "array", "items": one})
+            json!({"type": "array", "items": schema})
         } else {
-            one
+            schema
         };
-        described(all, &field.parent_file(), field.path())
+        with_description(all, &field.parent_file(), field.path())
     }
 
     fn operations(&mut self, method: &MethodDescriptor) -> Value {
@@ -63,12 +63,12 @@ impl Schemas {
             "tags": [method.parent_service().name()],
             "responses": {"200": answer, "default": {"$ref": "#/components/responses/Refused"}},
         });
-        let common = described(common, &method.parent_file(), method.path());
+        let common = with_description(common, &method.parent_file(), method.path());
         let mut both = json!({"post": common});
         both["post"]["operationId"] = method.name().into();
         both["post"]["requestBody"] =
             json!({"content": {"application/json": {"schema": self.message(&method.input())}}});
-        if reads(method) {
+        if is_read_only(method) {
             let input = method.input();
             let plain = input
                 .fields()
@@ -80,7 +80,7 @@ impl Schemas {
     }
 }
 
-fn described(mut value: Value, file: &FileDescriptor, path: &[i32]) -> Value {
+fn with_description(mut value: Value, file: &FileDescriptor, path: &[i32]) -> Value {
     let mut places = file
         .file_descriptor_proto()
         .source_code_info

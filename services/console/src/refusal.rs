@@ -9,7 +9,7 @@ use berth_proto::v1::{Refusal, RefusalCode};
 use prost::Message;
 use tonic::{Code, Status};
 
-pub(crate) fn of_client(error: &Error) -> Status {
+pub(crate) fn from_client_error(error: &Error) -> Status {
     let details = error
         .refusal()
         .map(Message::encode_to_vec)
@@ -35,10 +35,10 @@ fn refusal(status: &Status) -> Refusal {
         Code::DeadlineExceeded => RefusalCode::OutcomeUnknown,
         _ => RefusalCode::Unavailable,
     };
-    let said = Refusal::decode(status.details())
+    let decoded = Refusal::decode(status.details())
         .ok()
-        .filter(|said| said.code != 0);
-    said.unwrap_or_else(|| Refusal {
+        .filter(|decoded| decoded.code != 0);
+    decoded.unwrap_or_else(|| Refusal {
         code: code.into(),
         message: status.message().into(),
         ..Refusal::default()
@@ -62,7 +62,8 @@ pub(crate) fn code(status: &Status) -> StatusCode {
 /// Returns the HTTP response body for an error: `{"error": {...}}` on a single line.
 pub(crate) fn body(status: &Status) -> Vec<u8> {
     let kind = POOL.get_message_by_name("berth.v1.Refusal");
-    let text = kind.and_then(|kind| json::written(kind, &refusal(status).encode_to_vec(), "").ok());
+    let text =
+        kind.and_then(|kind| json::to_json_line(kind, &refusal(status).encode_to_vec(), "").ok());
     [
         b"{\"error\":",
         text.as_deref().unwrap_or(b"{}").trim_ascii_end(),

@@ -42,7 +42,7 @@ pub fn path(method: &MethodDescriptor) -> String {
 }
 
 /// Returns true if `method` is read-only, so that it may be called with GET.
-pub fn reads(method: &MethodDescriptor) -> bool {
+pub fn is_read_only(method: &MethodDescriptor) -> bool {
     let name = method.name();
     name.starts_with("Get")
         || name.starts_with("List")

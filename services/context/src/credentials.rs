@@ -38,7 +38,7 @@ impl Files {
     }
 
     /// Returns the saved TLS files for a client, or `None` if the user has not logged in yet.
-    pub fn found(&self) -> Option<TlsFiles> {
+    pub fn saved_tls_files(&self) -> Option<TlsFiles> {
         let [authority, certificate, key] = self.paths();
         let all = [&authority, &certificate, &key];
         all.iter().all(|path| path.is_file()).then_some(TlsFiles {
@@ -82,17 +82,17 @@ impl Files {
 
 /// Atomically replaces a file with one that only the user can read.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let fresh = path.with_extension("new");
+    let temporary = path.with_extension("new");
     // Remove any leftover temporary file, because it may have different permissions.
-    if fresh.exists() {
-        fs::remove_file(&fresh)?;
+    if temporary.exists() {
+        fs::remove_file(&temporary)?;
     }
     let mut options = fs::OpenOptions::new();
     let mut file = options
         .write(true)
         .create_new(true)
         .mode(0o600)
-        .open(&fresh)?;
+        .open(&temporary)?;
     file.write_all(text.as_bytes())?;
-    fs::rename(fresh, path)
+    fs::rename(temporary, path)
 }

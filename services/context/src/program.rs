@@ -8,8 +8,8 @@ use std::path::PathBuf;
 /// - the file named `berthd` next to this program, if it exists,
 /// - the bare name "berthd", which is then searched for in `PATH`.
 pub fn berthd() -> PathBuf {
-    if let Some(said) = env::var_os("BERTHD") {
-        return said.into();
+    if let Some(path) = env::var_os("BERTHD") {
+        return path.into();
     }
     let beside = env::current_exe()
         .ok()

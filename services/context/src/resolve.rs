@@ -48,9 +48,9 @@ impl Context {
                 server_name: None,
             }),
             (None, Some(_)) => return Err(Error::NoAuthority),
-            (None, None) if self.is_encrypted() => {
-                Files::of_user().ok().and_then(|files| files.found())
-            }
+            (None, None) if self.is_encrypted() => Files::of_user()
+                .ok()
+                .and_then(|files| files.saved_tls_files()),
             (None, None) => None,
         })
     }

@@ -56,12 +56,12 @@ pub fn is_read(name: &str) -> bool {
         || [NETWORKS, TERWAY_REQUEST, TERWAY_ADDRESSES].contains(&name)
         || BANDWIDTH.contains(&name)
         || TERWAY_BANDWIDTH.contains(&name)
-        || is_of_peer(name)
+        || is_from_other_ipam(name)
 }
 
 /// Returns true if the annotation `name` requests a static address from another IP address manager:
 /// Calico, kube-ovn, Spiderpool or Terway.
-pub fn is_of_peer(name: &str) -> bool {
+pub fn is_from_other_ipam(name: &str) -> bool {
     CALICO.contains(&name)
         || KUBE_OVN.iter().any(|ending| name.ends_with(ending))
         || SPIDERPOOL.contains(&name)

@@ -88,10 +88,10 @@ impl Beside {
         for (key, value) in object.iter().filter(|(_, value)| !value.is_null()) {
             match key.as_str() {
                 "cidrs" => beside.cidrs = words(key, value)?,
-                "serve" => beside.serve = text(key, value)?.parse()?,
-                "namespaces" => beside.namespaces = namespaces(key, value)?,
-                "optInNamespaces" => beside.opt_in_namespaces = namespaces(key, value)?,
-                "confDir" => beside.conf_dir = Some(text(key, value)?.to_owned()),
+                "serve" => beside.serve = parse_string(key, value)?.parse()?,
+                "namespaces" => beside.namespaces = parse_namespaces(key, value)?,
+                "optInNamespaces" => beside.opt_in_namespaces = parse_namespaces(key, value)?,
+                "confDir" => beside.conf_dir = Some(parse_string(key, value)?.to_owned()),
                 _ => {
                     return Err(format!(
                         "beside.{key} is an unknown key; use cidrs, serve, namespaces, optInNamespaces or confDir"
@@ -107,16 +107,16 @@ impl Beside {
         match self.serve {
             Serve::None => false,
             Serve::All => true,
-            Serve::Chosen if self.goes_by_annotations(namespace) => opts_in(annotations),
-            Serve::Chosen => lists(&self.namespaces, namespace),
+            Serve::Chosen if self.depends_on_annotations(namespace) => opts_in(annotations),
+            Serve::Chosen => includes_namespace(&self.namespaces, namespace),
         }
     }
 
     /// Returns true if, in this namespace, a pod's annotations decide whether Berth serves the pod.
-    pub fn goes_by_annotations(&self, namespace: &str) -> bool {
+    pub fn depends_on_annotations(&self, namespace: &str) -> bool {
         self.serve == Serve::Chosen
-            && lists(&self.opt_in_namespaces, namespace)
-            && !lists(&self.namespaces, namespace)
+            && includes_namespace(&self.opt_in_namespaces, namespace)
+            && !includes_namespace(&self.namespaces, namespace)
     }
 }
 
@@ -135,12 +135,12 @@ pub fn opts_in(annotations: &BTreeMap<String, String>) -> bool {
     })
 }
 
-fn lists(namespaces: &[String], namespace: &str) -> bool {
+fn includes_namespace(namespaces: &[String], namespace: &str) -> bool {
     let mut listed = namespaces.iter();
     listed.any(|name| name == namespace || name == EVERY_NAMESPACE)
 }
 
-fn text<'a>(key: &str, value: &'a Value) -> Result<&'a str, String> {
+fn parse_string<'a>(key: &str, value: &'a Value) -> Result<&'a str, String> {
     let text = value.as_str().map(str::trim);
     text.ok_or_else(|| format!("beside.{key} has {value}; write a string there"))
 }
@@ -148,16 +148,16 @@ fn text<'a>(key: &str, value: &'a Value) -> Result<&'a str, String> {
 /// Parses a list of strings, and converts the entries to lowercase. Also accepts a single string
 /// whose entries are separated by commas or spaces.
 fn words(key: &str, value: &Value) -> Result<Vec<String>, String> {
-    let one = std::slice::from_ref(value);
+    let single = std::slice::from_ref(value);
     let mut words = Vec::new();
-    for item in value.as_array().map_or(one, Vec::as_slice) {
-        let spaced = text(key, item)?.replace(',', " ");
+    for item in value.as_array().map_or(single, Vec::as_slice) {
+        let spaced = parse_string(key, item)?.replace(',', " ");
         words.extend(spaced.split_whitespace().map(str::to_lowercase));
     }
     Ok(words)
 }
 
-fn namespaces(key: &str, value: &Value) -> Result<Vec<String>, String> {
+fn parse_namespaces(key: &str, value: &Value) -> Result<Vec<String>, String> {
     let names = words(key, value)?;
     for name in names.iter().filter(|name| *name != EVERY_NAMESPACE) {
         let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');

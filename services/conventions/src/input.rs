@@ -4,10 +4,10 @@ mod endpoint;
 pub use endpoint::endpoint;
 
 mod length;
-pub use length::length_of_time;
+pub use length::parse_duration;
 
 mod pem;
 pub use pem::{CERTIFICATE, PRIVATE_KEY, pem_file};
 
 mod text;
-pub use text::{text, text_file, unseen};
+pub use text::{invisible_character_hint, text, text_file};

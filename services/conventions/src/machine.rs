@@ -8,7 +8,7 @@ const MACHINE_ID_FILE: &str = "/etc/machine-id";
 /// The file in which systemd keeps a machine ID that has not been saved to disk yet. Until the ID
 /// is saved, systemd mounts this file over `/etc/machine-id`. The file remains afterwards, so its
 /// presence alone does not mean that the ID is transient.
-const PASSING_MACHINE_ID_FILE: &str = "/run/machine-id";
+const TRANSIENT_MACHINE_ID_FILE: &str = "/run/machine-id";
 
 /// Returns the content of `/etc/machine-id` without validating it. The content may be a dummy value
 /// such as "uninitialized".
@@ -22,11 +22,11 @@ pub fn raw_id() -> Option<String> {
 
 /// Returns the machine ID if it is valid and persists across reboots. Otherwise returns an empty
 /// string.
-pub fn lasting_id() -> String {
+pub fn persistent_id() -> String {
     let inode = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
-    let lasts =
-        |id: &String| is_valid(id) && inode(MACHINE_ID_FILE) != inode(PASSING_MACHINE_ID_FILE);
-    raw_id().filter(lasts).unwrap_or_default()
+    let is_persistent =
+        |id: &String| is_valid(id) && inode(MACHINE_ID_FILE) != inode(TRANSIENT_MACHINE_ID_FILE);
+    raw_id().filter(is_persistent).unwrap_or_default()
 }
 
 /// Returns true if `id` is a usable machine ID. This rejects the dummy values that OS images

@@ -15,7 +15,7 @@ pub const OPERATOR: &str = "operator/rebuild";
 pub const PROGRESS: &str = "berth.io/rebuild";
 /// How long the `PROGRESS` annotation stays valid, in seconds. If the annotation is older, we
 /// assume that a user has finished that restore or recovery by hand and left the annotation behind.
-pub const PROGRESS_LASTS_S: u64 = 24 * 3_600;
+pub const PROGRESS_MAX_AGE_S: u64 = 24 * 3_600;
 
 /// The name of the ConfigMap that describes the operator's backup copies. The operator keeps these
 /// copies of Berth's claims and settings in Kubernetes Secrets.
@@ -32,7 +32,7 @@ pub const PARTS_MAX: usize = 8;
 /// An instruction that tells a server to create a new Berth cluster from the data that survived the
 /// loss of the old one. The server reads the instruction from its bootstrap file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Order {
+pub struct RebuildOrder {
     /// The new cluster's id.
     pub cluster: String,
     /// The revision of the newest backup copy of the claims and settings that is stored in
@@ -41,7 +41,7 @@ pub struct Order {
     pub copy_revision: u64,
 }
 
-impl Order {
+impl RebuildOrder {
     /// Parses a bootstrap file of the form `rebuild CLUSTER REVISION`. Returns `None` if the file
     /// contains something else, such as `existing`.
     pub fn parse(text: &str) -> Option<Self> {
@@ -53,7 +53,7 @@ impl Order {
     }
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for RebuildOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "rebuild {} {}", self.cluster, self.copy_revision)
     }

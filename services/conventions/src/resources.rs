@@ -11,14 +11,16 @@ pub const NEW_ADDRESS: &str = "berth.io/new-address";
 /// The prefix of the extended resources that work like [`NEW_ADDRESS`], but count only pods of one
 /// vSwitch. The vSwitch's name follows the prefix. With a suffix such as `.static`, the resource
 /// counts pods with static addresses.
-pub const OF_VSWITCH: &str = "vswitch.berth.io/";
+pub const VSWITCH_PREFIX: &str = "vswitch.berth.io/";
 /// The prefix of the extended resources that work like [`NEW_ADDRESS`], but count only pods
 /// selected by one PodNetworking. The PodNetworking's name follows the prefix.
-pub const OF_POD_NETWORKING: &str = "podnetworking.berth.io/";
+pub const POD_NETWORKING_PREFIX: &str = "podnetworking.berth.io/";
 
 /// Returns true if `name` is one of the extended resources that count addresses available to pods.
 pub fn is_address(name: &str) -> bool {
-    name == NEW_ADDRESS || name.starts_with(OF_VSWITCH) || name.starts_with(OF_POD_NETWORKING)
+    name == NEW_ADDRESS
+        || name.starts_with(VSWITCH_PREFIX)
+        || name.starts_with(POD_NETWORKING_PREFIX)
 }
 
 /// Returns true if `name` is one of Berth's extended resources.

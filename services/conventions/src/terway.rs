@@ -114,7 +114,7 @@ const IGNORED: &[(&str, &str)] = &[
 pub fn why_ignored(key: &str) -> Option<&'static str> {
     let found = IGNORED
         .iter()
-        .find(|(keys, _)| keys.split(' ').any(|one| one == key));
+        .find(|(keys, _)| keys.split(' ').any(|ignored_key| ignored_key == key));
     found.map(|(_, why)| *why)
 }
 

@@ -35,7 +35,7 @@ use crate::commands::version::Version;
 use crate::commands::{Arguments, Noun};
 use crate::commands::{completion, context};
 use crate::kubernetes::{plugin, server_pod, stranded};
-use crate::typed::Typed;
+use crate::typed::CommandArguments;
 use berth_conventions::output::note;
 use berthctl_common::error::Error;
 use berthctl_common::output::listing::Listing;
@@ -57,7 +57,7 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     zone::choose(&context::time_zone());
-    completion::answer_shell();
+    completion::complete_if_requested();
     // For an invalid command line, clap exits with status 2.
     let matches = plugin::named(commands::command()).try_get_matches();
     let matches = matches.unwrap_or_else(|error| typed::exit(&error));
@@ -67,7 +67,7 @@ fn main() -> ExitCode {
     {
         Ok(runtime) => runtime,
         Err(error) => {
-            return refused(&format!(
+            return report_failure(&format!(
                 "cannot start the async runtime: {error}; check this machine's free memory and its limit on open files (ulimit -n)"
             ));
         }
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
     if !matches!(outcome, Ok(true))
         && let Some(cause) = stranded::explain(&matches)
     {
-        return refused(&cause.sentence());
+        return report_failure(&cause.to_full_message());
     }
     let outcome = match outcome {
         Err(error) if server_pod::can_help(&matches, &error) => server_pod::check(&error),
@@ -85,7 +85,9 @@ fn main() -> ExitCode {
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_REFUSED),
-        Err(error) => refused(&Typed::of(commands::command(), &matches).explain(&error)),
+        Err(error) => report_failure(
+            &CommandArguments::from_matches(commands::command(), &matches).explain(&error),
+        ),
     }
 }
 
@@ -99,7 +101,7 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
         output,
         noun,
     } = parsed(matches);
-    let listing = Listing::of(matches);
+    let listing = Listing::from_matches(matches);
     let document = match noun {
         // Run these commands before opening a session. They must work even if the context or the
         // certificate files are missing or invalid.
@@ -136,7 +138,7 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
             }
             let _forwards = forwards?;
             crate::kubernetes::drift_warning::warn(matches, &connection);
-            let session = Session::open(&connection, output)?.with(listing.clone());
+            let session = Session::open(&connection, output)?.with_listing(listing.clone());
             let document = noun.run(&session).await?;
             if listing.watch && !document.is_printed() {
                 return watch(matches, &session, document).await;
@@ -157,7 +159,7 @@ fn show(document: &dyn Document, listing: &Listing, output: Format) -> Result<bo
     } else {
         rendered.print()?;
     }
-    Ok(document.holds())
+    Ok(document.is_success())
 }
 
 /// Implements `--watch`: repeats the command, and prints its result whenever it changes. Transient
@@ -194,12 +196,12 @@ async fn watch(
         tokio::time::sleep(WATCH_EVERY).await;
         match parsed(matches).noun.run(session).await {
             Ok(newer) => document = newer,
-            Err(error) => error.unless_passing()?,
+            Err(error) => error.ignore_if_transient()?,
         }
     }
 }
 
-fn refused(sentence: &str) -> ExitCode {
+fn report_failure(sentence: &str) -> ExitCode {
     note(&format!("berthctl: {sentence}"));
     ExitCode::from(EXIT_REFUSED)
 }

@@ -15,7 +15,7 @@ use clap::{Arg, ArgMatches, Command};
 use berthctl_common::error::Error;
 
 /// Maps an API field to the command-line arguments that set it under a different name. Each field
-/// is written in the form that [`plain`] returns. An alias is only used if the user gave no
+/// is written in the form that [`flag_name`] returns. An alias is only used if the user gave no
 /// argument with the field's own name.
 const ALIASES: &[(&str, &[&str])] = &[
     ("address", &["ip"]),
@@ -47,7 +47,7 @@ const ALIASES: &[(&str, &[&str])] = &[
 const SUBJECTS: [&str; 6] = ["name", "vswitch", "pod", "claim", "range", "address"];
 
 /// The arguments of the command that was run, with the values that the user gave for them.
-pub struct Typed(Vec<Argument>);
+pub struct CommandArguments(Vec<Argument>);
 
 struct Argument {
     id: String,
@@ -62,8 +62,8 @@ struct Argument {
 
 type Given<'a> = (&'a Argument, &'a str);
 
-impl Typed {
-    pub fn of(mut command: Command, mut matches: &ArgMatches) -> Self {
+impl CommandArguments {
+    pub fn from_matches(mut command: Command, mut matches: &ArgMatches) -> Self {
         command.build();
         let mut command = &command;
         while let Some((name, inner)) = matches.subcommand()
@@ -73,28 +73,30 @@ impl Typed {
         }
         let all = command
             .get_arguments()
-            .map(|arg| Argument::of(arg, matches));
+            .map(|arg| Argument::from_arg(arg, matches));
         Self(all.collect())
     }
 
     /// Returns the error's message, prefixed with the command-line arguments that caused it if they
     /// can be identified.
     pub fn explain(&self, error: &Error) -> String {
-        let sentence = error.sentence();
+        let sentence = error.to_full_message();
         let explained = match error {
             Error::Call(CallError::Refused(refusal)) if is_about_input(refusal.code()) => {
-                self.of_field(&refusal.field, &sentence)
+                self.explain_field(&refusal.field, &sentence)
             }
             // Blame a connection option only if the user gave it as an argument. Otherwise the bad
             // value comes from a saved context.
-            Error::Call(CallError::Option { option, .. }) if !self.setting(option).is_empty() => {
-                self.of_field(option, &sentence)
+            Error::Call(CallError::Option { option, .. })
+                if !self.given_for_field(option).is_empty() =>
+            {
+                self.explain_field(option, &sentence)
             }
             Error::Call(_) | Error::Kubectl { .. } => None,
-            _ => self.of_own_error(&sentence),
+            _ => self.explain_local_error(&sentence),
         };
         let sentence = explained.unwrap_or(sentence);
-        match lister(error) {
+        match list_command_for(error) {
             Some(noun) if !sentence.contains("; ") => {
                 format!("{sentence}; see `berthctl {noun} list`")
             }
@@ -102,7 +104,7 @@ impl Typed {
         }
     }
 
-    fn of_field(&self, field: &str, sentence: &str) -> Option<String> {
+    fn explain_field(&self, field: &str, sentence: &str) -> Option<String> {
         let stripped = sentence.strip_prefix(&format!("{field}: "));
         let reason = stripped.unwrap_or(sentence);
         // Search for argument values only before the first semicolon. The rest of the message is
@@ -111,9 +113,10 @@ impl Typed {
         // If the message is about the cluster's name, blame `--cluster`. The error's field would
         // not identify that flag, because commands combine the cluster and the object's name into a
         // single API field.
-        let cluster = Some(self.setting("cluster")).filter(|_| cause.starts_with("cluster "));
+        let cluster =
+            Some(self.given_for_field("cluster")).filter(|_| cause.starts_with("cluster "));
         let cluster = cluster.filter(|given| !given.is_empty());
-        let mut blamed = cluster.unwrap_or_else(|| self.setting(field));
+        let mut blamed = cluster.unwrap_or_else(|| self.given_for_field(field));
         let cited: Vec<_> = self
             .given()
             .filter(|(_, value)| is_cited(cause, value))
@@ -127,23 +130,23 @@ impl Typed {
         }
         let is_found = !blamed.is_empty();
         blamed.extend(cited);
-        blamed.retain(|(one, value)| one.flag.is_some() || !has_word(cause, value));
-        let reason = self.with_flags(&in_durations(field, reason));
+        blamed.retain(|(argument, value)| argument.flag.is_some() || !has_word(cause, value));
+        let reason = self.with_flags(&with_readable_durations(field, reason));
         // If the error is about a flag that was not given, put that flag's name before the message.
         let missing = self.flag(field).filter(|_| stripped.is_some() && !is_found);
         let reason = missing.map_or(reason.clone(), |flag| format!("{flag}: {reason}"));
         (is_found || !blamed.is_empty() || self.flag(field).is_some())
-            .then(|| after(&blamed, &reason))
+            .then(|| prefix_with_arguments(&blamed, &reason))
     }
 
     /// Prefixes an error that berthctl itself produced with the arguments that caused it. We can
     /// identify them because such a message either starts with the flag or quotes its value.
-    fn of_own_error(&self, sentence: &str) -> Option<String> {
+    fn explain_local_error(&self, sentence: &str) -> Option<String> {
         if let Some((flag, _)) = sentence
             .strip_prefix("--")
             .and_then(|rest| rest.split_once(": "))
         {
-            return self.of_field(flag, &sentence["--".len()..]);
+            return self.explain_field(flag, &sentence["--".len()..]);
         }
         let cause = sentence.split("; ").next()?;
         let is_quoted = |value: &str| {
@@ -158,31 +161,36 @@ impl Typed {
                 .any(|text| cause.contains(&format!("{text:?}")))
                 || cause.starts_with(&format!("{value} cannot be "))
         };
-        let blamed = self.given().filter(|(one, value)| {
-            one.flag.is_some() && !cause.contains(&one.label) && is_quoted(value)
+        let blamed = self.given().filter(|(argument, value)| {
+            argument.flag.is_some() && !cause.contains(&argument.label) && is_quoted(value)
         });
-        Some(after(&blamed.collect::<Vec<_>>(), sentence))
+        Some(prefix_with_arguments(&blamed.collect::<Vec<_>>(), sentence))
     }
 
     fn given(&self) -> impl Iterator<Item = Given<'_>> {
-        self.0
-            .iter()
-            .flat_map(|one| one.values.iter().map(move |value| (one, value.as_str())))
+        self.0.iter().flat_map(|argument| {
+            argument
+                .values
+                .iter()
+                .map(move |value| (argument, value.as_str()))
+        })
     }
 
     /// Returns the arguments and values that the user gave for the API field `field`.
-    fn setting(&self, field: &str) -> Vec<Given<'_>> {
-        let name = plain(field);
+    fn given_for_field(&self, field: &str) -> Vec<Given<'_>> {
+        let name = flag_name(field);
         let named = |names: &[&str]| -> Vec<Given<'_>> {
             self.given()
-                .filter(|(one, _)| names.iter().any(|name| one.is(name)))
+                .filter(|(argument, _)| names.iter().any(|name| argument.is(name)))
                 .collect()
         };
-        let aliases = ALIASES.iter().find(|(of, _)| *of == name);
+        let aliases = ALIASES
+            .iter()
+            .find(|(aliased_field, _)| *aliased_field == name);
         let is_subject = SUBJECTS.contains(&name.as_str()) && self.flag(field).is_none();
         let subject = self
             .given()
-            .find(|(one, _)| is_subject && one.flag.is_none());
+            .find(|(argument, _)| is_subject && argument.flag.is_none());
         let choices = [
             named(&[&name]),
             named(aliases.map_or(&[], |(_, names)| names)),
@@ -197,10 +205,13 @@ impl Typed {
     /// Returns this command's flag for the API field `field`, followed by its value if exactly one
     /// was given.
     fn flag(&self, field: &str) -> Option<String> {
-        let one = self.0.iter().find(|one| one.is(&plain(field)))?;
-        let flag = one.flag.as_ref()?;
-        Some(match one.values.as_slice() {
-            [value] => shown(&(one, value)),
+        let argument = self
+            .0
+            .iter()
+            .find(|argument| argument.is(&flag_name(field)))?;
+        let flag = argument.flag.as_ref()?;
+        Some(match argument.values.as_slice() {
+            [value] => shown(&(argument, value)),
             _ => format!("--{flag}"),
         })
     }
@@ -221,7 +232,7 @@ impl Typed {
 }
 
 impl Argument {
-    fn of(arg: &Arg, matches: &ArgMatches) -> Self {
+    fn from_arg(arg: &Arg, matches: &ArgMatches) -> Self {
         let id = arg.get_id().as_str();
         let raw = matches.try_get_raw(id).ok().flatten();
         let source = raw.as_ref().and_then(|_| matches.value_source(id));
@@ -237,7 +248,7 @@ impl Argument {
             _ => String::new(),
         };
         Self {
-            id: plain(id),
+            id: flag_name(id),
             flag: arg.get_long().map(str::to_owned),
             label,
             values: values
@@ -278,7 +289,7 @@ pub fn exit(error: &clap::Error) -> ! {
 
 /// If `error` says that an object was not found, returns the subcommand that lists objects of that
 /// kind. For example, it returns "pool" for a node pool, as in `berthctl pool list`.
-fn lister(error: &Error) -> Option<&str> {
+fn list_command_for(error: &Error) -> Option<&str> {
     let Error::Call(CallError::Refused(refusal)) = error else {
         return None;
     };
@@ -309,7 +320,7 @@ fn is_about_input(code: RefusalCode) -> bool {
 
 /// Converts an API field name to the name that its flag would have. For example, "ipv4.cidr"
 /// becomes "cidr", and "until_wall_ms" becomes "until".
-fn plain(field: &str) -> String {
+fn flag_name(field: &str) -> String {
     let name = field.replace(['_', '.'], "-");
     let name = ["change-", "attachment-", "default-", "ipv4-", "outside-"]
         .iter()
@@ -336,7 +347,7 @@ fn is_cited(text: &str, value: &str) -> bool {
 
 /// Rewrites an error message about a field that is in milliseconds. A duration is shown as users
 /// type it, such as `3d`. If the field is a timestamp, the raw number is removed from the message.
-fn in_durations(field: &str, reason: &str) -> String {
+fn with_readable_durations(field: &str, reason: &str) -> String {
     let number = reason
         .split_once(' ')
         .filter(|(first, _)| first.parse::<u64>().is_ok());
@@ -369,11 +380,11 @@ fn shown((argument, value): &Given<'_>) -> String {
     }
 }
 
-fn after(blamed: &[Given<'_>], reason: &str) -> String {
+fn prefix_with_arguments(blamed: &[Given<'_>], reason: &str) -> String {
     let mut all: Vec<String> = Vec::new();
-    for one in blamed.iter().map(shown) {
-        if !all.contains(&one) {
-            all.push(one);
+    for argument in blamed.iter().map(shown) {
+        if !all.contains(&argument) {
+            all.push(argument);
         }
     }
     match all.is_empty() {

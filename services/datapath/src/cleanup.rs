@@ -22,7 +22,7 @@ const BRIDGE: &str = "berth0";
 /// each veth together with its pod's network namespace.
 pub fn veths() -> Result<BTreeSet<String>, Error> {
     let links = Kernel::open()?.links()?.into_iter();
-    let own = links.filter(|link| link.mac.marks(&link.name));
+    let own = links.filter(|link| link.mac.matches_veth_name(&link.name));
     Ok(own.map(|link| link.name).collect())
 }
 
@@ -59,7 +59,7 @@ pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
 /// address in `pods`. Afterwards, only these pods still use the tunnel to reach other nodes.
 fn narrow_rules(pods: &[IpNet]) -> Result<(), Error> {
     let mut kernel = Kernel::open_as(Protocol::Overlay)?;
-    for item in kernel.small_items()? {
+    for item in kernel.items_except_routes()? {
         let Item::Rule {
             priority,
             selector,

@@ -103,7 +103,7 @@ impl Host {
     }
 
     /// Returns the MAC addresses of the interfaces in `changed` that could be ENIs.
-    pub fn cards(&self, changed: &ChangedLinks) -> Result<BTreeSet<Mac>, Error> {
+    pub fn card_macs(&self, changed: &ChangedLinks) -> Result<BTreeSet<Mac>, Error> {
         let mut kernel = Kernel::open()?;
         let mut links = Vec::new();
         match changed.indexes() {

@@ -29,7 +29,8 @@ pub mod xfrm;
 
 pub use berth_address::{from_octets, octets};
 pub use item::{
-    EGRESS_IP_PRIORITIES, Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, set, setting,
+    EGRESS_IP_PRIORITIES, Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, link_sysctl,
+    read_sysctl,
 };
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use list::FAR_AWAY;
@@ -71,7 +72,7 @@ impl Kernel {
         Ok(Self { socket, protocol })
     }
 
-    fn ask(&mut self, message: Message, flags: u16) -> io::Result<Vec<Message>> {
+    fn send_request(&mut self, message: Message, flags: u16) -> io::Result<Vec<Message>> {
         let request = encode(message, flags | NLM_F_ACK);
         self.socket.exchange(&request, decode)
     }
@@ -103,7 +104,7 @@ impl Kernel {
         for is_ipv6 in [false, true] {
             question.header.address_family = message::family(is_ipv6);
             let request = Message::GetRoute(question.clone());
-            all.extend(self.dump(request, |one| read(as_route(one)?))?);
+            all.extend(self.dump(request, |message| read(as_route(message)?))?);
         }
         Ok(all)
     }
@@ -116,7 +117,11 @@ impl Kernel {
         question
             .attributes
             .push(RouteAttribute::Destination(to.into()));
-        as_route(self.ask(Message::GetRoute(question), 0).ok()?.pop()?)
+        as_route(
+            self.send_request(Message::GetRoute(question), 0)
+                .ok()?
+                .pop()?,
+        )
     }
 }
 

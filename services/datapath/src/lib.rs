@@ -46,16 +46,17 @@ pub use kernel::{ChangedLinks, DEVICE, HostChanges, Namespace, Wiring};
 pub use model::attachment::{
     Address, Attachment, HostPort, Mac, Mode, Owner, Request, Route, Transport,
 };
-pub use model::attachment::{GATEWAY_IPV4, NODE_LOCAL_DNS, node_hop};
+pub use model::attachment::{GATEWAY_IPV4, NODE_LOCAL_DNS, gateway_for};
 pub use model::cluster::{Changes, ClusterState, Location, NodeId, Peer, Problem};
-pub use model::egress_claim::EgressIp;
+pub use model::egress_claim::EgressClaim;
 pub use model::encoded::Encoded;
 pub use model::error::Error;
 pub use model::outside::{Announce, Outside};
 pub use model::records::Records;
 pub use model::settings::{OverlaySettings, PolicyMode, Settings};
 pub use node::{
-    ClusterSubnets, Held, Node, PodLink, Shaping, pod_links, remove_terways_rules, terway_veths,
+    ClusterSubnets, HeldAttachments, Node, PodLink, Shaping, pod_links, remove_terways_rules,
+    terway_veths,
 };
 pub use pods::egress_nat::EgressNat;
 pub use pods::preflight::FirstPod;

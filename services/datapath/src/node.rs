@@ -23,7 +23,7 @@ mod upkeep;
 pub use alias::{PodLink, pod_links};
 pub use shaping::Shaping;
 pub use terway::{remove_terways_rules, terway_veths};
-pub use upkeep::{ClusterSubnets, Held};
+pub use upkeep::{ClusterSubnets, HeldAttachments};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -37,14 +37,14 @@ use tracing::warn;
 use crate::features::fast_path::limits::Limits;
 use crate::host::bridged::Bridges;
 use crate::kernel::nftables::ManagedTable;
-use crate::kernel::{Item, Kernel, Mark, Namespace, setting};
+use crate::kernel::{Item, Kernel, Mark, Namespace, read_sysctl};
 use crate::model::attachment::{Attachment, MAIN_PREFIX, Mac, Mode, Owner, Request, SIDE_PREFIX};
 use crate::model::error::During;
 use crate::model::records::Records;
 use crate::pods::plan::{self, Items, NodeLinks};
 use crate::pods::{links, netfilter, survey};
 use crate::{Error, Host, Outside, OwnSources, Settings, Uplink};
-use connections::{forget_connections, forget_transit, forget_udp_flows};
+use connections::{delete_conntrack_entries, delete_host_port_udp_entries, delete_transit_entries};
 use filters::Filters;
 
 /// How long to wait for an exclusive ENI to return to the node after its pod has ended. An ENI that
@@ -82,7 +82,7 @@ pub struct Node {
     bridges: Bridges,
     own_sources: Arc<OwnSources>,
     cluster: ClusterSubnets,
-    egress: egress_claim::State,
+    egress_claims: egress_claim::State,
     /// The settings for traffic with outside hosts that were last applied to existing connections.
     /// They consist of each subnet's settings, and the pod addresses in subnets that also contain
     /// other hosts.
@@ -122,7 +122,7 @@ impl Node {
             has_made_links,
             attachments: found
                 .into_iter()
-                .map(|one| (one.request.owner.clone(), one))
+                .map(|attachment| (attachment.request.owner.clone(), attachment))
                 .collect(),
             planned: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -138,7 +138,7 @@ impl Node {
             own_sources: Arc::default(),
             applied_outside: None,
             cluster: ClusterSubnets::default(),
-            egress: egress_claim::State::default(),
+            egress_claims: egress_claim::State::default(),
             withdrawn: BTreeSet::new(),
             enis: BTreeMap::new(),
             has_unrecorded: false,
@@ -167,30 +167,30 @@ impl Node {
     /// Returns the attachments that have not ended.
     pub fn attachments(&self) -> impl Iterator<Item = &Attachment> + Clone {
         let all = self.attachments.values();
-        all.filter(|one| one.ended_at_ms.is_none())
+        all.filter(|attachment| attachment.ended_at_ms.is_none())
     }
 
     /// Returns the requests of the attachments that have not ended.
     pub fn requests(&self) -> impl Iterator<Item = &Request> + Clone {
-        self.attachments().map(|one| &one.request)
+        self.attachments().map(|attachment| &attachment.request)
     }
 
-    fn living(&self, owner: &Owner) -> Option<Attachment> {
+    fn active_attachment(&self, owner: &Owner) -> Option<Attachment> {
         self.attachments
             .get(owner)
-            .filter(|one| one.ended_at_ms.is_none())
+            .filter(|attachment| attachment.ended_at_ms.is_none())
             .cloned()
     }
 
     /// Runs the checks for an ADD that are possible before the pod has an address: the namespace
     /// must be usable, and the interface name must be free.
-    pub fn admit(&self, owner: &Owner, network: &str, netns: &str) -> Result<(), Error> {
+    pub fn check_before_add(&self, owner: &Owner, network: &str, netns: &str) -> Result<(), Error> {
         match self
-            .living(owner)
+            .active_attachment(owner)
             .filter(|known| known.request.network == network)
         {
-            Some(_) => survey::sandbox(netns, &[]).map(drop),
-            None => survey::sandbox(netns, &[&owner.interface]).map(drop),
+            Some(_) => survey::open_sandbox(netns, &[]).map(drop),
+            None => survey::open_sandbox(netns, &[&owner.interface]).map(drop),
         }
     }
 
@@ -202,18 +202,18 @@ impl Node {
         if request.mode == Mode::Overlay {
             survey::check_overlay(&request, &self.settings)?;
         }
-        if let Some(known) = self.repeat(kernel, &request)? {
+        if let Some(known) = self.handle_repeated_add(kernel, &request)? {
             return Ok(known);
         }
         if !self.is_used() {
             self.plan_all(kernel)?;
         }
-        let may_share = self.join_lan(&mut request)?;
-        self.make_way(kernel, &request)?;
+        let may_share = self.prepare_lan_request(&mut request)?;
+        self.end_conflicting(kernel, &request)?;
         let find = |mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac));
         let eni = request.mode.eni().map(find).transpose()?;
         let side = request.veth().map(|veth| veth.pod_name).unwrap_or_default();
-        let pod = survey::sandbox(&request.netns, &[&request.interface(), &side])?;
+        let pod = survey::open_sandbox(&request.netns, &[&request.interface(), &side])?;
         // Remove any DHCP configuration from the ENI before choosing the uplink. A default route
         // from a DHCP lease would make the ENI look like the uplink.
         if let Some(eni) = eni
@@ -225,17 +225,17 @@ impl Node {
         let uplink = Uplink::choose(kernel, &self.settings, request.uplink.as_deref())?;
         survey::check_subnets(kernel, &request, &uplink.link, may_share)?;
         if may_share && request.is_static {
-            forget_transit(&request);
+            delete_transit_entries(&request);
         }
         let mut attachment = survey::accept(request, (uplink, eni.as_ref()), &pod)?;
         attachment.starts_closed = self.lacks_policy_state();
         // Save the record before creating anything, so that a DEL after a crash can find the partly
         // created interface.
-        self.remember(attachment.clone())?;
+        self.save_attachment(attachment.clone())?;
         let made = links::make(kernel, &attachment, eni.as_ref(), &pod)
             .and_then(|()| self.configure(kernel, &attachment, &pod));
         if made.is_err()
-            && let Err(reason) = self.end(kernel, &attachment.request.owner)
+            && let Err(reason) = self.end_attachment(kernel, &attachment.request.owner)
         {
             warn!(%reason, pod = attachment.request.pod, "cannot clean up after a failed ADD; the container runtime's DEL will retry");
         }
@@ -244,7 +244,7 @@ impl Node {
 
     /// Handles a repeated ADD for an existing attachment. It adds whatever is missing, without
     /// interrupting traffic. Returns `None` if the attachment must be created from scratch.
-    fn repeat(
+    fn handle_repeated_add(
         &mut self,
         kernel: &mut Kernel,
         request: &Request,
@@ -254,7 +254,7 @@ impl Node {
             (&known.netns, known.mode, &known.addresses)
                 == (&request.netns, request.mode, &request.addresses)
         };
-        let known = self.living(&request.owner).filter(is_same);
+        let known = self.active_attachment(&request.owner).filter(is_same);
         let Some((pod, mut known)) = known.and_then(|known| Some((known.namespace()?, known)))
         else {
             return Ok(None);
@@ -264,7 +264,7 @@ impl Node {
             done => done?,
         }
         known.request.invoked_at_ms = known.request.invoked_at_ms.max(request.invoked_at_ms);
-        self.remember(known.clone())?;
+        self.save_attachment(known.clone())?;
         Ok(Some(known))
     }
 
@@ -273,12 +273,12 @@ impl Node {
     ///
     /// The servers have given the address to the new sandbox. So the pod that had it before must
     /// have ended, even if its DEL never arrives.
-    fn make_way(&mut self, kernel: &mut Kernel, request: &Request) -> Result<(), Error> {
+    fn end_conflicting(&mut self, kernel: &mut Kernel, request: &Request) -> Result<(), Error> {
         let is_earlier = |known: &&Request| {
             known.owner == request.owner
                 || known
                     .ips()
-                    .any(|one| request.ips().any(|other| one == other))
+                    .any(|address| request.ips().any(|other| address == other))
         };
         let earlier = self
             .attachments
@@ -286,7 +286,9 @@ impl Node {
             .map(|known| &known.request)
             .filter(is_earlier);
         let earlier: Vec<Owner> = earlier.map(|known| known.owner.clone()).collect();
-        earlier.iter().try_for_each(|owner| self.end(kernel, owner))
+        earlier
+            .iter()
+            .try_for_each(|owner| self.end_attachment(kernel, owner))
     }
 
     fn configure(
@@ -323,13 +325,13 @@ impl Node {
         // Ignore errors. After a failure, all packets use ordinary kernel routing, and the node
         // reports the cause.
         drop(self.write_fast_path());
-        let added = { items.iter().filter(|item| !request.defers(item)) }
+        let added = { items.iter().filter(|item| !request.should_defer(item)) }
             .try_for_each(|item| kernel.add(item));
         self.planned.insert(request.owner.clone(), items);
         added?;
-        pod.inside(|pod| links::configure(pod, attachment))?;
+        pod.run_with_kernel(|pod| links::configure(pod, attachment))?;
         kernel.wait_until_active(&self.planned[&request.owner]);
-        forget_udp_flows(request);
+        delete_host_port_udp_entries(request);
         Ok(())
     }
 
@@ -337,16 +339,16 @@ impl Node {
     pub fn check(&mut self, owner: &Owner) -> Result<(), Error> {
         let broken = |what: &str| Error::Broken(vec![what.to_owned()]);
         let attachment = self
-            .living(owner)
+            .active_attachment(owner)
             .ok_or_else(|| broken("berth-agent has no record of an interface for this pod"))?;
         let pod = attachment
             .namespace()
             .ok_or_else(|| broken("the pod's network namespace is gone"))?;
         let kernel = &mut Kernel::open()?;
-        let in_pod = pod.inside(|pod| links::lacking(pod, &attachment))?;
+        let in_pod = pod.run_with_kernel(|pod| links::missing_items(pod, &attachment))?;
         let mut on_node = plan::on_node(&attachment, &self.links(kernel, &attachment)?);
         let present = kernel.items()?;
-        on_node.retain(|item| !item.is_among(&present) && !attachment.request.defers(item));
+        on_node.retain(|item| !item.is_among(&present) && !attachment.request.should_defer(item));
         let lacks = |who: &'static str| move |item: Item| format!("the {who} lacks {item}");
         let in_pod = in_pod.into_iter().map(lacks("pod"));
         let mut found: Vec<String> = in_pod
@@ -367,15 +369,15 @@ impl Node {
 
     /// Handles CNI DEL and GC by removing the attachments that match the given predicate. This
     /// works even if the pod's network namespace or its ENI is gone.
-    pub fn detach(&mut self, is_meant: impl Fn(&Request) -> bool) -> Result<(), Error> {
+    pub fn detach(&mut self, should_detach: impl Fn(&Request) -> bool) -> Result<(), Error> {
         let meant: Vec<Owner> = self
             .requests()
-            .filter(|one| is_meant(one))
-            .map(|one| one.owner.clone())
+            .filter(|request| should_detach(request))
+            .map(|request| request.owner.clone())
             .collect();
         meant
             .iter()
-            .try_for_each(|owner| self.end(&mut Kernel::open()?, owner))
+            .try_for_each(|owner| self.end_attachment(&mut Kernel::open()?, owner))
     }
 
     /// Handles CNI DEL for a sandbox whose record was lost. It finds the pod's veth by name and
@@ -396,7 +398,7 @@ impl Node {
         Ok(())
     }
 
-    fn end(&mut self, kernel: &mut Kernel, owner: &Owner) -> Result<(), Error> {
+    fn end_attachment(&mut self, kernel: &mut Kernel, owner: &Owner) -> Result<(), Error> {
         let Some(mut attachment) = self.attachments.get(owner).cloned() else {
             return Ok(());
         };
@@ -416,7 +418,7 @@ impl Node {
                 .rev()
                 .filter(|item| item.has_protocol() && !is_shared(item))
                 .try_for_each(|item| kernel.remove(item))?;
-            links::unmake(kernel, &attachment)?;
+            links::remove(kernel, &attachment)?;
         }
         let now_ms = boot_time_ms();
         let ended_at_ms = *attachment.ended_at_ms.get_or_insert(now_ms);
@@ -427,7 +429,7 @@ impl Node {
             self.attachments.remove(owner);
             self.note_detached(owner);
         } else {
-            self.remember(attachment.clone())?;
+            self.save_attachment(attachment.clone())?;
         }
         // Only log an error here. The runtime would repeat a failed DEL until it succeeds, and
         // leftover rules that match nothing are harmless.
@@ -438,12 +440,12 @@ impl Node {
         // Skip this if the address has moved to another pod, because the entries then belong to
         // that pod.
         if was_living && !self.withdrawn.remove(owner) {
-            forget_connections(&attachment.request);
+            delete_conntrack_entries(&attachment.request);
         }
         Ok(())
     }
 
-    fn remember(&mut self, attachment: Attachment) -> Result<(), Error> {
+    fn save_attachment(&mut self, attachment: Attachment) -> Result<(), Error> {
         let owner = attachment.request.owner.clone();
         if self.attachments.get(&owner) != Some(&attachment) {
             self.records
@@ -457,7 +459,7 @@ impl Node {
 }
 
 fn has_ipv6() -> bool {
-    setting("ipv6/conf/all/forwarding").is_some()
+    read_sysctl("ipv6/conf/all/forwarding").is_some()
 }
 
 fn boot_time_ms() -> u64 {

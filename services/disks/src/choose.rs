@@ -92,7 +92,7 @@ pub struct Plan {
 /// identifies are considered. Without a `lineage`, the most recently changed installation is used.
 pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     let summary = |at: &usize| &candidates[*at].summary;
-    let related = related(candidates, lineage);
+    let related = related_candidates(candidates, lineage);
     let known = related
         .iter()
         .map(summary)
@@ -143,7 +143,7 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     Plan {
         majority: voters.into_values().collect(),
         source,
-        unused: unused(candidates, &related, source),
+        unused: describe_unused(candidates, &related, source),
     }
 }
 
@@ -151,7 +151,7 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
 ///
 /// A backup's file name contains only a cluster id, and that id could belong to a test cluster from
 /// a recovery drill. So a backup counts only if this installation is known to have used its id.
-fn related(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
+fn related_candidates(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
     let summaries = || candidates.iter().map(|candidate| &candidate.summary);
     let last_changed = summaries().max_by_key(|summary| summary.changed_wall_ms);
     let Some(reference) = lineage.map(|copy| &copy.summary).or(last_changed) else {
@@ -176,7 +176,11 @@ fn related(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
 
 /// Returns a message for each candidate that is newer than `source`, explaining why it was not
 /// chosen.
-fn unused(candidates: &[Candidate], related: &[usize], source: Option<usize>) -> Vec<String> {
+fn describe_unused(
+    candidates: &[Candidate],
+    related: &[usize],
+    source: Option<usize>,
+) -> Vec<String> {
     let chosen = source.map(|at| &candidates[at].summary);
     let describe = |(at, candidate): (usize, &Candidate)| {
         let own = &candidate.summary;

@@ -12,7 +12,7 @@ use crate::Summary;
 const SUMMARY: &str = "summary.json";
 /// The names of files that mark a folder as a server's data directory. Both exist once a raft
 /// replica has run on the folder.
-const MARKS: [&str; 2] = ["identity", "note"];
+const MARKER_FILES: [&str; 2] = ["identity", "note"];
 
 /// A folder that contains a server's data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub fn list(parent: &Path) -> io::Result<Vec<Folder>> {
     for entry in fs::read_dir(parent)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let path = parent.join(&name);
-        if is_volume(&name) && MARKS.iter().all(|file| path.join(file).exists()) {
+        if is_volume(&name) && MARKER_FILES.iter().all(|file| path.join(file).exists()) {
             let summary = read_summary(&path);
             folders.push(Folder { name, summary });
         }

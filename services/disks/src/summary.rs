@@ -67,10 +67,10 @@ impl Summary {
             || self.cluster_id == other.cluster_id && self.learners.contains(&other.member_id)
     }
 
-    /// Returns true if the voters for which `counts` returns true are enough to elect a leader.
-    pub fn has_majority(&self, counts: impl Fn(u64) -> bool) -> bool {
+    /// Returns true if the voters for which `is_available` returns true are enough to elect a leader.
+    pub fn has_majority(&self, is_available: impl Fn(u64) -> bool) -> bool {
         let is_majority =
-            |ids: &[u64]| ids.iter().filter(|id| counts(**id)).count() * 2 > ids.len();
+            |ids: &[u64]| ids.iter().filter(|id| is_available(**id)).count() * 2 > ids.len();
         is_majority(&self.voters)
             && (self.voters_outgoing.is_empty() || is_majority(&self.voters_outgoing))
     }

@@ -61,9 +61,9 @@ impl Load {
                 ledger_time_ms: self.time_ms,
                 wall_time_ms: self.time_ms,
             };
-            let start = spent_so_far();
+            let start = thread_cpu_time();
             let applied = self.ledger.apply(&header, entry);
-            let took = spent_so_far() - start;
+            let took = thread_cpu_time() - start;
             spent += took;
             self.worst = self.worst.max(took);
             if let Some(refused) = applied.answers.iter().find(|answer| answer.result.is_err()) {
@@ -118,7 +118,7 @@ fn main() {
     let live: u64 = arguments
         .first()
         .map_or(1_000_000, |text| text.parse().expect("a number"));
-    let mut load = prepared();
+    let mut load = prepare_load();
     let mut figures = Figures {
         measured: Vec::new(),
         json,
@@ -146,14 +146,14 @@ fn main() {
         figures.rate(&format!("release, round {round}"), ROUND, load.apply(gone));
         next += ROUND;
     }
-    freeze(&mut figures, &mut load, next, live);
+    measure_freeze(&mut figures, &mut load, next, live);
     snapshot(&mut figures, &load.ledger);
-    figures.end();
+    figures.print_json();
 }
 
 /// Measures the cost of a snapshot for writers. It clones the ledger, keeps the clone for about as
 /// long as encoding a snapshot takes, and then drops it.
-fn freeze(figures: &mut Figures, load: &mut Load, mut next: u64, live: u64) {
+fn measure_freeze(figures: &mut Figures, load: &mut Load, mut next: u64, live: u64) {
     /// The number of log entries that are applied while the clone exists, and again after it is
     /// dropped.
     const ENTRIES: u64 = 100;
@@ -161,9 +161,9 @@ fn freeze(figures: &mut Figures, load: &mut Load, mut next: u64, live: u64) {
     let mut longest = Duration::ZERO;
     let mut worst = [Duration::ZERO; 2];
     for _ in 0..5 {
-        let start = spent_so_far();
+        let start = thread_cpu_time();
         let mut frozen = Some(load.ledger.clone());
-        longest = longest.max(spent_so_far() - start);
+        longest = longest.max(thread_cpu_time() - start);
         for worst in &mut worst {
             load.worst = Duration::ZERO;
             let count = ENTRIES * ENTRY / 2;
@@ -181,13 +181,13 @@ fn freeze(figures: &mut Figures, load: &mut Load, mut next: u64, live: u64) {
 }
 
 fn snapshot(figures: &mut Figures, ledger: &Ledger) {
-    let start = spent_so_far();
+    let start = thread_cpu_time();
     let records: Vec<_> = ledger.records().collect();
-    figures.time("ledger to records", spent_so_far() - start);
+    figures.time("ledger to records", thread_cpu_time() - start);
     figures.number("records", records.len() as f64);
-    let start = spent_so_far();
+    let start = thread_cpu_time();
     let restored = Ledger::from_records(records).expect("its own records");
-    figures.time("records to ledger", spent_so_far() - start);
+    figures.time("records to ledger", thread_cpu_time() - start);
     assert_eq!(
         restored.digest(),
         ledger.digest(),
@@ -195,7 +195,7 @@ fn snapshot(figures: &mut Figures, ledger: &Ledger) {
     );
 }
 
-fn prepared() -> Load {
+fn prepare_load() -> Load {
     let mut load = Load {
         ledger: Ledger::new(ClusterId::new("speed").expect("cluster")),
         time_ms: 1,
@@ -284,7 +284,7 @@ fn proposal(command: Command) -> Proposal {
     }
 }
 
-fn spent_so_far() -> Duration {
+fn thread_cpu_time() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
 }
@@ -311,7 +311,7 @@ impl Figures {
     }
 
     /// Prints the results as JSON, if requested. The names are fixed strings that need no escaping.
-    fn end(&self) {
+    fn print_json(&self) {
         let pair = |(what, value): &(String, f64)| format!("  {what:?}: {value:.3}");
         let pairs: Vec<String> = self.measured.iter().map(pair).collect();
         if self.json {

@@ -81,20 +81,20 @@ use crate::id::{NodeId, Revision, VSwitchId};
 use crate::ledger::{Ledger, nodes, vswitches};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::Change;
-use crate::version::MACHINES;
+use crate::version::V5;
 
 pub use begin_job::{DETACHED_ADDRESSES_MAX, JOB_ADDRESSES_MAX};
-pub(crate) use bind::addresses::is_primary;
+pub(crate) use bind::addresses::is_shared_eni_primary;
 pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;
 pub(crate) use confirm_node::resolve_stray;
-pub use create_claim::{is_adoptable, taken_over};
+pub use create_claim::{find_adoptable_allocation, is_adoptable};
 pub use egress::{ANNOUNCERS_MAX, check_egress_spec};
-pub(crate) use given::in_range;
-pub use given::in_use;
+pub(crate) use given::check_in_range;
+pub use given::in_use_error;
 pub use reclaim::settled_at_ms;
 pub use recover::{JUMP_MIN, revision_jump};
-pub use set_claim_template::{SLOTS_MAX, open_slots};
+pub use set_claim_template::{SLOTS_MAX, slots_needing_addresses};
 
 /// How long the ledger remembers a DEL, in order to refuse a delayed ADD for the same interface.
 /// This is far longer than the longest ADD (120 s) plus its delivery time.
@@ -139,8 +139,8 @@ pub(crate) type Decided = Result<Decision, Refusal>;
 /// Decides what a command does, without modifying the ledger. After the command's own logic, it
 /// runs the checks that apply to all commands, such as references between rows and quotas.
 pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
-    timely(context, &proposal.command)?;
-    request::once(context, proposal, |context| {
+    check_version(context, &proposal.command)?;
+    request::decide_once(context, proposal, |context| {
         let mut decision = decide_command(context, proposal)?;
         auto_assign::set_defaults(context, &proposal.command, &mut decision.changes);
         integrity::enforce(context, &mut decision.changes)?;
@@ -157,7 +157,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::RegisterNode(command) => register_node::decide(context, command),
         Command::RemoveNode(command) => remove_node::decide(context, command),
         Command::CreateClaim(command) => create_claim::decide(context, command),
-        Command::CreateClaimForAdd(command) => create_claim::for_add(context, command),
+        Command::CreateClaimForAdd(command) => create_claim::create_for_add(context, command),
         Command::DeleteClaim(command) => delete_claim::decide(context, command),
         Command::Stock(command) => stock::decide(context, command),
         Command::Reclaim(command) => reclaim::decide(context, command),
@@ -224,8 +224,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
 /// Refuses a command that needs a higher cluster version than the current one. The leader should
 /// never propose such a command. If it does, this check makes all replicas refuse the command in
 /// the same way.
-fn timely(context: &Context, command: &Command) -> Result<(), Refusal> {
-    let (needed, current) = (command.since(), context.ledger.version());
+fn check_version(context: &Context, command: &Command) -> Result<(), Refusal> {
+    let (needed, current) = (command.min_version(), context.ledger.version());
     match needed <= current {
         true => Ok(()),
         false => Err(Refusal::VersionTooLow {
@@ -280,7 +280,7 @@ impl<'a> Context<'a> {
     /// because the first events contain timestamps and the IDs of the servers' data directories.
     fn nonce(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.ledger.chain().0;
-        match self.ledger.version() >= MACHINES {
+        match self.ledger.version() >= V5 {
             true => u64::from_be_bytes([a, b, c, d, e, f, g, h]).max(1),
             false => 0,
         }

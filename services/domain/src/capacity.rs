@@ -151,7 +151,7 @@ impl NodeMode {
     }
 
     /// Returns true if several pods share each ENI in this mode.
-    pub fn shares(self) -> bool {
+    pub fn shares_enis(self) -> bool {
         self != Self::Exclusive
     }
 }
@@ -164,7 +164,7 @@ impl InstanceLimits {
     pub fn capacity(&self, setup: &NodeSetup) -> Capacity {
         let rdma_enis = if setup.rdma { self.kept_for_rdma() } else { 0 };
         let enis = self.pod_enis().saturating_sub(rdma_enis);
-        let (pods, static_pods) = match setup.mode.shares() {
+        let (pods, static_pods) = match setup.mode.shares_enis() {
             true => (
                 product(enis, self.addresses_per_eni),
                 product(enis, self.addresses_per_eni.saturating_sub(1)),
@@ -251,8 +251,8 @@ impl Capacity {
 }
 
 /// Multiplies two 32-bit numbers in 64 bits, so that the result cannot overflow.
-fn product(one: u32, other: u32) -> u64 {
-    u64::from(one) * u64::from(other)
+fn product(left: u32, right: u32) -> u64 {
+    u64::from(left) * u64::from(right)
 }
 
 #[cfg(test)]

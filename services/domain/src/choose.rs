@@ -7,7 +7,7 @@ mod free;
 pub mod node;
 pub mod vswitch;
 
-pub use free::{Short, all_free, complete_sets, free, free_sets, listed};
+pub use free::{Shortage, addresses_in_ranges, all_free, complete_sets, free, free_sets};
 pub use node::{Barred, NodeStock};
 pub use vswitch::VSwitchPool;
 

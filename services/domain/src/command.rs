@@ -647,7 +647,7 @@ pub const NAMES: &[&str] = &[
 
 /// Converts a command name that was read from storage into its static string. Returns `None` for an
 /// unknown name.
-pub fn cause(name: &str) -> Option<&'static str> {
+pub fn intern_name(name: &str) -> Option<&'static str> {
     NAMES.iter().copied().find(|known| *known == name)
 }
 

@@ -97,7 +97,7 @@ impl EventGroup {
 
 /// Computes the history's hash after `group`, from the previous hash and the group's canonical
 /// bytes. `scratch` is a reusable buffer, and is overwritten.
-pub(crate) fn chained(before: &Chain, group: &EventGroup, scratch: &mut Vec<u8>) -> Chain {
+pub(crate) fn next_chain_hash(before: &Chain, group: &EventGroup, scratch: &mut Vec<u8>) -> Chain {
     scratch.clear();
     scratch.extend_from_slice(&before.0);
     Writer { bytes: scratch }.put(group);

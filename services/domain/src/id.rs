@@ -111,13 +111,13 @@ impl JobId {
     ///
     /// The multiplication does not overflow in practice. The largest revisions occur after a
     /// recovery, which raises the revision to about the number of microseconds since 1970.
-    pub fn of(revision: Revision, place: u8) -> Self {
-        let place = u64::from(place) % JOBS_PER_COMMAND;
+    pub fn of(revision: Revision, index: u8) -> Self {
+        let index = u64::from(index) % JOBS_PER_COMMAND;
         Self(
             revision
                 .0
                 .saturating_mul(JOBS_PER_COMMAND)
-                .saturating_add(place),
+                .saturating_add(index),
         )
     }
 }
@@ -169,7 +169,7 @@ macro_rules! name {
             pub const LIMIT: usize = $limit;
             /// Creates the name, or returns an error if `text` has an invalid length or character.
             pub fn new(text: &str) -> Result<Self, Error> {
-                Self::usual(text.as_bytes()).map_or_else(|| Self::checked(text), Ok)
+                Self::usual(text.as_bytes()).map_or_else(|| Self::validate(text), Ok)
             }
 
             /// The fast path for creating a name. Succeeds only if the bytes are a valid ASCII name
@@ -182,7 +182,7 @@ macro_rules! name {
                 fits.then_some(bytes).and_then(<$text>::without_allocating).map(Self)
             }
 
-            fn checked(text: &str) -> Result<Self, Error> {
+            fn validate(text: &str) -> Result<Self, Error> {
                 let refuse = |reason: String| Error { what: $what, reason };
                 if text.is_empty() && !$empty {
                     return Err(refuse("is empty".into()));
@@ -215,7 +215,7 @@ macro_rules! name {
                 to.bytes(self.as_bytes());
             }
             fn read_value(raw: Raw<'_>) -> Result<Self, stored::Error> {
-                Self::usual(raw.bytes()?).map_or_else(|| Ok(Self::checked(raw.text()?)?), Ok)
+                Self::usual(raw.bytes()?).map_or_else(|| Ok(Self::validate(raw.text()?)?), Ok)
             }
             fn hash_value(&self, to: &mut Writer<'_>) {
                 to.text(self.as_bytes());
@@ -452,20 +452,21 @@ impl NodeName {
     /// Parses a node name from a host name, a certificate or user input. It converts the name to
     /// lower case, as Kubernetes does with host names, and removes surrounding white space and the
     /// trailing dot of a fully qualified name.
-    pub fn said(text: &str) -> Result<Self, Error> {
+    pub fn parse_lenient(text: &str) -> Result<Self, Error> {
         let text = text.trim().trim_end_matches('.');
         Self::new(&text.to_ascii_lowercase())
     }
 
     /// Returns true if `text` is this node's name, ignoring letter case, surrounding white space
     /// and a trailing dot.
-    pub fn is_said(&self, text: &str) -> bool {
-        Self::said(text).is_ok_and(|said| said.as_str().eq_ignore_ascii_case(self.as_str()))
+    pub fn matches_lenient(&self, text: &str) -> bool {
+        Self::parse_lenient(text)
+            .is_ok_and(|parsed| parsed.as_str().eq_ignore_ascii_case(self.as_str()))
     }
 
     /// Returns the name in lower case. A stored name may contain capitals, because Berth did not
     /// convert names to lower case until cluster version 5.
-    pub fn small(&self) -> Self {
+    pub fn to_lowercase(&self) -> Self {
         Self(Text::new(&self.as_str().to_ascii_lowercase()))
     }
 }
@@ -527,14 +528,18 @@ mod tests {
     fn a_nodes_name_is_one_name() {
         let name = NodeName::new("worker-a1").expect("a name");
         for text in ["worker-a1", "Worker-A1", " WORKER-A1\n", "worker-a1."] {
-            assert_eq!(NodeName::said(text).as_ref(), Ok(&name), "{text:?}");
-            assert!(name.is_said(text), "{text:?}");
+            assert_eq!(
+                NodeName::parse_lenient(text).as_ref(),
+                Ok(&name),
+                "{text:?}"
+            );
+            assert!(name.matches_lenient(text), "{text:?}");
         }
         let typed = NodeName::new("Worker-A1").expect("a name");
-        assert!(typed.is_said("worker-a1") && typed.small() == name);
-        assert!(!name.is_said("worker-a2"), "the control");
+        assert!(typed.matches_lenient("worker-a1") && typed.to_lowercase() == name);
+        assert!(!name.matches_lenient("worker-a2"), "the control");
         for text in ["", " ", ".", "worker a1"] {
-            assert!(NodeName::said(text).is_err(), "{text:?}");
+            assert!(NodeName::parse_lenient(text).is_err(), "{text:?}");
         }
     }
 

@@ -23,11 +23,14 @@ mod sessions;
 mod tests;
 mod traces;
 
-pub use claims::given_to_its_own;
+pub use claims::claim_given_to_entitled_pod;
 pub use history::{chain_follows, replays, same_apply};
-pub use recovery::nothing_given_out;
-pub use sessions::handed_over;
-pub use traces::{cooled_down, released_its_own, released_once, steps_allowed};
+pub use recovery::nothing_assigned_during_recovery;
+pub use sessions::handover_has_proof;
+pub use traces::{
+    cooling_period_respected, del_released_only_its_target, repeated_del_changes_nothing,
+    steps_allowed,
+};
 
 use crate::ledger::Ledger;
 use std::fmt;
@@ -55,12 +58,12 @@ pub struct Invariant {
 /// All invariants that can be checked on a single state of the ledger.
 ///
 /// The invariants about changes between states are separate functions:
-/// - [`nothing_given_out`] (A2)
-/// - [`steps_allowed`] and [`given_to_its_own`] (A3)
-/// - [`released_once`] (A6)
-/// - [`released_its_own`] (A7)
-/// - [`handed_over`] (A10)
-/// - [`cooled_down`] (A11)
+/// - [`nothing_assigned_during_recovery`] (A2)
+/// - [`steps_allowed`] and [`claim_given_to_entitled_pod`] (A3)
+/// - [`repeated_del_changes_nothing`] (A6)
+/// - [`del_released_only_its_target`] (A7)
+/// - [`handover_has_proof`] (A10)
+/// - [`cooling_period_respected`] (A11)
 /// - [`same_apply`] (A18)
 /// - [`chain_follows`] (H1, H3)
 /// - [`replays`] (H2)
@@ -73,12 +76,12 @@ pub const ALL: &[Invariant] = &[
     Invariant {
         id: "A2",
         promise: "an address that a node reports as in use is not assigned to any other pod",
-        check: recovery::strays_are_kept,
+        check: recovery::stray_addresses_are_withheld,
     },
     Invariant {
         id: "A3",
         promise: "a claim's addresses go only to the claim's pod or, if pods share the claim (a template slot or a key), to one pod of its namespace",
-        check: claims::kept_for_their_own,
+        check: claims::claims_own_their_addresses,
     },
     Invariant {
         id: "A4",
@@ -93,32 +96,32 @@ pub const ALL: &[Invariant] = &[
     Invariant {
         id: "A9",
         promise: "a vSwitch's address counters add up to its size and match a recount",
-        check: accounting::conserved,
+        check: accounting::counters_match_recount,
     },
     Invariant {
         id: "A10",
         promise: "no allocation remains from an earlier boot of its node",
-        check: sessions::of_living_boots,
+        check: sessions::none_from_ended_boots,
     },
     Invariant {
         id: "E1",
         promise: "an address on a managed ENI belongs to the ENI's node and vSwitch, and no node or ENI exceeds its limits",
-        check: enis::where_they_are,
+        check: enis::addresses_match_enis,
     },
     Invariant {
         id: "E2",
         promise: "every address or ENI that is being changed in the cloud belongs to a cloud job, and no two cloud jobs share an address",
-        check: enis::jobs_have_their_own,
+        check: enis::jobs_own_their_addresses,
     },
     Invariant {
         id: "E3",
         promise: "a node in a pool has a vSwitch in its zone, and assigns only addresses that are on its ENIs",
-        check: pools::on_enis_alone,
+        check: pools::pool_nodes_use_only_enis,
     },
     Invariant {
         id: "E4",
         promise: "a PodNetworking has a unique name, and selects every pod only with matchAll",
-        check: pod_networkings::whole,
+        check: pod_networkings::rules_are_valid,
     },
     Invariant {
         id: "A13",
@@ -128,7 +131,7 @@ pub const ALL: &[Invariant] = &[
     Invariant {
         id: "A15",
         promise: "every address that is counted as free can be assigned",
-        check: accounting::free_is_free,
+        check: accounting::free_counts_are_correct,
     },
     Invariant {
         id: "A16",

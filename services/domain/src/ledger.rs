@@ -39,7 +39,7 @@ mod warm;
 pub use cloud_gate::CloudGate;
 pub use counts::{Counts, FamilyCounts};
 pub use identities::Identities;
-pub use nodes::{NodeUsage, Standing};
+pub use nodes::{NodeAddressCounts, NodeUsage};
 pub use page::{Cursor, Page, Selection};
 pub use position::Position;
 pub use quotas::QuotaUsage;
@@ -50,11 +50,11 @@ pub use record::{
 
 use crate::apply::{self, Context};
 use crate::command::{Command, Header, Proposal};
-use crate::event::{Chain, EventGroup, chained};
+use crate::event::{Chain, EventGroup, next_chain_hash};
 use crate::id::{ClusterId, MemberId, Revision};
 use crate::outcome::Answer;
 use crate::row::{Cluster, Member};
-use crate::version::MACHINES;
+use crate::version::V5;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -187,7 +187,7 @@ impl Ledger {
     /// Applies the commands of one log entry in order, each atomically. The same entries produce
     /// the same answers, events and state on every replica.
     pub fn apply(&mut self, header: &Header, proposals: Vec<Proposal>) -> Applied {
-        self.pass_time(header.ledger_time_ms, header.wall_time_ms);
+        self.advance_time(header.ledger_time_ms, header.wall_time_ms);
         let mut applied = Applied {
             answers: Vec::with_capacity(proposals.len()),
             groups: Vec::with_capacity(proposals.len()),
@@ -195,8 +195,8 @@ impl Ledger {
         let mut proposals = proposals.into_iter();
         while !proposals.as_slice().is_empty() {
             let next = proposals.as_slice();
-            self.warm(&next[..next.len().min(warm::TOGETHER)]);
-            for proposal in proposals.by_ref().take(warm::TOGETHER) {
+            self.prefetch(&next[..next.len().min(warm::BATCH_SIZE)]);
+            for proposal in proposals.by_ref().take(warm::BATCH_SIZE) {
                 let first_group = applied.groups.len();
                 let answer = match proposal.command {
                     Command::BindAll(_) => self.bind_all(proposal, &mut applied.groups),
@@ -219,9 +219,9 @@ impl Ledger {
     /// The wall time ignores small steps backwards. From cluster version 5 on, it does follow a
     /// step that is larger than `CLOCKS_DIFFER_MS`. In earlier versions it never decreased. So if a
     /// leader's clock was briefly ahead, the wall time stayed wrong until real time caught up.
-    fn pass_time(&mut self, ledger_time_ms: u64, wall_time_ms: u64) {
+    fn advance_time(&mut self, ledger_time_ms: u64, wall_time_ms: u64) {
         self.ledger_time_ms = self.ledger_time_ms.max(ledger_time_ms);
-        let goes_back = self.cluster_row.version >= MACHINES
+        let goes_back = self.cluster_row.version >= V5
             && wall_time_ms.saturating_add(CLOCKS_DIFFER_MS) < self.wall_time_ms;
         self.wall_time_ms = match goes_back {
             true => wall_time_ms,
@@ -251,7 +251,7 @@ impl Ledger {
             Err(refusal) => (current(Err(refusal)), None),
             Ok(decision) if decision.changes.is_empty() => (current(Ok(decision.outcome)), None),
             Ok(decision) => {
-                let group = self.take_effect(context.revision, proposal, decision.changes);
+                let group = self.commit_changes(context.revision, proposal, decision.changes);
                 let answer = Answer {
                     revision: group.revision,
                     result: Ok(decision.outcome),
@@ -272,7 +272,7 @@ impl Ledger {
         Revision(self.revision.0.saturating_add(skipped).saturating_add(1))
     }
 
-    fn take_effect(
+    fn commit_changes(
         &mut self,
         revision: Revision,
         proposal: Proposal,
@@ -293,7 +293,7 @@ impl Ledger {
             changes,
             chain: Chain::default(),
         };
-        group.chain = chained(&self.chain, &group, &mut self.scratch);
+        group.chain = next_chain_hash(&self.chain, &group, &mut self.scratch);
         self.chain = group.chain;
         group
     }
@@ -305,7 +305,7 @@ impl Ledger {
             let (revision, found) = (self.revision, group.revision);
             return Err(Error::Gap { revision, found });
         }
-        if chained(&self.chain, group, &mut self.scratch) != group.chain {
+        if next_chain_hash(&self.chain, group, &mut self.scratch) != group.chain {
             return Err(Error::Chain(group.revision));
         }
         self.set_time(group.ledger_time_ms, group.wall_time_ms);

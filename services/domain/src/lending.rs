@@ -4,7 +4,8 @@
 mod reserved;
 
 pub use reserved::{
-    Pods, Reserved, VM_POD_PREFIX, may_be_of, may_forbid, may_rule, may_select, reserved,
+    Pods, PodsNeedingLeader, VM_POD_PREFIX, may_belong_to, may_forbid_static, may_restrict_address,
+    may_select, pods_needing_leader,
 };
 
 use crate::address::Family;
@@ -38,7 +39,7 @@ pub struct LentSet {
 /// Returns how many address sets should be lent to the node's agent. This is the minimum number of
 /// pre-allocated addresses that the node keeps. Addresses beyond that minimum are not lent, because
 /// the servers may want them back.
-pub fn kept(ledger: &Ledger, node: &Node) -> u32 {
+pub fn target_lent_sets(ledger: &Ledger, node: &Node) -> u32 {
     let pool = node.pool.and_then(|id| ledger.node_pool(id));
     pool.map_or(node.warm_target, |pool| pool.idle.min)
         .min(LENT_SETS_MAX)
@@ -46,12 +47,12 @@ pub fn kept(ledger: &Ledger, node: &Node) -> u32 {
 
 /// Returns the address sets that are lent to a node's agent. With dual stack, an address is omitted
 /// until it has a partner of the other family.
-pub fn of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
+pub fn lent_sets_of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
     let Some(node) = ledger.node(id) else {
         return Vec::new();
     };
     let mut places: BTreeMap<(VSwitchId, Option<EniId>), [Vec<IpAddr>; 2]> = BTreeMap::new();
-    for (address, state) in ledger.node_standing(id) {
+    for (address, state) in ledger.node_unbound_addresses(id) {
         if let (AddressState::Lent { eni, .. }, Some(vswitch)) =
             (state, ledger.vswitch_containing(address))
         {
@@ -59,20 +60,26 @@ pub fn of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
             place[Family::of(address) as usize].push(address);
         }
     }
-    let kept = kept(ledger, node) as usize;
+    let kept = target_lent_sets(ledger, node) as usize;
     let mut sets = Vec::new();
     for ((vswitch, eni), families) in places {
         let Some(vswitch) = ledger.vswitch(vswitch) else {
             continue;
         };
-        let has_to_go = has_to_go(ledger, node, vswitch, eni.as_ref());
-        let of = |family| &families[family as usize];
-        let count = vswitch.families().map(|family| of(family).len()).min();
+        let has_to_go = must_return(ledger, node, vswitch, eni.as_ref());
+        let addresses_of = |family| &families[family as usize];
+        let count = vswitch
+            .families()
+            .map(|family| addresses_of(family).len())
+            .min();
         for place in 0..count.unwrap_or(0) {
             sets.push(LentSet {
                 vswitch: Arc::clone(vswitch),
                 eni: eni.clone(),
-                addresses: vswitch.families().map(|family| of(family)[place]).collect(),
+                addresses: vswitch
+                    .families()
+                    .map(|family| addresses_of(family)[place])
+                    .collect(),
                 is_wanted_back: has_to_go || sets.len() >= kept,
             });
         }
@@ -86,9 +93,9 @@ pub fn of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
 /// - the vSwitch or the ENI is being phased out, or all ENIs are being returned,
 /// - the vSwitch's addresses are no longer pre-allocated, or
 /// - the vSwitch is restricted to some namespaces, which an agent does not check.
-fn has_to_go(ledger: &Ledger, node: &Node, vswitch: &VSwitch, eni: Option<&EniId>) -> bool {
+fn must_return(ledger: &Ledger, node: &Node, vswitch: &VSwitch, eni: Option<&EniId>) -> bool {
     let counts = ledger.counts(vswitch.id).unwrap_or_default();
-    let is_dry = counts.families().any(|(_, family)| family.free == 0);
+    let is_exhausted = counts.families().any(|(_, family)| family.free == 0);
     let pool = node.pool.and_then(|id| ledger.node_pool(id));
     let is_closed = pool.is_some_and(|pool| {
         !pool.takes_from(vswitch.id) || eni.is_some_and(|eni| pool.blocked.contains(eni))
@@ -98,7 +105,7 @@ fn has_to_go(ledger: &Ledger, node: &Node, vswitch: &VSwitch, eni: Option<&EniId
         ledger.version(),
         ledger.vswitches().filter(|row| node.is_in_zone_of(row)),
     );
-    is_dry || is_closed || is_released || !is_warm || !vswitch.namespaces().is_empty()
+    is_exhausted || is_closed || is_released || !is_warm || !vswitch.namespaces().is_empty()
 }
 
 #[cfg(test)]

@@ -91,8 +91,15 @@ impl Plan {
 
     /// Iterates over all vSwitches of the plan, starting with those for nodes.
     fn vswitches(&self) -> impl Iterator<Item = (Side, &PlannedVSwitch)> {
-        let nodes = self.node_vswitches.iter().map(|one| (Side::Node, one));
-        nodes.chain(self.pod_vswitches.iter().map(|one| (Side::Pod, one)))
+        let nodes = self
+            .node_vswitches
+            .iter()
+            .map(|vswitch| (Side::Node, vswitch));
+        nodes.chain(
+            self.pod_vswitches
+                .iter()
+                .map(|vswitch| (Side::Pod, vswitch)),
+        )
     }
 }
 

@@ -75,14 +75,15 @@ pub fn resolve<'a>(
 
 /// Returns the rule that applies to every pod of a namespace with these labels. Returns `None` if
 /// no rule matches, or if the result depends on the pod.
-pub fn of_whole_namespace<'a>(
+pub fn rule_for_whole_namespace<'a>(
     rules: impl IntoIterator<Item = &'a PodNetworking>,
     namespace: &Labels,
 ) -> Option<&'a PodNetworking> {
     let selects_some = |rule: &&PodNetworking| {
         let selector = &rule.spec.selector;
         let by_namespace = selector.namespaces.as_ref();
-        let fits = by_namespace.is_none_or(|one| one.mismatch(namespace).is_none());
+        let fits =
+            by_namespace.is_none_or(|label_selector| label_selector.mismatch(namespace).is_none());
         selector.match_all || (fits && (by_namespace.is_some() || selector.pods.is_some()))
     };
     let first = ranked(rules).into_iter().find(selects_some)?;

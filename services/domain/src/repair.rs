@@ -6,9 +6,9 @@
 
 mod dangling;
 
-pub(crate) use dangling::{broken_addresses, broken_eni, is_broken_job, unprotected};
+pub(crate) use dangling::{broken_addresses, broken_eni, is_broken_job, unprotected_addresses};
 
-use crate::address::lists;
+use crate::address::contains_address;
 use crate::command::{Command, Expire, Repair};
 use crate::id::ClaimName;
 use crate::ledger::Ledger;
@@ -39,9 +39,9 @@ pub fn plan(
     pod_is_gone: &dyn Fn(&ClaimName) -> bool,
     limit: usize,
 ) -> Vec<Finding> {
-    let lost = lost_allocations(ledger);
-    let stray = stray_addresses(ledger);
-    let idle = idle_claims(ledger, pod_is_gone);
+    let lost = allocations_without_node(ledger);
+    let stray = orphaned_addresses(ledger);
+    let idle = leftover_claims(ledger, pod_is_gone);
     lost.chain(stray)
         .chain(dangling::findings(ledger))
         .chain(idle)
@@ -50,7 +50,7 @@ pub fn plan(
         .collect()
 }
 
-fn lost_allocations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
+fn allocations_without_node(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     let rows = ledger.attachments.iter();
     let mut lost: Vec<_> = rows
         .filter_map(|(_, row)| row.allocation())
@@ -71,10 +71,10 @@ fn lost_allocations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn stray_addresses(ledger: &Ledger) -> impl Iterator<Item = Finding> {
+fn orphaned_addresses(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     let all = ledger.vswitches().flat_map(|row| ledger.addresses(row.id));
     all.filter_map(|(address, _)| {
-        let why = for_nobody(ledger, address, lists)?;
+        let why = why_orphaned(ledger, address, contains_address)?;
         Some(Finding {
             rule: "A13",
             what: format!("{address} {why}"),
@@ -84,7 +84,7 @@ fn stray_addresses(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn idle_claims(
+fn leftover_claims(
     ledger: &Ledger,
     pod_is_gone: &dyn Fn(&ClaimName) -> bool,
 ) -> impl Iterator<Item = Finding> {
@@ -125,7 +125,7 @@ fn overdue(ledger: &Ledger) -> Option<Finding> {
 /// its recorded owner (an allocation, node or claim) is missing or does not list it.
 ///
 /// The function `lists` tests whether a list of addresses contains the address.
-pub(crate) fn for_nobody(
+pub(crate) fn why_orphaned(
     ledger: &Ledger,
     address: IpAddr,
     lists: fn(&[IpAddr], IpAddr) -> bool,

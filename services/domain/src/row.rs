@@ -64,7 +64,10 @@ pub use recovery::{
     UNKNOWN_NODES,
 };
 pub use session::{ENDED_BOOTS_MAX, Fencing, Lease, Session};
-pub use transition::{CLAIM_TRANSITIONS, ClaimPhase, Phase, TRANSITIONS, allowed, claim_allowed};
+pub use transition::{
+    CLAIM_TRANSITIONS, ClaimPhase, Phase, TRANSITIONS, is_claim_transition_allowed,
+    is_transition_allowed,
+};
 
 stored! {
     /// A vSwitch: a subnet for pods in one zone, with at most one CIDR for each IP family.
@@ -202,7 +205,7 @@ impl Node {
     /// as the identity. This never applies to a node in a pool, which is identified by its instance
     /// ID.
     pub fn is_known_by_name(&self) -> bool {
-        self.pool.is_none() && self.name.is_said(self.identity.as_str())
+        self.pool.is_none() && self.name.matches_lenient(self.identity.as_str())
     }
 
     /// Returns true if the node's identity came from the machine itself, or from the user who

@@ -120,7 +120,7 @@ pub(crate) trait Field: Sized {
 pub(crate) fn to_bytes(message: &impl Message) -> Vec<u8> {
     // Reserve enough space for the event of an ADD, so that the most frequent messages need no
     // reallocation.
-    let mut to = Output::after(Vec::with_capacity(768));
+    let mut to = Output::appending_to(Vec::with_capacity(768));
     message.write_fields(&mut to);
     to.into_bytes()
 }

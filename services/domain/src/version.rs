@@ -25,17 +25,17 @@ pub struct VersionRange {
 
 /// Cluster version 1 has the basic features: vSwitches, nodes, claims for pods, and ADD and DEL.
 /// Every cluster starts at this version, because a log that records no version has version 1.
-pub const BASE: ClusterVersion = ClusterVersion(1);
+pub const V1: ClusterVersion = ClusterVersion(1);
 /// Cluster version 2 added recovery from a backup or a lost quorum (`recover`, `confirm-node`),
 /// repairs (`repair`), and members that stay non-voting learners. It also introduced the stored
 /// cluster version (`set-cluster-version`).
-pub const CARE: ClusterVersion = ClusterVersion(2);
+pub const V2: ClusterVersion = ClusterVersion(2);
 /// Cluster version 3 added cloud support:
 /// - ENIs and cloud jobs (`begin-job`, `advance-job`),
 /// - node pools (`set-node-pool`, `delete-node-pool`), and nodes in pools,
 /// - vSwitches with a cloud ID, and changes to existing vSwitches (`set-vswitch`), and
 /// - addresses that are used outside Berth (`note-foreign`).
-pub const CLOUD: ClusterVersion = ClusterVersion(3);
+pub const V3: ClusterVersion = ClusterVersion(3);
 /// Cluster version 4 added:
 /// - agents' sessions, the fencing mode `lease`, and addresses that are lent to agents,
 /// - static addresses on ENIs, ENIs that move between nodes, and trunk member ENIs,
@@ -43,7 +43,7 @@ pub const CLOUD: ClusterVersion = ClusterVersion(3);
 /// - extending, transferring and moving claims,
 /// - PodNetworking rules, and
 /// - ADDs for several interfaces at once.
-pub const STATIC: ClusterVersion = ClusterVersion(4);
+pub const V4: ClusterVersion = ClusterVersion(4);
 /// Cluster version 5 added:
 /// - nodes that join automatically from Kubernetes, or get their machine identity later,
 /// - tags and reservations of vSwitches (`note-vswitch`),
@@ -51,7 +51,7 @@ pub const STATIC: ClusterVersion = ClusterVersion(4);
 /// - freeing pre-allocated addresses when a vSwitch shrinks or is deleted,
 /// - nonces for cloud jobs, and compact snapshots, and
 /// - the repair of IPv4-mapped addresses.
-pub const MACHINES: ClusterVersion = ClusterVersion(5);
+pub const V5: ClusterVersion = ClusterVersion(5);
 /// Cluster version 6 added:
 /// - nodes' endpoints for the overlay (`set-node-endpoint`), and their Kubernetes UIDs,
 /// - revocation of identities (`set-revoked`, `set-node-certificate`),
@@ -59,7 +59,7 @@ pub const MACHINES: ClusterVersion = ClusterVersion(5);
 /// - claims for virtual machines, and live migration (`switch-sandbox`),
 /// - quotas, and vSwitches that are restricted to namespaces, and
 /// - imports, descriptions, and up to 4,096 reservations in a vSwitch.
-pub const OVERLAY: ClusterVersion = ClusterVersion(6);
+pub const V6: ClusterVersion = ClusterVersion(6);
 /// Cluster version 7 added:
 /// - restores whose result does not depend on the order in which nodes report,
 /// - withholding addresses that an unknown host or pod uses (`withhold`),
@@ -67,7 +67,7 @@ pub const OVERLAY: ClusterVersion = ClusterVersion(6);
 ///   `delete-bgp-peer`),
 /// - the stored address ranges of CNI networks, and
 /// - imported ENIs, pools without security groups, and the ledger's UID in ENI tags.
-pub const AUDIT: ClusterVersion = ClusterVersion(7);
+pub const V7: ClusterVersion = ClusterVersion(7);
 /// Cluster version 8 added:
 /// - in-place recoveries, which begin when nodes have seen changes that the ledger lacks,
 /// - the stored life cycle of claims,
@@ -75,7 +75,7 @@ pub const AUDIT: ClusterVersion = ClusterVersion(7);
 /// - routers for vSwitches, BGP peers that are limited to some vSwitches, and nodes' MAC addresses,
 /// - changing a node's machine ID, and
 /// - shared ENIs with their own security groups.
-pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
+pub const V8: ClusterVersion = ClusterVersion(8);
 /// Cluster version 9 added:
 /// - label selectors and address ranges for claim templates,
 /// - turning running pods' addresses into slots of a claim template,
@@ -85,7 +85,7 @@ pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
 /// - moving an unused vSwitch to another CIDR,
 /// - detached ENIs that keep unused static addresses, and
 /// - updating the ledger from an ENI in the cloud (`recover-eni`).
-pub const OWNERS: ClusterVersion = ClusterVersion(9);
+pub const V9: ClusterVersion = ClusterVersion(9);
 /// Cluster version 10 added:
 /// - checks and repairs for the references between rows,
 /// - an explicit take-over, without which a recovered cluster changes only the ENIs of nodes that
@@ -94,7 +94,7 @@ pub const OWNERS: ClusterVersion = ClusterVersion(9);
 /// - cloud jobs that assign the addresses of several claims,
 /// - the machine ID in allocations, and
 /// - the name of the last pod in claims of a template or with a key.
-pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
+pub const V10: ClusterVersion = ClusterVersion(10);
 /// Cluster version 11 added:
 /// - recoveries that record an earlier loss of claims,
 /// - moving a claim to another zone while a cloud job still has its old addresses,
@@ -103,20 +103,20 @@ pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
 /// - dropping the rows of free addresses (`forget`),
 /// - recorded clock jumps, and compressed backups, and
 /// - egress claims.
-pub const LOSSES: ClusterVersion = ClusterVersion(11);
+pub const V11: ClusterVersion = ClusterVersion(11);
 /// A cluster version that no release has yet. Test builds support it in order to rehearse an
 /// upgrade.
 pub const REHEARSAL: ClusterVersion = ClusterVersion(12);
 
 /// Returns the cluster versions that this release supports. The lower bound rises when a release
 /// drops support for an old log format.
-pub fn applies() -> VersionRange {
+pub fn supported_versions() -> VersionRange {
     VersionRange {
-        lowest: BASE,
+        lowest: V1,
         highest: if has(Planted::NextVersion) {
             REHEARSAL
         } else {
-            LOSSES
+            V11
         },
     }
 }
@@ -125,7 +125,7 @@ pub fn applies() -> VersionRange {
 
 impl Default for ClusterVersion {
     fn default() -> Self {
-        BASE
+        V1
     }
 }
 
@@ -141,8 +141,8 @@ impl VersionRange {
     /// The range that is assumed for a server that reports none. Such a server predates cluster
     /// versions, and supports only version 1.
     pub const UNSTATED: Self = Self {
-        lowest: BASE,
-        highest: BASE,
+        lowest: V1,
+        highest: V1,
     };
 
     /// Returns true if the version is within this range.

@@ -136,7 +136,7 @@ impl Selection<'_> {
         is_owned
             && self
                 .selector
-                .is_none_or(|one| one.mismatch(labels).is_none())
+                .is_none_or(|label_selector| label_selector.mismatch(labels).is_none())
     }
 
     /// Returns true if a pod could be selected, judging only by its name. Use this if the pod's

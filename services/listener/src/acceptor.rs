@@ -1,7 +1,7 @@
 //! The server side of TLS. Each new connection uses the current contents of the certificate files,
 //! and each rejected client is logged.
 
-use berth_client::{Authorities, Certificates, PeerCertificate, Pem, distrust};
+use berth_client::{Authorities, Certificates, PeerCertificate, Pem, explain_tls_failure};
 use futures::future::BoxFuture;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, ring};
@@ -33,9 +33,9 @@ use tracing::{debug, info, warn};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum time before the same handshake failure is logged again. A rejected client retries
 /// every second, which would otherwise flood the log.
-const SAY_EVERY: Duration = Duration::from_secs(60);
-/// The maximum number of distinct failed handshakes that are logged within `SAY_EVERY`.
-const SAID_MAX: usize = 256;
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of distinct failed handshakes that are logged within `LOG_INTERVAL`.
+const LOGGED_MAX: usize = 256;
 /// How long a rejected client gets to read the TLS alert. Closing a socket with unread data resets
 /// the connection, which can discard the alert.
 const LINGER: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// authority's CRLs.
 pub trait Denylist: Debug + Send + Sync {
     /// Returns true if the certificate is currently on the list.
-    fn has(&self, certificate: &PeerCertificate) -> bool;
+    fn contains(&self, certificate: &PeerCertificate) -> bool;
     /// Returns a future that completes once the certificate is on the list.
     fn until_listed(&self, certificate: &PeerCertificate) -> BoxFuture<'static, ()>;
 }
@@ -64,8 +64,8 @@ pub struct Credential {
 pub struct Acceptor {
     certificates: Certificates,
     provider: Arc<CryptoProvider>,
-    made: Mutex<Made>,
-    said: Mutex<BTreeMap<String, Instant>>,
+    material: Mutex<TlsMaterial>,
+    logged: Mutex<BTreeMap<String, Instant>>,
     protocols: Vec<Vec<u8>>,
     verifies_clients: bool,
     denylist: Option<Arc<dyn Denylist>>,
@@ -74,9 +74,9 @@ pub struct Acceptor {
 /// The parsed server certificate and the verifier for client certificates. Both are built from the
 /// certificate files, and `number` identifies which version of those files was used.
 #[derive(Clone)]
-struct Made {
+struct TlsMaterial {
     number: u64,
-    own: Arc<SingleCertAndKey>,
+    server_certificate: Arc<SingleCertAndKey>,
     authorities: Arc<Authorities>,
     verifier: Arc<dyn ClientCertVerifier>,
 }
@@ -84,11 +84,11 @@ struct Made {
 /// Verifies the client certificate of a single connection, and keeps it for use after the
 /// handshake.
 #[derive(Debug)]
-struct Doorman {
+struct ConnectionVerifier {
     verifier: Arc<dyn ClientCertVerifier>,
     authorities: Arc<Authorities>,
     denylist: Option<Arc<dyn Denylist>>,
-    shown: OnceLock<Arc<PeerCertificate>>,
+    presented: OnceLock<Arc<PeerCertificate>>,
 }
 
 impl Credential {
@@ -120,14 +120,14 @@ impl Acceptor {
     /// server certificate and key.
     pub fn new(certificates: Certificates) -> Result<Self, Failure> {
         let provider = Arc::new(ring::default_provider());
-        let made = Mutex::new(Made::new(&certificates.current(), &provider)?);
+        let made = Mutex::new(TlsMaterial::new(&certificates.current(), &provider)?);
         Ok(Self {
             certificates,
             provider,
-            made,
+            material: made,
             protocols: vec![b"h2".to_vec()],
             verifies_clients: true,
-            said: Mutex::default(),
+            logged: Mutex::default(),
             denylist: None,
         })
     }
@@ -153,7 +153,7 @@ impl Acceptor {
         connection: TcpStream,
     ) -> Option<(TlsStream<TcpStream>, Option<Credential>)> {
         let from = connection.peer_addr().ok().map(|at| at.ip().to_canonical());
-        let (config, doorman) = self
+        let (config, verifier) = self
             .config()
             .inspect_err(|error| warn!(%error, "cannot set up TLS for an incoming connection; check the server's certificate, key and CA files"))
             .ok()?;
@@ -162,14 +162,18 @@ impl Acceptor {
             Ok(Ok(stream)) if !self.verifies_clients => Some((stream, None)),
             Ok(Ok(stream)) => {
                 let credential = Credential {
-                    certificate: Arc::clone(doorman.shown.get()?),
-                    authorities: Arc::clone(&doorman.authorities),
+                    certificate: Arc::clone(verifier.presented.get()?),
+                    authorities: Arc::clone(&verifier.authorities),
                     acceptor: self,
                 };
                 Some((stream, Some(credential)))
             }
             Ok(Err((error, connection))) => {
-                self.say(from, doorman.shown.get().map(|shown| &shown.name), &error);
+                self.log_failed_handshake(
+                    from,
+                    verifier.presented.get().map(|shown| &shown.name),
+                    &error,
+                );
                 drop(timeout(LINGER, linger(connection)).await);
                 None
             }
@@ -189,33 +193,33 @@ impl Acceptor {
 
     /// Builds the TLS configuration for one connection. Session resumption is disabled, because a
     /// resumed session would skip the check for an expired certificate.
-    fn config(&self) -> Result<(ServerConfig, Arc<Doorman>), rustls::Error> {
-        let made = self.made();
-        let doorman = Arc::new(Doorman {
+    fn config(&self) -> Result<(ServerConfig, Arc<ConnectionVerifier>), rustls::Error> {
+        let made = self.current_material();
+        let connection_verifier = Arc::new(ConnectionVerifier {
             verifier: made.verifier,
             authorities: made.authorities,
             denylist: self.denylist.clone(),
-            shown: OnceLock::new(),
+            presented: OnceLock::new(),
         });
         let verifier: Arc<dyn ClientCertVerifier> = match self.verifies_clients {
-            true => doorman.clone(),
+            true => connection_verifier.clone(),
             false => WebPkiClientVerifier::no_client_auth(),
         };
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(made.own);
+            .with_cert_resolver(made.server_certificate);
         config.alpn_protocols.clone_from(&self.protocols);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
-        Ok((config, doorman))
+        Ok((config, connection_verifier))
     }
 
-    fn made(&self) -> Made {
+    fn current_material(&self) -> TlsMaterial {
         let pem = self.certificates.current();
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.material.lock().unwrap_or_else(PoisonError::into_inner);
         if made.number != pem.number {
-            match Made::new(&pem, &self.provider) {
+            match TlsMaterial::new(&pem, &self.provider) {
                 Ok(fresh) => *made = fresh,
                 Err(error) => {
                     warn!(%error, "cannot use the server's renewed TLS certificate and key; still using the previous ones until you correct the files");
@@ -231,7 +235,7 @@ impl Acceptor {
     ///
     /// To the client, such a failure just looks like an unreachable server. So the server's log has
     /// to explain the cause.
-    fn say(&self, from: Option<IpAddr>, who: Option<&String>, error: &io::Error) {
+    fn log_failed_handshake(&self, from: Option<IpAddr>, who: Option<&String>, error: &io::Error) {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         let reason = match inner {
             Some(rustls::Error::NoCertificatesPresented) => {
@@ -240,7 +244,7 @@ impl Acceptor {
             Some(rustls::Error::InvalidMessage(_)) => {
                 Some("connected without TLS; clients must use an https:// endpoint".to_owned())
             }
-            _ => distrust(error, self.certificates.own_file()),
+            _ => explain_tls_failure(error, self.certificates.own_file()),
         };
         let Some(reason) = reason else {
             debug!(?from, %error, "a connection was not secured");
@@ -248,10 +252,10 @@ impl Acceptor {
         };
         let address = from.map(|from| from.to_string()).unwrap_or_default();
         let name = who.map_or("unknown", String::as_str);
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        said.retain(|_, at| at.elapsed() < SAY_EVERY);
+        let mut said = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        said.retain(|_, at| at.elapsed() < LOG_INTERVAL);
         let line = format!("{name} at {address} {reason}");
-        if said.len() < SAID_MAX && !said.contains_key(&line) {
+        if said.len() < LOGGED_MAX && !said.contains_key(&line) {
             warn!(name, address, reason, "TLS handshake with a client failed");
             said.insert(line, Instant::now());
         }
@@ -269,7 +273,7 @@ async fn linger(mut connection: TcpStream) -> io::Result<()> {
 
 // === impl Made ===
 
-impl Made {
+impl TlsMaterial {
     fn new(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Self, Failure> {
         let mut roots = RootCertStore::empty();
         for root in CertificateDer::pem_slice_iter(&pem.authority) {
@@ -286,7 +290,7 @@ impl Made {
         let own = CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(key)?, provider)?;
         Ok(Self {
             number: pem.number,
-            own: Arc::new(own.into()),
+            server_certificate: Arc::new(own.into()),
             authorities: Arc::clone(&pem.authorities),
             verifier,
         })
@@ -295,24 +299,31 @@ impl Made {
 
 // === impl Doorman ===
 
-impl ClientCertVerifier for Doorman {
+impl ClientCertVerifier for ConnectionVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.verifier.root_hint_subjects()
     }
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let chain = [own].into_iter().chain(between);
-        let chain = chain.map(|one| one.clone().into_owned()).collect();
+        let chain = [end_entity].into_iter().chain(intermediates);
+        let chain = chain
+            .map(|certificate| certificate.clone().into_owned())
+            .collect();
         let peer = self.authorities.peer(chain);
         let peer = peer.ok_or(CertificateError::BadEncoding)?;
-        let peer = self.shown.get_or_init(|| Arc::new(peer));
-        let verified = self.verifier.verify_client_cert(own, between, now)?;
-        let is_listed = self.denylist.as_ref().is_some_and(|list| list.has(peer));
+        let peer = self.presented.get_or_init(|| Arc::new(peer));
+        let verified = self
+            .verifier
+            .verify_client_cert(end_entity, intermediates, now)?;
+        let is_listed = self
+            .denylist
+            .as_ref()
+            .is_some_and(|list| list.contains(peer));
         match is_listed || self.authorities.revokes(peer.chain()) {
             true => Err(CertificateError::Revoked.into()),
             false => Ok(verified),

@@ -47,15 +47,15 @@ pub struct ConnectInfo {
 
 /// A guard that marks the server as busy with a request. While one exists, the client is waiting
 /// for the server, so the idle timeout does not apply.
-struct Working(watch::Sender<usize>);
+struct BusyGuard(watch::Sender<usize>);
 
 /// A response body that tells the idle timer who is being waited for. While the next chunk is not
 /// ready, the server counts as busy. While the client has yet to read a chunk, the connection
 /// counts as idle.
-struct Answer {
+struct TrackedBody {
     body: Body,
     work: watch::Sender<usize>,
-    working: Option<Working>,
+    working: Option<BusyGuard>,
 }
 
 /// Serves HTTP on the listener until `shutdown` completes and all requests in progress are
@@ -99,7 +99,12 @@ async fn serve_connection(connection: Connection, router: Router) {
     let (info, (work, working)) = (ConnectInfo { local, peer }, watch::channel(0));
     let service = service_fn(move |request| {
         slot.touch();
-        answer(router.clone(), request, info.clone(), Working::begin(&work))
+        answer(
+            router.clone(),
+            request,
+            info.clone(),
+            BusyGuard::begin(&work),
+        )
     });
     let builder = builder();
     let mut served = pin!(builder.serve_connection(TokioIo::new(socket), service));
@@ -132,15 +137,15 @@ async fn answer(
     mut router: Router,
     mut request: Request<Incoming>,
     info: ConnectInfo,
-    working: Working,
-) -> Result<Response<Answer>, &'static str> {
+    working: BusyGuard,
+) -> Result<Response<TrackedBody>, &'static str> {
     if info.peer.as_ref().is_some_and(|peer| peer.is_expired()) {
         return Err("the caller's certificate has expired");
     }
     request.extensions_mut().insert(info);
     // The router can be called without polling it for readiness, because it is always ready.
     let Ok(response) = router.call(request).await;
-    Ok(response.map(|body| Answer {
+    Ok(response.map(|body| TrackedBody {
         body,
         work: working.0.clone(),
         working: None,
@@ -159,20 +164,20 @@ async fn until_idle(mut working: watch::Receiver<usize>) {
     }
 }
 
-impl Working {
+impl BusyGuard {
     fn begin(work: &watch::Sender<usize>) -> Self {
         work.send_modify(|count| *count += 1);
         Self(work.clone())
     }
 }
 
-impl Drop for Working {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }
 }
 
-impl HttpBody for Answer {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -181,7 +186,7 @@ impl HttpBody for Answer {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         if self.working.is_none() {
-            self.working = Some(Working::begin(&self.work));
+            self.working = Some(BusyGuard::begin(&self.work));
         }
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         self.working = None;

@@ -392,16 +392,16 @@ impl Berth {
     }
 
     /// Returns the paths to which the CA, the certificate and the key are to be written. Fails if
-    /// one of the three flags is missing. `what` names the feature that needs them, for the error
+    /// one of the three flags is missing. `feature` names the feature that needs them, for the error
     /// message.
-    pub fn own_files(&self, what: &'static str) -> Result<OwnFiles, Error> {
+    pub fn own_files(&self, feature: &'static str) -> Result<OwnFiles, Error> {
         match (&self.tls_ca, &self.tls_cert, &self.tls_key) {
             (Some(authority), Some(certificate), Some(key)) => Ok(OwnFiles {
                 authority: authority.clone(),
                 certificate: certificate.clone(),
                 key: key.clone(),
             }),
-            _ => Err(Error::NoFiles(what)),
+            _ => Err(Error::NoFiles(feature)),
         }
     }
 }

@@ -24,13 +24,13 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::network::RECORD;
 use crate::runner::Runner;
 use writes::{Installation, Labels};
 
 /// How often the cluster's admission webhooks are checked.
-const LOOK_EVERY: Duration = Duration::from_secs(15);
+const CHECK_EVERY: Duration = Duration::from_secs(15);
 
 /// The problems found with webhooks. The key is the kind of problem and the webhook's name, and the
 /// value is the message for the user.
@@ -57,9 +57,9 @@ pub async fn report(kubernetes: &kube::Client, namespace: &str, runner: &Runner)
     let mut open = Findings::new();
     let task = runner
         .task("check the admission webhooks")
-        .every(LOOK_EVERY);
+        .every(CHECK_EVERY);
     task.run(async || {
-        let found = look(kubernetes, namespace).await?;
+        let found = find_blocking_webhooks(kubernetes, namespace).await?;
         for key in open.keys().chain(found.keys()) {
             let (reason, subject) = key;
             runner.set_finding(reason.clone(), subject, found.get(key).cloned());
@@ -70,10 +70,13 @@ pub async fn report(kubernetes: &kube::Client, namespace: &str, runner: &Runner)
     .await
 }
 
-async fn look(kubernetes: &kube::Client, namespace: &str) -> Result<Findings, Failure> {
+async fn find_blocking_webhooks(
+    kubernetes: &kube::Client,
+    namespace: &str,
+) -> Result<Findings, Failure> {
     let mut found = Findings::new();
     let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
-    let record = within(maps.get_opt(RECORD)).await?;
+    let record = with_timeout(maps.get_opt(RECORD)).await?;
     // If there is no CNI configuration, no pod uses Berth as its main network. So no webhook
     // depends on Berth.
     let Some(conflist) = record.and_then(|record| record.data?.remove("conflist")) else {
@@ -88,7 +91,7 @@ async fn look(kubernetes: &kube::Client, namespace: &str) -> Result<Findings, Fa
             let name = configuration.metadata.name.unwrap_or_default();
             for webhook in configuration.webhooks.unwrap_or_default() {
                 if let Some(service) = &webhook.client_config.service
-                    && let Some(blocked) = verdict::blocked(&webhook, &installation)
+                    && let Some(blocked) = verdict::blocked_writes(&webhook, &installation)
                     && is_down_with_berth(kubernetes, service, beside.as_ref()).await?
                 {
                     let subject = format!("{kind}/{name}/{}", webhook.name);
@@ -143,7 +146,7 @@ async fn is_down_with_berth(
 ) -> Result<bool, Failure> {
     let namespace = &service.namespace;
     let services = Api::<Service>::namespaced(kubernetes.clone(), namespace);
-    let Some(service) = within(services.get_opt(&service.name)).await? else {
+    let Some(service) = with_timeout(services.get_opt(&service.name)).await? else {
         return Ok(true);
     };
     // A Service without a selector points to manually listed hosts instead of pods, so it does not
@@ -171,6 +174,6 @@ async fn list<T: DeserializeOwned>(
     let request = Request::new(path)
         .list(&params)
         .map_err(kube::Error::BuildRequest)?;
-    let list: List<T> = within(kubernetes.request(request)).await?;
+    let list: List<T> = with_timeout(kubernetes.request(request)).await?;
     Ok(list.items.unwrap_or_default())
 }

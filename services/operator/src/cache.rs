@@ -20,7 +20,7 @@ use tracing::debug;
 
 use crate::chain;
 use crate::failure::Failure;
-use crate::pauses::Pauses;
+use crate::pauses::Backoff;
 use crate::runner::Runner;
 
 /// The timeout of each watch, unless the caller's `Config` sets one. It is short because an idle
@@ -109,7 +109,7 @@ impl<K: Cached> Cache<K> {
     /// Returns copies of all objects in [`Self::store`], sorted by name.
     pub async fn list(&self) -> Result<Vec<K>, Failure> {
         let mut objects = self.store().await?.state();
-        objects.sort_by(|one, other| one.meta().name.cmp(&other.meta().name));
+        objects.sort_by(|left, right| left.meta().name.cmp(&right.meta().name));
         Ok(objects.into_iter().map(Arc::unwrap_or_clone).collect())
     }
 }
@@ -144,7 +144,7 @@ impl<K: Cached> Reflector<K> {
     /// retry, the cache also works if RBAC allows `list` but not `watch`. Changes then arrive a few
     /// seconds late.
     async fn run(mut self, api: Api<K>, config: Config, mut relists: watch::Receiver<()>) {
-        let mut pauses = Pauses::new();
+        let mut pauses = Backoff::new();
         loop {
             let began = Instant::now();
             relists.mark_unchanged();
@@ -176,7 +176,7 @@ impl<K: Cached> Reflector<K> {
                     () = sleep(RELIST_EVERY) => {}
                 }
             }
-            sleep(pauses.after(began.elapsed())).await;
+            sleep(pauses.next_delay(began.elapsed())).await;
         }
     }
 
@@ -190,7 +190,7 @@ impl<K: Cached> Reflector<K> {
         });
         let store = self.writer.as_reader();
         let key = |object: &K| ObjectRef::from_obj_with(object, self.kind.clone());
-        let concerned = || -> HashMap<_, _> {
+        let affected_objects = || -> HashMap<_, _> {
             let objects = match &event {
                 Event::Apply(object) | Event::Delete(object) => {
                     Vec::from_iter(store.get(&key(object)))
@@ -198,11 +198,14 @@ impl<K: Cached> Reflector<K> {
                 Event::InitDone => store.state(),
                 Event::Init | Event::InitApply(_) => Vec::new(),
             };
-            objects.into_iter().map(|one| (key(&one), one)).collect()
+            objects
+                .into_iter()
+                .map(|object| (key(&object), object))
+                .collect()
         };
-        let mut before = concerned();
+        let mut before = affected_objects();
         self.writer.apply_watcher_event(&event);
-        let mut after = concerned();
+        let mut after = affected_objects();
         after.retain(|key, new| before.remove(key).is_none_or(|old| differs(old, new)));
         for key in after.into_keys().chain(before.into_keys()) {
             self.listed.send_modify(|_| {});

@@ -14,7 +14,7 @@ use crate::Error;
 use crate::arguments::Arguments;
 use crate::certificates::{ClientCertificate, PUBLIC, Probe, ServiceAccount};
 use crate::own_files::OwnFiles;
-use crate::run::stopped;
+use crate::run::shutdown_signal;
 use crate::servers::{HOSTS, hosts_text, watch_config_map};
 use berth_operator_node::files::update;
 
@@ -47,7 +47,7 @@ pub struct Credentials {
 /// Keeps the credential files current until a signal arrives. The files are not removed on exit,
 /// because a CNI shim still needs them for its DEL calls.
 pub async fn run(arguments: &Arguments, options: &Credentials) -> Result<(), Error> {
-    let stopped = stopped()?;
+    let stopped = shutdown_signal()?;
     let files = OwnFiles {
         authority: options.folder.join("ca.crt"),
         certificate: options.folder.join("tls.crt"),
@@ -58,7 +58,7 @@ pub async fn run(arguments: &Arguments, options: &Credentials) -> Result<(), Err
     let has_authority = Notify::new();
     let copy_authority = |map: &ConfigMap| {
         if let Some(pem) = map.data.as_ref().and_then(|data| data.get("client-ca.pem")) {
-            files.trust(pem)?;
+            files.write_trusted(pem)?;
             has_authority.notify_one();
         }
         Ok(())
@@ -84,13 +84,13 @@ pub async fn run(arguments: &Arguments, options: &Credentials) -> Result<(), Err
         has_authority.notified().await;
         has_servers.notified().await;
         if options.once {
-            return certificate.get().await;
+            return certificate.ensure_certificate().await;
         }
         let probe = Probe::Servers {
             endpoints_file: &endpoints_file,
             hosts_file: &hosts_file,
         };
-        match certificate.keep(probe).await {}
+        match certificate.keep_renewed(probe).await {}
     };
     let namespace = Some(options.berth_namespace.as_str());
     tokio::select! {

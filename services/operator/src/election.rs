@@ -96,7 +96,7 @@ impl Election {
         let token = if ours {
             record.token
         } else {
-            Some(next(self.highest_token, now))
+            Some(next_token(self.highest_token, now))
         };
         self.seen = Some((record, since_ms));
         (ours || free).then(|| Record {
@@ -120,7 +120,7 @@ impl Election {
 
     /// Records that this operator has written `record` to the Lease without a conflict. `asked_ms`
     /// is the time just before the request was sent.
-    pub fn written(&mut self, record: Record, asked_ms: u64) {
+    pub fn record_write(&mut self, record: Record, asked_ms: u64) {
         self.highest_token = self.highest_token.max(record.token);
         self.lead = record.token.map(|token| Lead {
             token,
@@ -149,7 +149,7 @@ impl Election {
     }
 }
 
-fn next(token: Option<u32>, now: Now) -> u32 {
+fn next_token(token: Option<u32>, now: Now) -> u32 {
     let by_clock = u32::try_from(now.wall_us / 1_000_000 - TOKENS_SINCE_S).unwrap_or_default();
     by_clock.max(token.map_or(0, |token| token.saturating_add(1)))
 }

@@ -90,12 +90,12 @@ pub enum Error {
     CutOff,
     /// The operator has been unable to list or watch one kind of object for too long. It exits
     /// because the servers rely on its reports, which may now be out of date.
-    #[error("exiting after failing to list or watch {kind} for {} s (check that this pod can reach the Kubernetes API server)", for_so_long.as_secs())]
+    #[error("exiting after failing to list or watch {kind} for {} s (check that this pod can reach the Kubernetes API server)", elapsed.as_secs())]
     Blind {
         /// The plural name of the kind, such as "pods".
         kind: &'static str,
         /// The time since the API server last answered.
-        for_so_long: Duration,
+        elapsed: Duration,
         /// The error of the last attempt.
         source: Box<dyn std::error::Error + Send + Sync>,
     },

@@ -7,7 +7,7 @@
 mod due;
 
 mod warning;
-pub use warning::{named, warn_once, warning};
+pub use warning::{event_metadata, warn_once, warning};
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,7 +24,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::failure::{CONFLICT, Failure, NOT_FOUND, within};
+use crate::failure::{CONFLICT, Failure, NOT_FOUND, with_timeout};
 use crate::known::Directory;
 use crate::objects::{Name, NetworkPolicy, Object};
 use crate::runner::{Runner, TaskError};
@@ -32,7 +32,7 @@ use due::Due;
 
 /// How often the servers are asked for problems. A pod that has waited this long for an address
 /// should get an event.
-pub const LOOK_EVERY: Duration = Duration::from_secs(10);
+pub const POLL_EVERY: Duration = Duration::from_secs(10);
 /// The `action` field of events about NetworkPolicies.
 const ENFORCE: &str = "EnforcePolicy";
 
@@ -67,7 +67,7 @@ impl Events {
     pub async fn run(mut self, berth: &Client, runner: &Runner) -> Infallible {
         let task = runner
             .task("write Kubernetes events")
-            .at_most_every(LOOK_EVERY);
+            .at_most_every(POLL_EVERY);
         task.run(async || -> Result<(), TaskError> {
             let cluster = self.cluster.clone();
             let answer = berth.list_troubles(ListTroublesRequest { cluster }).await?;
@@ -77,9 +77,11 @@ impl Events {
     }
 
     /// Writes an event for each problem that is new or due to be repeated. Call this at most once
-    /// per [`LOOK_EVERY`], which keeps the write rate limited.
+    /// per [`POLL_EVERY`], which keeps the write rate limited.
     pub async fn write(&mut self, troubles: Vec<Trouble>) -> Result<(), Failure> {
-        let events = troubles.into_iter().filter_map(|one| self.event(one));
+        let events = troubles
+            .into_iter()
+            .filter_map(|trouble| self.event(trouble));
         // Remove duplicate events. Several pods of one workload may be waiting for the same reason.
         let events: BTreeMap<_, Event> = events.map(|event| (key(&event), event)).collect();
         // Only a few events are written per round, so their order matters. Events about duplicate
@@ -94,11 +96,13 @@ impl Events {
         });
         let (keys, events): (Vec<_>, Vec<_>) = events.into_iter().unzip();
         let mut outcome = Ok(());
-        for (place, said) in self.due.look(&keys, self.started.elapsed()) {
-            let (event, key) = (&events[place], &keys[place]);
-            match self.say(event, said).await {
-                Ok(count) => self.due.wrote(key.clone(), count, self.started.elapsed()),
-                Err(failure) if failure.is(NOT_FOUND) => self.due.lost(key),
+        for (index, previous_count) in self.due.select_due(&keys, self.started.elapsed()) {
+            let (event, key) = (&events[index], &keys[index]);
+            match self.create_or_repeat(event, previous_count).await {
+                Ok(count) => self
+                    .due
+                    .record_write(key.clone(), count, self.started.elapsed()),
+                Err(failure) if failure.has_status(NOT_FOUND) => self.due.forget(key),
                 // Ignore the refusal if the namespace is being deleted, because it no longer
                 // accepts events.
                 Err(Failure::Refused(status)) if status.message.contains("being terminated") => {}
@@ -137,7 +141,7 @@ impl Events {
         }
         let why = ("AssignAddress", trouble.reason.as_str());
         Some(Event {
-            metadata: named(&regarding, &trouble.reason),
+            metadata: event_metadata(&regarding, &trouble.reason),
             ..warning(regarding, why, &trouble.message)
         })
     }
@@ -145,24 +149,28 @@ impl Events {
     /// Creates the event, or increments its count if it already exists. Returns the new count. An
     /// existing event keeps its original message.
     ///
-    /// `said` is the count that this operator last wrote for the event, if any.
-    async fn say(&self, event: &Event, said: Option<i32>) -> Result<i32, Failure> {
+    /// `previous_count` is the count that this operator last wrote for the event, if any.
+    async fn create_or_repeat(
+        &self,
+        event: &Event,
+        previous_count: Option<i32>,
+    ) -> Result<i32, Failure> {
         let (namespace, name) = key(event);
         let events: Api<Event> = Api::namespaced(self.kubernetes.clone(), &namespace);
         let patch = async |change: &Event| {
             let (parameters, change) = (PatchParams::default(), Patch::Merge(change));
-            within(events.patch(&name, &parameters, &change)).await
+            with_timeout(events.patch(&name, &parameters, &change)).await
         };
-        let before = match said {
+        let before = match previous_count {
             Some(count) => count,
-            None => match within(events.create(&PostParams::default(), event)).await {
+            None => match with_timeout(events.create(&PostParams::default(), event)).await {
                 Ok(_) => {
                     info!(%namespace, %name, reason = event.reason, "created an event");
                     return Ok(1);
                 }
                 // The event already exists, from another operator or from an earlier write by this
                 // one. Read its count with an empty patch, which returns the object.
-                Err(failure) if failure.is(CONFLICT) => {
+                Err(failure) if failure.has_status(CONFLICT) => {
                     let there = patch(&Event::default()).await?;
                     there.series.map_or(1, |series| series.count)
                 }

@@ -16,7 +16,7 @@ pub enum Failure {
     Refused(Box<Status>),
     /// The API server did not answer in time.
     #[error("the request to the Kubernetes API server timed out")]
-    Silence(#[from] Elapsed),
+    TimedOut(#[from] Elapsed),
     /// The request could not be sent, or the response could not be parsed.
     #[error("the request to the Kubernetes API server failed")]
     Broken(#[source] kube::Error),
@@ -43,7 +43,7 @@ pub const TIMEOUT: u16 = 504;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Awaits a Kubernetes API request, and fails if it takes longer than `ANSWER_WITHIN`.
-pub async fn within<T>(answer: impl Future<Output = kube::Result<T>>) -> Result<T, Failure> {
+pub async fn with_timeout<T>(answer: impl Future<Output = kube::Result<T>>) -> Result<T, Failure> {
     Ok(timeout(ANSWER_WITHIN, answer).await??)
 }
 
@@ -51,11 +51,11 @@ pub async fn within<T>(answer: impl Future<Output = kube::Result<T>>) -> Result<
 
 impl Failure {
     /// Returns true if the API server answered with this HTTP status code.
-    pub fn is(&self, code: u16) -> bool {
+    pub fn has_status(&self, code: u16) -> bool {
         match self {
             Self::Refused(status) => status.code == code,
-            Self::Shared(failure) => failure.is(code),
-            Self::Silence(_) | Self::Broken(_) => false,
+            Self::Shared(failure) => failure.has_status(code),
+            Self::TimedOut(_) | Self::Broken(_) => false,
         }
     }
 }

@@ -15,9 +15,9 @@ use tracing::{info, warn};
 use crate::Error;
 use crate::arguments::Arguments;
 use crate::events::Events;
-use crate::follower::{Follower, Told};
+use crate::follower::{Follower, FollowerUpdate};
 use crate::health::Health;
-use crate::known::{Directory, Known};
+use crate::known::{Directory, KnownObjects};
 use crate::network::{failed_sandboxes, surroundings};
 use crate::objects::{CronJob, DaemonSet, Job, Rollout};
 use crate::objects::{
@@ -28,12 +28,12 @@ use crate::runner::Runner;
 
 /// The capacity of the channel from the watch tasks to Berth's client. The client only stores the
 /// reports in memory, so a small buffer is enough.
-const AHEAD: usize = 64;
+const CHANNEL_CAPACITY: usize = 64;
 /// The longest time to spend closing the stream to the servers. It is short because it delays the
 /// operator's shutdown.
 const END_WITHIN: Duration = Duration::from_secs(2);
 /// How long the servers may take to acknowledge the operator's reports before a warning is logged.
-const SETTLED_WITHIN: Duration = Duration::from_secs(10);
+const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(10);
 /// At startup, the operator waits for the servers to acknowledge its first report before it applies
 /// custom resources. This is the longest time that it waits. After that, it applies them anyway.
 const SYNCED_WITHIN: Duration = Duration::from_secs(30);
@@ -44,14 +44,14 @@ const OUTDATED: Duration = Duration::from_secs(25);
 /// Watches Kubernetes objects, and reports them to Berth's servers.
 pub struct Feed {
     followers: JoinSet<Error>,
-    told: mpsc::Receiver<Told>,
+    updates: mpsc::Receiver<FollowerUpdate>,
     runner: Runner,
     kubernetes: kube::Client,
     objects: Directory,
     /// The cluster's NetworkPolicy mode, which can change while the operator runs.
     mode: watch::Receiver<NetworkPolicyMode>,
     restores: watch::Receiver<()>,
-    followed: Followed,
+    followed: WatchFreshness,
     /// The stream to the servers. It is `None` until every kind has been listed once.
     session: Option<FactsSession>,
     /// True once the servers have acknowledged the first report, which includes the networks that
@@ -61,7 +61,7 @@ pub struct Feed {
 
 /// Tracks how up to date the watch of each kind is.
 #[derive(Default)]
-struct Followed {
+struct WatchFreshness {
     /// Maps each kind to the last time at which its watch was known to be up to date. Kinds that
     /// have not been listed yet, or that RBAC forbids, are absent.
     confirmations: HashMap<&'static str, Instant>,
@@ -72,23 +72,25 @@ struct Followed {
 
 // === impl Followed ===
 
-impl Followed {
-    fn record(&mut self, told: &Told) {
+impl WatchFreshness {
+    fn record(&mut self, update: &FollowerUpdate) {
         let is_deletion = |fact: &Report| matches!(fact, Report::Node(node) if node.gone);
-        match told {
-            Told::Listing(Node::KIND) | Told::Interrupted(Node::KIND) => {
+        match update {
+            FollowerUpdate::Listing(Node::KIND) | FollowerUpdate::Interrupted(Node::KIND) => {
                 self.nodes_missing_since = None
             }
-            Told::Facts(facts) if facts.iter().any(is_deletion) => self.nodes_missing_since = None,
-            Told::Confirmed(kind, at) => {
+            FollowerUpdate::Facts(facts) if facts.iter().any(is_deletion) => {
+                self.nodes_missing_since = None
+            }
+            FollowerUpdate::Confirmed(kind, at) => {
                 self.confirmations.insert(kind, *at);
                 if *kind == Node::KIND {
                     self.nodes_missing_since.get_or_insert_with(Instant::now);
                 }
             }
-            Told::Interrupted(kind) => self.interrupt(kind),
-            Told::Forbidden(kind) => _ = self.confirmations.remove(kind),
-            Told::Listing(_) | Told::Facts(_) => {}
+            FollowerUpdate::Interrupted(kind) => self.interrupt(kind),
+            FollowerUpdate::Forbidden(kind) => _ = self.confirmations.remove(kind),
+            FollowerUpdate::Listing(_) | FollowerUpdate::Facts(_) => {}
         }
     }
 
@@ -156,39 +158,39 @@ impl Feed {
         restores: watch::Receiver<()>,
         arguments: &Arguments,
     ) -> Self {
-        let (tell, told) = mpsc::channel(AHEAD);
+        let (sender, updates) = mpsc::channel(CHANNEL_CAPACITY);
         let mut feed = Self {
             followers: JoinSet::new(),
-            told,
+            updates,
             runner: runner.clone(),
             kubernetes: kubernetes.clone(),
             objects: Directory::default(),
             mode,
             restores,
-            followed: Followed::default(),
+            followed: WatchFreshness::default(),
             session: None,
             is_synced: watch::Sender::new(arguments.chart.network.is_none()),
         };
-        feed.follow::<Node>(kubernetes, &tell);
-        feed.follow::<Namespace>(kubernetes, &tell);
-        feed.follow::<StatefulSet>(kubernetes, &tell);
-        feed.follow::<Deployment>(kubernetes, &tell);
-        feed.follow::<DaemonSet>(kubernetes, &tell);
-        feed.follow::<CronJob>(kubernetes, &tell);
-        feed.follow::<Job>(kubernetes, &tell);
-        feed.follow::<Rollout>(kubernetes, &tell);
-        feed.follow::<Pod>(kubernetes, &tell);
-        feed.follow::<NetworkPolicy>(kubernetes, &tell);
+        feed.follow::<Node>(kubernetes, &sender);
+        feed.follow::<Namespace>(kubernetes, &sender);
+        feed.follow::<StatefulSet>(kubernetes, &sender);
+        feed.follow::<Deployment>(kubernetes, &sender);
+        feed.follow::<DaemonSet>(kubernetes, &sender);
+        feed.follow::<CronJob>(kubernetes, &sender);
+        feed.follow::<Job>(kubernetes, &sender);
+        feed.follow::<Rollout>(kubernetes, &sender);
+        feed.follow::<Pod>(kubernetes, &sender);
+        feed.follow::<NetworkPolicy>(kubernetes, &sender);
         if arguments.services {
-            feed.follow::<Service>(kubernetes, &tell);
-            feed.follow::<EndpointSlice>(kubernetes, &tell);
+            feed.follow::<Service>(kubernetes, &sender);
+            feed.follow::<EndpointSlice>(kubernetes, &sender);
         }
         if arguments.objects.enabled || arguments.chart.subnets.is_some() {
-            feed.follow::<VirtualMachine>(kubernetes, &tell);
-            feed.follow::<Instance>(kubernetes, &tell);
-            feed.follow::<Migration>(kubernetes, &tell);
-            feed.follow::<IpamClaim>(kubernetes, &tell);
-            crate::resources::follow(&mut feed, kubernetes, &tell);
+            feed.follow::<VirtualMachine>(kubernetes, &sender);
+            feed.follow::<Instance>(kubernetes, &sender);
+            feed.follow::<Migration>(kubernetes, &sender);
+            feed.follow::<IpamClaim>(kubernetes, &sender);
+            crate::resources::follow(&mut feed, kubernetes, &sender);
         }
         if arguments.chart.network.is_some() {
             let kubernetes = kubernetes.clone();
@@ -196,8 +198,8 @@ impl Feed {
             let runner = runner.clone();
             feed.followers.spawn(async move {
                 tokio::select! {
-                    never = surroundings::report(&kubernetes, &namespace, &tell) => match never {},
-                    never = failed_sandboxes::report(&kubernetes, &runner, &tell) => match never {},
+                    never = surroundings::report(&kubernetes, &namespace, &sender) => match never {},
+                    never = failed_sandboxes::report(&kubernetes, &runner, &sender) => match never {},
                 }
             });
         }
@@ -219,18 +221,21 @@ impl Feed {
     pub(crate) fn follow<K: Object>(
         &mut self,
         kubernetes: &kube::Client,
-        tell: &mpsc::Sender<Told>,
+        sender: &mpsc::Sender<FollowerUpdate>,
     ) {
-        let (known, seen) = (Known::default(), self.runner.health.seen(K::KIND));
+        let (known, seen) = (
+            KnownObjects::default(),
+            self.runner.health.kind_metrics(K::KIND),
+        );
         self.objects.add::<K>(&known);
-        let follower = Follower::new::<K>(kubernetes.clone(), tell.clone(), known, seen);
+        let follower = Follower::new::<K>(kubernetes.clone(), sender.clone(), known, seen);
         self.followers.spawn(follower.run(self.restores.clone()));
     }
 
     /// Reports the Kubernetes state to the servers. Also publishes the problems that the servers
     /// find as Kubernetes events. Returns only with a fatal error.
     pub async fn run(&mut self, source: FactsSource, berth: &Client) -> Error {
-        let everything = match self.everything().await {
+        let everything = match self.collect_initial_state().await {
             Ok(everything) => everything,
             Err(error) => return error,
         };
@@ -246,28 +251,28 @@ impl Feed {
             .insert(source.start_with(berth.clone(), everything));
         let runner = &self.runner;
         tokio::select! {
-            error = ended(&mut self.followers) => error,
-            never = forward(&mut self.told, &mut self.mode, &mut self.followed, session, runner) => never,
+            error = first_follower_error(&mut self.followers) => error,
+            never = forward(&mut self.updates, &mut self.mode, &mut self.followed, session, runner) => never,
             never = events.run(berth, runner) => match never {},
             never = runner.report_findings(|fact| session.report(fact)) => match never {},
-            refused = look_after(session, &runner.health, &self.is_synced) => refused,
+            refused = monitor_session(session, &runner.health, &self.is_synced) => refused,
         }
     }
 
     /// Waits until every kind has been listed once. Returns the listed objects, together with the
     /// changes that arrived in the meantime, in order.
-    async fn everything(&mut self) -> Result<Facts, Error> {
+    async fn collect_initial_state(&mut self) -> Result<Facts, Error> {
         let mut answered = HashSet::new();
         let mut everything = Facts::default();
         while answered.len() < self.followers.len() {
             tokio::select! {
-                error = ended(&mut self.followers) => return Err(error),
-                Some(told) = self.told.recv() => {
-                    self.followed.record(&told);
-                    match told {
-                        Told::Facts(facts) => everything.extend(facts),
-                        Told::Confirmed(kind, _) | Told::Forbidden(kind) => _ = answered.insert(kind),
-                        Told::Listing(_) | Told::Interrupted(_) => {}
+                error = first_follower_error(&mut self.followers) => return Err(error),
+                Some(update) = self.updates.recv() => {
+                    self.followed.record(&update);
+                    match update {
+                        FollowerUpdate::Facts(facts) => everything.extend(facts),
+                        FollowerUpdate::Confirmed(kind, _) | FollowerUpdate::Forbidden(kind) => _ = answered.insert(kind),
+                        FollowerUpdate::Listing(_) | FollowerUpdate::Interrupted(_) => {}
                     }
                 }
             }
@@ -286,7 +291,7 @@ impl Feed {
 
 /// Waits for the first watch task to end, and returns its error. These tasks end only on a fatal
 /// error. If there are none, this waits forever.
-async fn ended(followers: &mut JoinSet<Error>) -> Error {
+async fn first_follower_error(followers: &mut JoinSet<Error>) -> Error {
     match followers.join_next().await {
         Some(Ok(error)) => error,
         Some(Err(panic)) => std::panic::resume_unwind(panic.into_panic()),
@@ -295,22 +300,22 @@ async fn ended(followers: &mut JoinSet<Error>) -> Error {
 }
 
 async fn forward<T>(
-    told: &mut mpsc::Receiver<Told>,
+    updates: &mut mpsc::Receiver<FollowerUpdate>,
     mode: &mut watch::Receiver<NetworkPolicyMode>,
-    followed: &mut Followed,
+    followed: &mut WatchFreshness,
     session: &FactsSession,
     runner: &Runner,
 ) -> T {
     loop {
         tokio::select! {
-            Some(told) = told.recv() => {
-                followed.record(&told);
-                match told {
-                    Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
+            Some(updates) = updates.recv() => {
+                followed.record(&updates);
+                match updates {
+                    FollowerUpdate::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
                     // Make the operator's caches list their objects again. If this watch is
                     // hanging, theirs may be too, and kube's watcher would not report that.
-                    Told::Interrupted(_) => runner.relist(),
-                    Told::Listing(_) | Told::Confirmed(..) | Told::Forbidden(_) => {}
+                    FollowerUpdate::Interrupted(_) => runner.relist(),
+                    FollowerUpdate::Listing(_) | FollowerUpdate::Confirmed(..) | FollowerUpdate::Forbidden(_) => {}
                 }
             }
             Ok(()) = mode.changed() => {}
@@ -324,18 +329,18 @@ async fn forward<T>(
 
 /// Monitors whether the servers acknowledge the operator's reports, and shows the result in the log
 /// and the metrics. Returns only if the servers reject this operator permanently.
-async fn look_after(
+async fn monitor_session(
     session: &FactsSession,
     health: &Health,
     is_synced: &watch::Sender<bool>,
 ) -> Error {
     let mut was_settled = false;
     loop {
-        let settled = session.settled(SETTLED_WITHIN).await;
-        health.settled(settled.is_ok());
+        let settled = session.settled(ACKNOWLEDGED_WITHIN).await;
+        health.set_settled(settled.is_ok());
         is_synced.send_modify(|is| *is |= settled.is_ok());
         match &settled {
-            Ok(()) if was_settled => sleep(SETTLED_WITHIN).await,
+            Ok(()) if was_settled => sleep(ACKNOWLEDGED_WITHIN).await,
             Ok(()) => info!("Berth's servers are in sync with Kubernetes"),
             Err(reason) if session.is_over() => return Error::Refused(reason.to_string()),
             Err(reason) => {

@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use crate::failure::{FORBIDDEN, Failure, GONE, NOT_FOUND, TIMEOUT};
-use crate::health::Seen;
-use crate::known::Known;
+use crate::health::KindMetrics;
+use crate::known::KnownObjects;
 use crate::objects::Object;
-use crate::pauses::Pauses;
+use crate::pauses::Backoff;
 use crate::{Error, chain};
 use ask::{Change, Kind};
 
@@ -27,12 +27,12 @@ use ask::{Change, Kind};
 /// The servers should not base decisions on Kubernetes state that is older than two minutes. They
 /// keep using the last report for a grace period after the operator exits. This limit is short, so
 /// that the two periods together are not much longer than two minutes.
-const BLIND_AFTER: Duration = Duration::from_secs(60);
+const MAX_API_OUTAGE: Duration = Duration::from_secs(60);
 /// How long to wait before retrying a kind that RBAC forbids. Permissions only change when a person
 /// edits them, so frequent retries would not help.
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(10);
 
-/// The shortest interval between two `Told::Confirmed` messages from a busy watch. Each such
+/// The shortest interval between two `FollowerUpdate::Confirmed` messages from a busy watch. Each such
 /// message says that the watch is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
@@ -45,7 +45,7 @@ enum Next {
 /// A message from a [`Follower`], which watches one kind of object, to the task that reports to the
 /// servers.
 #[derive(Debug)]
-pub enum Told {
+pub enum FollowerUpdate {
     /// Reports about changed objects, in the order of the changes.
     Facts(Vec<Report>),
     /// A new list of this kind is starting, so changes since the last `Confirmed` message may have
@@ -67,14 +67,14 @@ pub enum Told {
 pub struct Follower {
     kubernetes: kube::Client,
     kind: Kind,
-    told: mpsc::Sender<Told>,
-    seen: Seen,
-    known: Known,
-    pauses: Pauses,
+    updates: mpsc::Sender<FollowerUpdate>,
+    seen: KindMetrics,
+    known: KnownObjects,
+    pauses: Backoff,
     /// The time of the last response from the API server.
-    heard_at: Instant,
+    last_response_at: Instant,
     /// The time at which the last request was sent to the API server.
-    asked_at: Instant,
+    last_request_at: Instant,
     confirmed_at: Option<Instant>,
     /// True if the last request failed because the kind is forbidden or not installed. It prevents
     /// repeated log messages.
@@ -87,19 +87,19 @@ impl Follower {
     /// Creates a follower for the kind `K`. It makes no requests until it is run.
     pub fn new<K: Object>(
         kubernetes: kube::Client,
-        told: mpsc::Sender<Told>,
-        known: Known,
-        seen: Seen,
+        updates: mpsc::Sender<FollowerUpdate>,
+        known: KnownObjects,
+        seen: KindMetrics,
     ) -> Self {
         Self {
             kubernetes,
             kind: Kind::of::<K>(),
-            told,
+            updates,
             seen,
             known,
-            pauses: Pauses::new(),
-            heard_at: Instant::now(),
-            asked_at: Instant::now(),
+            pauses: Backoff::new(),
+            last_response_at: Instant::now(),
+            last_request_at: Instant::now(),
             confirmed_at: None,
             is_forbidden: false,
         }
@@ -110,7 +110,7 @@ impl Follower {
         loop {
             let followed = match self.list().await {
                 Ok(version) => self.watch_from(version, &mut restores).await,
-                Err(failure) => self.failed(failure).await,
+                Err(failure) => self.handle_failure(failure).await,
             };
             if let Err(error) = followed {
                 return error;
@@ -121,30 +121,34 @@ impl Follower {
     /// Lists all objects, and reports those that are new, changed or gone. Returns the resource
     /// version from which to watch.
     async fn list(&mut self) -> Result<String, Failure> {
-        self.tell(Told::Listing(self.kind.name)).await;
+        self.send(FollowerUpdate::Listing(self.kind.name)).await;
         self.known.begin_list();
         // All pages of a list come from the same snapshot, so the list is only as fresh as its
         // first request.
         let (mut rest, mut version, listed_at) = (None, None, Instant::now());
         loop {
-            self.asked_at = Instant::now();
+            self.last_request_at = Instant::now();
             let page = (self.kind.page)(&self.kubernetes, rest).await?;
-            self.heard();
+            self.record_response();
             for object in page.objects {
                 let facts = object.add_to(&mut self.known);
-                self.tell(Told::Facts(facts)).await;
+                self.send(FollowerUpdate::Facts(facts)).await;
             }
             let version = version.get_or_insert(page.version);
-            rest = page.rest;
+            rest = page.continue_token;
             if rest.is_none() {
                 let gone = (self.kind.complete_list)(&mut self.known);
-                self.tell(Told::Facts(gone)).await;
-                self.tell(Told::Facts(Vec::from_iter((self.kind.is_complete)(true))))
-                    .await;
+                self.send(FollowerUpdate::Facts(gone)).await;
+                self.send(FollowerUpdate::Facts(Vec::from_iter((self
+                    .kind
+                    .is_complete)(
+                    true
+                ))))
+                .await;
                 if self.confirmed_at.is_none() || self.is_forbidden {
                     info!(kind = self.kind.name, count = self.known.count(), "listed");
                 }
-                self.seen.listed();
+                self.seen.count_list();
                 self.is_forbidden = false;
                 self.confirm(listed_at).await;
                 return Ok(version.clone());
@@ -166,8 +170,10 @@ impl Follower {
                 // with a new watch.
                 Ok(Next::Watch) => self.pause().await,
                 Ok(Next::List) => return Ok(()),
-                Err(failure) if failure.is(TIMEOUT) => return self.failed(failure).await,
-                Err(failure) if failure.is(GONE) => {
+                Err(failure) if failure.has_status(TIMEOUT) => {
+                    return self.handle_failure(failure).await;
+                }
+                Err(failure) if failure.has_status(GONE) => {
                     info!(
                         kind = self.kind.name,
                         version,
@@ -175,7 +181,7 @@ impl Follower {
                     );
                     return Ok(());
                 }
-                Err(failure) => self.failed(failure).await?,
+                Err(failure) => self.handle_failure(failure).await?,
             }
             // If access to this kind was forbidden, list it again. It counts as complete only after
             // a successful list.
@@ -187,29 +193,31 @@ impl Follower {
     }
 
     async fn watch(&mut self, version: &mut String) -> Result<Next, Failure> {
-        self.asked_at = Instant::now();
+        self.last_request_at = Instant::now();
         let mut changes = (self.kind.changes)(&self.kubernetes, version.clone()).await?;
         loop {
             match changes.next().await {
-                Ok(Some(change)) => self.take(change, version).await,
+                Ok(Some(change)) => self.apply_change(change, version).await,
                 // A watch that ends almost immediately does not show that the objects are up to
                 // date, because a proxy may be closing every watch.
-                Ok(None) if self.asked_at.elapsed() < CONFIRM_EVERY => return Ok(Next::Watch),
+                Ok(None) if self.last_request_at.elapsed() < CONFIRM_EVERY => {
+                    return Ok(Next::Watch);
+                }
                 Ok(None) => {
                     self.confirm(changes.sent_at()).await;
                     return Ok(Next::Watch);
                 }
-                Err(Failure::Silence(_)) if self.heard_at > self.asked_at => {
+                Err(Failure::TimedOut(_)) if self.last_response_at > self.last_request_at => {
                     return Ok(Next::Watch);
                 }
                 // The watch timed out without any response. The next one may hang too, so list the
                 // objects to get their current state.
-                Err(Failure::Silence(_)) => {
+                Err(Failure::TimedOut(_)) => {
                     debug!(
                         kind = self.kind.name,
                         "the watch neither spoke nor ended; listing the objects again"
                     );
-                    self.tell(Told::Interrupted(self.kind.name)).await;
+                    self.send(FollowerUpdate::Interrupted(self.kind.name)).await;
                     return Ok(Next::List);
                 }
                 Err(failure) => return Err(failure),
@@ -224,10 +232,10 @@ impl Follower {
         }
     }
 
-    async fn take(&mut self, change: Change, version: &mut String) {
-        self.heard();
+    async fn apply_change(&mut self, change: Change, version: &mut String) {
+        self.record_response();
         let facts = match change {
-            Change::There(object) => {
+            Change::Applied(object) => {
                 version.clone_from(object.version());
                 object.add_to(&mut self.known)
             }
@@ -235,37 +243,38 @@ impl Follower {
                 version.clone_from(object.version());
                 object.remove_from(&mut self.known).into_iter().collect()
             }
-            Change::Nothing(now) => {
+            Change::Bookmark(now) => {
                 *version = now;
                 return;
             }
         };
         self.pauses.reset();
-        self.tell(Told::Facts(facts)).await;
+        self.send(FollowerUpdate::Facts(facts)).await;
     }
 
     async fn confirm(&mut self, at: Instant) {
-        self.heard();
+        self.record_response();
         self.confirmed_at = Some(at);
-        self.tell(Told::Confirmed(self.kind.name, at)).await;
+        self.send(FollowerUpdate::Confirmed(self.kind.name, at))
+            .await;
     }
 
-    fn heard(&mut self) {
-        self.heard_at = Instant::now();
+    fn record_response(&mut self) {
+        self.last_response_at = Instant::now();
     }
 
-    async fn tell(&mut self, told: Told) {
-        self.seen.count(self.known.count());
+    async fn send(&mut self, update: FollowerUpdate) {
+        self.seen.set_object_count(self.known.count());
         // Ignore a send error. It means that the receiver is gone, and this follower is about to be
         // dropped too.
-        drop(self.told.send(told).await);
+        drop(self.updates.send(update).await);
     }
 
     /// Handles a failed list or watch, and waits before the next attempt. Returns an error if the
-    /// API server has not answered for longer than `BLIND_AFTER`.
-    async fn failed(&mut self, failure: Failure) -> Result<(), Error> {
+    /// API server has not answered for longer than `MAX_API_OUTAGE`.
+    async fn handle_failure(&mut self, failure: Failure) -> Result<(), Error> {
         if let Some(incomplete) = (self.kind.is_complete)(false)
-            .filter(|_| failure.is(NOT_FOUND) || failure.is(FORBIDDEN))
+            .filter(|_| failure.has_status(NOT_FOUND) || failure.has_status(FORBIDDEN))
         {
             // Tell the servers that the list of this kind is incomplete, and only then report its
             // objects as gone. Otherwise, deleting a CRD would make the servers free the addresses
@@ -273,25 +282,25 @@ impl Follower {
             let mut facts = vec![incomplete];
             self.known.begin_list();
             facts.extend((self.kind.complete_list)(&mut self.known));
-            self.tell(Told::Facts(facts)).await;
-            // The CRD is not installed, which is normal. Set the flag here so that `forbidden` does
+            self.send(FollowerUpdate::Facts(facts)).await;
+            // The CRD is not installed, which is normal. Set the flag here so that `handle_forbidden` does
             // not log a warning.
-            if failure.is(NOT_FOUND) && !std::mem::replace(&mut self.is_forbidden, true) {
-                self.tell(Told::Forbidden(self.kind.name)).await;
+            if failure.has_status(NOT_FOUND) && !std::mem::replace(&mut self.is_forbidden, true) {
+                self.send(FollowerUpdate::Forbidden(self.kind.name)).await;
             }
-            self.forbidden().await;
+            self.handle_forbidden().await;
             return Ok(());
         }
-        if self.kind.is_optional && failure.is(FORBIDDEN) {
-            self.forbidden().await;
+        if self.kind.is_optional && failure.has_status(FORBIDDEN) {
+            self.handle_forbidden().await;
             return Ok(());
         }
-        self.tell(Told::Interrupted(self.kind.name)).await;
-        let for_so_long = self.heard_at.elapsed();
-        if for_so_long > BLIND_AFTER {
+        self.send(FollowerUpdate::Interrupted(self.kind.name)).await;
+        let for_so_long = self.last_response_at.elapsed();
+        if for_so_long > MAX_API_OUTAGE {
             return Err(Error::Blind {
                 kind: self.kind.name,
-                for_so_long,
+                elapsed: for_so_long,
                 source: Box::new(failure),
             });
         }
@@ -304,20 +313,20 @@ impl Follower {
         Ok(())
     }
 
-    async fn forbidden(&mut self) {
-        self.heard();
+    async fn handle_forbidden(&mut self) {
+        self.record_response();
         if !std::mem::replace(&mut self.is_forbidden, true) {
             warn!(
                 "the operator is not allowed to read {0}, so changes to them have no effect; allow its ClusterRole to list and watch {0}",
                 self.kind.name
             );
-            self.tell(Told::Forbidden(self.kind.name)).await;
+            self.send(FollowerUpdate::Forbidden(self.kind.name)).await;
         }
         sleep(FORBIDDEN_PAUSE).await;
     }
 
     async fn pause(&mut self) {
-        let lasted = self.asked_at.elapsed();
-        sleep(self.pauses.after(lasted)).await;
+        let lasted = self.last_request_at.elapsed();
+        sleep(self.pauses.next_delay(lasted)).await;
     }
 }

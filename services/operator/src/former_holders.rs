@@ -13,7 +13,7 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 use tracing::info;
 
-use crate::failure::{CONFLICT, Failure, NOT_FOUND, within};
+use crate::failure::{CONFLICT, Failure, NOT_FOUND, with_timeout};
 use crate::objects::MIRRORED_UID;
 use crate::runner::{Runner, TaskError};
 
@@ -38,8 +38,8 @@ pub async fn clear_addresses(
             // Ignore a pod that was changed or deleted meanwhile; the next round checks it again.
             // After any other error, continue with the remaining pods.
             if let Err(failure) = clear(kubernetes, &former).await
-                && !failure.is(NOT_FOUND)
-                && !failure.is(CONFLICT)
+                && !failure.has_status(NOT_FOUND)
+                && !failure.has_status(CONFLICT)
             {
                 outcome = Err(failure);
             }
@@ -52,15 +52,15 @@ pub async fn clear_addresses(
 
 async fn clear(kubernetes: &kube::Client, former: &FormerHolder) -> Result<(), Failure> {
     let pods = Api::<Pod>::namespaced(kubernetes.clone(), &former.namespace);
-    let pod = within(pods.get_status(&former.name)).await?;
-    if !is_as_judged(&pod, former) {
+    let pod = with_timeout(pods.get_status(&former.name)).await?;
+    if !still_shows_address(&pod, former) {
         return Ok(());
     }
     let patch = Patch::Merge(json!({
         "metadata": {"uid": pod.uid(), "resourceVersion": pod.resource_version()},
         "status": {"podIP": null, "podIPs": null},
     }));
-    within(pods.patch_status(&former.name, &PatchParams::default(), &patch)).await?;
+    with_timeout(pods.patch_status(&former.name, &PatchParams::default(), &patch)).await?;
     info!(
         namespace = former.namespace,
         pod = former.name,
@@ -72,9 +72,9 @@ async fn clear(kubernetes: &kube::Client, former: &FormerHolder) -> Result<(), F
 
 /// Returns true if `pod` has the uid that the servers named, and its status still lists the moved
 /// address.
-fn is_as_judged(pod: &Pod, former: &FormerHolder) -> bool {
+fn still_shows_address(pod: &Pod, former: &FormerHolder) -> bool {
     let mirrored = pod.annotations().get(MIRRORED_UID);
     let shown = pod.status.iter().flat_map(|status| &status.pod_ips);
     mirrored.or(pod.metadata.uid.as_ref()) == Some(&former.uid)
-        && shown.flatten().any(|one| one.ip == former.address)
+        && shown.flatten().any(|pod_ip| pod_ip.ip == former.address)
 }

@@ -22,7 +22,7 @@ pub struct Health {
 }
 
 /// The metrics for one kind of watched Kubernetes object.
-pub struct Seen {
+pub struct KindMetrics {
     objects: Gauge,
     lists: Counter,
 }
@@ -81,12 +81,12 @@ impl Health {
     }
 
     /// Records that this operator holds the Lease.
-    pub fn leads(&self) {
+    pub fn set_leading(&self) {
         self.leads.set(1.0);
     }
 
     /// Records whether the servers have acknowledged everything that this operator has reported.
-    pub fn settled(&self, settled: bool) {
+    pub fn set_settled(&self, settled: bool) {
         self.settled.set(f64::from(settled));
     }
 
@@ -95,8 +95,8 @@ impl Health {
     }
 
     /// Returns the metrics for the given kind of object.
-    pub fn seen(&self, kind: &'static str) -> Seen {
-        Seen {
+    pub fn kind_metrics(&self, kind: &'static str) -> KindMetrics {
+        KindMetrics {
             objects: self.objects.with(&[kind]),
             lists: self.lists.with(&[kind]),
         }
@@ -105,14 +105,14 @@ impl Health {
 
 // === impl Seen ===
 
-impl Seen {
+impl KindMetrics {
     /// Sets the current number of objects of this kind.
-    pub fn count(&self, objects: usize) {
+    pub fn set_object_count(&self, objects: usize) {
         self.objects.set(objects as f64);
     }
 
     /// Counts one completed list of all objects of this kind.
-    pub fn listed(&self) {
+    pub fn count_list(&self) {
         self.lists.increase();
     }
 }
@@ -128,10 +128,10 @@ mod tests {
     #[tokio::test]
     async fn a_scrape_shows_what_is_followed() {
         let health = Health::new();
-        health.leads();
-        let seen = health.seen("pods");
-        seen.count(3);
-        seen.listed();
+        health.set_leading();
+        let seen = health.kind_metrics("pods");
+        seen.set_object_count(3);
+        seen.count_list();
         let address = health.serve(([127, 0, 0, 1], 0).into()).await;
         let address = address.expect("a port");
         let get = async |path: &str| {

@@ -11,13 +11,13 @@ use crate::objects::{Name, Node, Object, Quantities};
 /// The objects of one kind that are known to exist. It stores only names, uids and node capacities;
 /// the full reports are kept by the client's `FactsSource`.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct KnownObjects {
     objects: Shared,
     /// The number of lists started so far, which identifies the current list.
     lists: u64,
 }
 
-type Shared = Arc<Mutex<HashMap<Name, Seen>>>;
+type Shared = Arc<Mutex<HashMap<Name, KnownObject>>>;
 
 /// An index of the watched objects of all kinds, keyed by the Kubernetes kind name, such as "Pod".
 #[derive(Clone, Debug, Default)]
@@ -26,10 +26,10 @@ pub struct Directory {
 }
 
 #[derive(Debug)]
-struct Seen {
+struct KnownObject {
     uid: String,
     capacity: Quantities,
-    /// The value of `Known::lists` when this object was last seen. If it is out of date at the end
+    /// The value of `KnownObjects::lists` when this object was last seen. If it is out of date at the end
     /// of a list, the object has been deleted.
     list: u64,
 }
@@ -39,7 +39,7 @@ struct Seen {
 impl Directory {
     /// Adds the objects of the kind `K` to the index. The index shares its map with `known`, so
     /// later changes to `known` show up in the index.
-    pub fn add<K: Object>(&mut self, known: &Known) {
+    pub fn add<K: Object>(&mut self, known: &KnownObjects) {
         let (version, kind) = K::TYPE;
         let objects = Arc::clone(&known.objects);
         self.kinds.insert(kind, (version, objects));
@@ -67,13 +67,13 @@ impl Directory {
 
 /// Locks the map and ignores poisoning. That is safe because no code that holds the lock can leave
 /// the map half updated.
-fn lock(objects: &Shared) -> MutexGuard<'_, HashMap<Name, Seen>> {
+fn lock(objects: &Shared) -> MutexGuard<'_, HashMap<Name, KnownObject>> {
     objects.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 // === impl Known ===
 
-impl Known {
+impl KnownObjects {
     /// Marks the start of a new list. The previous list does not have to be complete.
     pub fn begin_list(&mut self) {
         self.lists += 1;
@@ -91,10 +91,10 @@ impl Known {
     /// Records that the object exists, and returns the reports to send to the servers. The object
     /// may replace an older one with the same name but another uid. In that case, the first report
     /// is the older object's deletion.
-    pub fn there<K: Object>(&mut self, object: K) -> Vec<Report> {
+    pub fn upsert<K: Object>(&mut self, object: K) -> Vec<Report> {
         let (name, uid) = (object.metadata().key(), object.metadata().uid.clone());
         let list = self.lists;
-        let seen = Seen {
+        let seen = KnownObject {
             uid,
             capacity: object.capacity(),
             list,
@@ -107,7 +107,7 @@ impl Known {
 
     /// Removes a deleted object, and returns its deletion report. Returns `None` if the object is
     /// unknown, or if its name now belongs to an object with another uid.
-    pub fn deleted<K: Object>(&mut self, object: &K) -> Option<Report> {
+    pub fn remove<K: Object>(&mut self, object: &K) -> Option<Report> {
         let (name, uid) = (object.metadata().key(), &object.metadata().uid);
         let mut objects = lock(&self.objects);
         if objects.get(&name).is_none_or(|seen| seen.uid != *uid) {
@@ -127,7 +127,7 @@ mod tests {
     use berth_proto::v1::facts_report::Report;
     use serde_json::json;
 
-    use super::Known;
+    use super::KnownObjects;
     use crate::objects::Pod;
 
     fn pod(name: &str, uid: u32) -> Pod {
@@ -147,16 +147,16 @@ mod tests {
     /// Promise: what a new list does not name is gone; half a list takes nothing away.
     #[test]
     fn a_list_tells_what_went() {
-        let mut known = Known::default();
+        let mut known = KnownObjects::default();
         known.begin_list();
-        known.there(pod("a", 1));
-        known.there(pod("b", 1));
+        known.upsert(pod("a", 1));
+        known.upsert(pod("b", 1));
         assert!(known.complete_list::<Pod>().is_empty());
-        known.there(pod("c", 1));
+        known.upsert(pod("c", 1));
         known.begin_list();
-        known.there(pod("a", 1));
+        known.upsert(pod("a", 1));
         known.begin_list();
-        known.there(pod("b", 1));
+        known.upsert(pod("b", 1));
         let mut went = words(known.complete_list::<Pod>());
         went.sort();
         assert_eq!(went, ["-a/1", "-c/1"]);
@@ -166,11 +166,11 @@ mod tests {
     /// Promise: a pod that came in another's place is told after the other has gone, and survives late news of its end.
     #[test]
     fn a_successor_outlives_news_of_its_predecessor() {
-        let mut known = Known::default();
-        assert_eq!(words(known.there(pod("a", 1))), ["a/1"]);
-        assert_eq!(words(known.there(pod("a", 2))), ["-a/1", "a/2"]);
-        assert_eq!(words(known.deleted(&pod("a", 1))), Vec::<String>::new());
-        assert_eq!(words(known.deleted(&pod("a", 2))), ["-a/2"]);
-        assert_eq!(words(known.deleted(&pod("a", 2))), Vec::<String>::new());
+        let mut known = KnownObjects::default();
+        assert_eq!(words(known.upsert(pod("a", 1))), ["a/1"]);
+        assert_eq!(words(known.upsert(pod("a", 2))), ["-a/1", "a/2"]);
+        assert_eq!(words(known.remove(&pod("a", 1))), Vec::<String>::new());
+        assert_eq!(words(known.remove(&pod("a", 2))), ["-a/2"]);
+        assert_eq!(words(known.remove(&pod("a", 2))), Vec::<String>::new());
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 
 use crate::election::{Election, Now, Record};
-use crate::failure::{CONFLICT, Failure, within};
+use crate::failure::{CONFLICT, Failure, with_timeout};
 use crate::{Error, chain};
 
 /// Identifies the leader election Lease, and configures how this operator holds it.
@@ -61,7 +61,7 @@ impl Candidate {
     /// Waits until this operator holds the Lease, and returns its fencing token.
     pub async fn win(&mut self) -> u32 {
         loop {
-            if let Err(error) = self.turn().await {
+            if let Err(error) = self.try_acquire_or_renew().await {
                 warn!(
                     error = chain(&error),
                     lease = self.lease(),
@@ -71,7 +71,7 @@ impl Candidate {
             if let Some((token, _)) = self.election.lead(self.now().ms) {
                 return token;
             }
-            sleep(self.pause()).await;
+            sleep(self.poll_interval()).await;
         }
     }
 
@@ -84,9 +84,9 @@ impl Candidate {
             .lead(self.now().ms)
             .filter(|lead| lead.0 == token)
         {
-            sleep(self.pause()).await;
+            sleep(self.poll_interval()).await;
             let until = self.started + Duration::from_millis(until_ms);
-            match timeout_at(until, self.turn()).await {
+            match timeout_at(until, self.try_acquire_or_renew()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => {
                     warn!(
@@ -110,7 +110,7 @@ impl Candidate {
     /// Releases the Lease, so that another operator can take over at once. If that fails, the other
     /// operators wait until it expires.
     pub async fn release(&mut self) {
-        if let Err(error) = self.give_back().await {
+        if let Err(error) = self.try_release().await {
             debug!(
                 error = chain(&error),
                 lease = self.lease(),
@@ -123,11 +123,11 @@ impl Candidate {
     /// a standby operator acquire the Lease before this pod restarts and competes for it.
     pub async fn give_way(&mut self) {
         self.release().await;
-        sleep(self.pause() * 2).await;
+        sleep(self.poll_interval() * 2).await;
     }
 
-    async fn give_back(&mut self) -> Result<(), Failure> {
-        let found = within(self.leases.get_opt(&self.options.name)).await?;
+    async fn try_release(&mut self) -> Result<(), Failure> {
+        let found = with_timeout(self.leases.get_opt(&self.options.name)).await?;
         let Some(lease) = found else {
             return Ok(());
         };
@@ -138,8 +138,8 @@ impl Candidate {
     }
 
     /// Reads the Lease, and acquires or renews it if the election allows that.
-    async fn turn(&mut self) -> Result<(), Failure> {
-        let found = within(self.leases.get_opt(&self.options.name)).await?;
+    async fn try_acquire_or_renew(&mut self) -> Result<(), Failure> {
+        let found = with_timeout(self.leases.get_opt(&self.options.name)).await?;
         let now = self.now();
         if found
             .as_ref()
@@ -154,9 +154,9 @@ impl Candidate {
             return Ok(());
         };
         match self.write(found, &record).await {
-            Ok(()) => self.election.written(record, now.ms),
+            Ok(()) => self.election.record_write(record, now.ms),
             // Another operator wrote the Lease first. The next read shows which one holds it.
-            Err(failure) if failure.is(CONFLICT) => {}
+            Err(failure) if failure.has_status(CONFLICT) => {}
             Err(error) => return Err(error),
         }
         Ok(())
@@ -174,16 +174,16 @@ impl Candidate {
         lease.metadata.managed_fields = None;
         fill(lease.spec.get_or_insert_default(), record);
         if is_new {
-            within(self.leases.create(&parameters, &lease)).await?;
+            with_timeout(self.leases.create(&parameters, &lease)).await?;
         } else {
-            within(self.leases.replace(name, &parameters, &lease)).await?;
+            with_timeout(self.leases.replace(name, &parameters, &lease)).await?;
         }
         Ok(())
     }
 
     /// Returns the interval between reads of the Lease. The holder must renew the Lease within two
     /// thirds of its duration, and this interval allows five attempts in that time.
-    fn pause(&self) -> Duration {
+    fn poll_interval(&self) -> Duration {
         self.options.duration * 2 / 15
     }
 

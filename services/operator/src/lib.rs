@@ -25,7 +25,7 @@ pub use berth_client::chain;
 pub use error::Error;
 
 // These parts do no I/O. They are exported so that the deterministic simulation can run them.
-pub use known::Known;
+pub use known::KnownObjects;
 pub use objects::{NetworkPolicy, Object, Pod};
 
 mod blocking_webhooks;

@@ -27,11 +27,11 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::events::{warn_once, warning};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::runner::Runner;
 use crate::{certificates, subnets};
 use first_install::FirstInstall;
-use plan::{Choice, Data, Values};
+use plan::{Data, NetworkChoice, Values};
 pub use plan::{recorded_scheduling, recorded_subnets};
 pub use policy_mode::PolicyMode;
 
@@ -41,7 +41,7 @@ pub const RECORD: &str = "berth-node";
 /// The names of ConfigMaps whose existence shows that Berth has already run in this cluster. The
 /// current release creates them only after the ConfigMap `berth-node`. So if one of them exists and
 /// `berth-node` does not, an older release created it.
-const MADE_LATER: [&str; 2] = [certificates::PUBLIC, subnets::NOTE];
+const EARLIER_RUN_MARKERS: [&str; 2] = [certificates::PUBLIC, subnets::CLUSTER_CONFIG_MAP];
 /// The longest pause between attempts to write the network configuration at startup. It is short
 /// because the first pods wait for that configuration.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ pub struct Network {
     /// True if the cluster's network mode is already fixed. That is the case if the ConfigMap
     /// `berth-node` records a mode, or if an older release of Berth has run in this cluster.
     is_decided: bool,
-    service_cidrs_asked: Option<Instant>,
+    service_cidrs_checked_at: Option<Instant>,
     first_install: FirstInstall,
     /// Publishes the configured NetworkPolicy mode, which the operator reports to the servers.
     policy_mode: watch::Sender<NetworkPolicyMode>,
@@ -98,7 +98,7 @@ impl Network {
             source: source.to_owned(),
             last: None,
             is_decided: false,
-            service_cidrs_asked: None,
+            service_cidrs_checked_at: None,
             first_install: FirstInstall::default(),
             policy_mode,
         }
@@ -106,7 +106,7 @@ impl Network {
 
     /// Writes the network configuration at startup, and returns once the network mode is fixed. It
     /// does not wait for the Lease, because during an upgrade an older operator may still hold it.
-    pub async fn begin(&mut self, runner: &Runner) {
+    pub async fn write_at_startup(&mut self, runner: &Runner) {
         let task = runner.task(TASK).every(BEGIN_EVERY);
         task.until(async || match self.update(None).await {
             Err(trouble) if !self.is_decided => Err(trouble),
@@ -119,7 +119,7 @@ impl Network {
 
     /// Runs forever, updating the network configuration when the Helm values or the Service CIDRs
     /// change.
-    pub async fn keep(&mut self, runner: &Runner) -> Infallible {
+    pub async fn keep_updated(&mut self, runner: &Runner) -> Infallible {
         runner
             .task(TASK)
             .run(async || self.update(Some(runner)).await)
@@ -135,7 +135,7 @@ impl Network {
         // second operator could create all the ConfigMaps between the two reads, and a new cluster
         // would look like an old one.
         let has_run = self.is_decided || has_run(&maps).await?;
-        let record = within(maps.get_opt(RECORD)).await?;
+        let record = with_timeout(maps.get_opt(RECORD)).await?;
         self.is_decided = has_run || record.is_some();
         let stored = record.as_ref().and_then(|record| record.data.clone());
         let before = stored.clone().or_else(|| self.last.clone());
@@ -145,11 +145,11 @@ impl Network {
         self.publish(plan::recorded_policy(&before));
 
         // Read the values from the API server, because a mounted ConfigMap may be a minute old.
-        let source = within(maps.get(&self.source)).await?;
+        let source = with_timeout(maps.get(&self.source)).await?;
         let wanted = source.data.clone().unwrap_or_default();
         let mut values =
             Values::read(&wanted).map_err(|why| Trouble::Values(self.source.clone(), why))?;
-        let recorded = match Choice::recorded(&before) {
+        let recorded = match NetworkChoice::recorded(&before) {
             Err(error) if !values.has_choice() => return Err(Trouble::Record(error)),
             recorded => recorded.ok().flatten(),
         };
@@ -162,7 +162,7 @@ impl Network {
             }
             match known.as_ref().or(decided.as_ref()) {
                 Some(decision) => {
-                    values.complete(decision);
+                    values.apply_decision(decision);
                     // Copy the automatically chosen subnets and settings into `before`, the
                     // previous configuration. This is needed in two cases. A decision that was just
                     // made must override what an earlier install recorded. And if `berth-node` was
@@ -206,7 +206,7 @@ impl Network {
         }
         (self.last, self.is_decided) = (Some(data), true);
         self.publish(policy);
-        if let Some(note) = values.unused(&choice) {
+        if let Some(note) = values.unused_value_warning(&choice) {
             let event = warning(source.object_ref(&()), ("Configure", "ValuesUnused"), &note);
             warn_once(&self.kubernetes, event).await;
         }
@@ -224,7 +224,7 @@ impl Network {
     ) -> Result<Option<Data>, Failure> {
         match self
             .first_install
-            .look(&self.kubernetes, &self.namespace, values, record)
+            .try_decide(&self.kubernetes, &self.namespace, values, record)
             .await?
         {
             Ok(decision) => Ok(Some(plan::entries(&decision))),
@@ -236,16 +236,19 @@ impl Network {
     }
 
     fn publish(&self, policy: Option<PolicyMode>) {
-        self.policy_mode.send_replace(PolicyMode::reported(policy));
+        self.policy_mode.send_replace(PolicyMode::to_proto(policy));
     }
 
     /// Returns the cluster's Service CIDRs, which are looked up at most once a minute. If the
     /// lookup finds none, it returns those recorded in `berth-node`. An empty result is not an
     /// error, because the overlay network also works without them.
-    async fn service_cidrs(&mut self, choice: &Choice, record: &Data) -> Vec<String> {
+    async fn service_cidrs(&mut self, choice: &NetworkChoice, record: &Data) -> Vec<String> {
         let is_fresh = |asked: Instant| asked.elapsed() < SERVICE_CIDRS_EVERY;
-        if choice.needs_service_cidrs() && !self.service_cidrs_asked.is_some_and(is_fresh) {
-            let is_first = self.service_cidrs_asked.replace(Instant::now()).is_none();
+        if choice.needs_service_cidrs() && !self.service_cidrs_checked_at.is_some_and(is_fresh) {
+            let is_first = self
+                .service_cidrs_checked_at
+                .replace(Instant::now())
+                .is_none();
             let found = service_cidrs::find(&self.kubernetes, &self.namespace).await;
             if !found.is_empty() {
                 return found;
@@ -264,8 +267,8 @@ impl Network {
 }
 
 async fn has_run(maps: &Api<ConfigMap>) -> Result<bool, Failure> {
-    for name in MADE_LATER {
-        if within(maps.get_opt(name)).await?.is_some() {
+    for name in EARLIER_RUN_MARKERS {
+        if with_timeout(maps.get_opt(name)).await?.is_some() {
             return Ok(true);
         }
     }
@@ -285,7 +288,7 @@ async fn write(
     record.data = Some(data.clone());
     let options = PostParams::default();
     match exists {
-        true => within(maps.replace(RECORD, &options, &record)).await,
-        false => within(maps.create(&options, &record)).await,
+        true => with_timeout(maps.replace(RECORD, &options, &record)).await,
+        false => with_timeout(maps.create(&options, &record)).await,
     }
 }

@@ -19,7 +19,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use crate::Error;
 use crate::arguments::Arguments;
 use crate::certificates::{ClientCertificate, Probe};
-use crate::run::stopped;
+use crate::run::shutdown_signal;
 
 /// Runs `berth-operator node` until a signal stops it, which counts as success. Installed files are
 /// left in place, because running pods depend on them.
@@ -27,10 +27,10 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
     let files = arguments.berth.own_files("node")?;
     let name = format!("node/{}", node.name);
     let certificate = ClientCertificate::new(name, files, arguments.kubeconfig.clone());
-    let stopped = stopped()?;
+    let stopped = shutdown_signal()?;
     if certificate_only {
         return tokio::select! {
-            got = certificate.get() => got,
+            got = certificate.ensure_certificate() => got,
             () = stopped => Ok(()),
         };
     }
@@ -40,7 +40,7 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
     installation.node.bin_dir = Folders::choose(node, None).bin_dirs.pop();
     let hosts = tokio::sync::watch::Sender::default();
     tokio::select! {
-        never = certificate.keep(Probe::Agent(&node.socket)) => match never {},
+        never = certificate.keep_renewed(Probe::Agent(&node.socket)) => match never {},
         never = clock::watch(&node.name, arguments.kubeconfig.as_deref()) => match never {},
         never = crate::servers::mirror(arguments, None, |map| drop(hosts.send_replace(map.clone()))) => match never {},
         never = crate::servers::poll::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
@@ -54,7 +54,7 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
 /// Runs `berth-operator install`, which keeps the CNI plugin and its configuration in the container
 /// runtime's folders until a signal stops it.
 pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
-    let stopped = stopped()?;
+    let stopped = shutdown_signal()?;
     let mut installation = installation(arguments, node);
     installation.plugin = in_container(&installation.plugin);
     installation.node.conflist = node.conflist.as_deref().map(in_container);

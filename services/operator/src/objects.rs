@@ -68,7 +68,7 @@ pub trait Object: Clone + DeserializeOwned + Send + 'static {
     /// Returns a report that tells the servers whether they have received all objects of this kind.
     /// This matters only for kinds from other projects' CRDs, because a cluster may not have those
     /// installed. All other kinds return `None`.
-    fn is_complete(_: bool) -> Option<Report> {
+    fn completeness_report(_: bool) -> Option<Report> {
         None
     }
 }

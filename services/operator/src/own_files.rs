@@ -42,7 +42,7 @@ impl OwnFiles {
     }
 
     /// Writes the bundle of trusted CAs, unless the file already has these contents.
-    pub fn trust(&self, authority: &str) -> Result<(), WriteError> {
+    pub fn write_trusted(&self, authority: &str) -> Result<(), WriteError> {
         update(&self.authority, authority)
     }
 }

@@ -11,13 +11,13 @@ const LONGEST: Duration = Duration::from_secs(5);
 
 /// An exponential backoff. The delay doubles with each consecutive attempt that ends quickly.
 #[derive(Debug)]
-pub struct Pauses {
+pub struct Backoff {
     next: Duration,
 }
 
 // === impl Pauses ===
 
-impl Pauses {
+impl Backoff {
     /// Creates a backoff that starts at the shortest delay.
     pub fn new() -> Self {
         Self { next: FIRST }
@@ -30,7 +30,7 @@ impl Pauses {
 
     /// Returns the delay before the next attempt, given how long the last one ran. An attempt that
     /// ran for at least half of `LONGEST` resets the backoff.
-    pub fn after(&mut self, lasted: Duration) -> Duration {
+    pub fn next_delay(&mut self, lasted: Duration) -> Duration {
         if lasted >= LONGEST / 2 {
             self.reset();
         }
@@ -44,16 +44,16 @@ impl Pauses {
 mod tests {
     use std::time::Duration;
 
-    use super::{LONGEST, Pauses};
+    use super::{Backoff, LONGEST};
 
     /// Promise: a server that refuses at once is asked less and less; one that ends a watch in good time, at once.
     #[test]
     fn only_what_is_over_at_once_is_waited_for() {
-        let mut pauses = Pauses::new();
-        let first = pauses.after(Duration::ZERO);
-        let refused: Vec<_> = (0..9).map(|_| pauses.after(Duration::ZERO)).collect();
+        let mut pauses = Backoff::new();
+        let first = pauses.next_delay(Duration::ZERO);
+        let refused: Vec<_> = (0..9).map(|_| pauses.next_delay(Duration::ZERO)).collect();
         assert!(refused.is_sorted() && refused[0] > first);
         assert_eq!(refused[8], LONGEST);
-        assert_eq!(pauses.after(LONGEST * 6), first);
+        assert_eq!(pauses.next_delay(LONGEST * 6), first);
     }
 }

@@ -16,9 +16,9 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 
 use crate::arguments::Arguments;
-use crate::failure::within;
+use crate::failure::with_timeout;
 use crate::runner::{Runner, TaskError};
-use crate::subnets::NOTE;
+use crate::subnets::CLUSTER_CONFIG_MAP;
 use crate::{Error, cluster};
 
 /// The annotation that records whether Berth has any ENIs, so that `helm uninstall` can warn about
@@ -33,7 +33,7 @@ const REMEDY: &str = "Running pods still need theirs. To return them, install Be
 
 /// Runs forever, recording in an annotation whether Berth has any ENIs. While the servers are
 /// unreachable, the last value stays.
-pub(crate) async fn keep_note(
+pub(crate) async fn keep_annotation_updated(
     kubernetes: &kube::Client,
     namespace: &str,
     berth: &Client,
@@ -50,7 +50,12 @@ pub(crate) async fn keep_note(
         let has_enis = !berth.list_enis(first).await?.enis.is_empty();
         if noted.take() != Some(has_enis) {
             let patch = json!({"metadata": {"annotations": {HAS_ENIS: has_enis.to_string()}}});
-            within(notes.patch(NOTE, &PatchParams::default(), &Patch::Merge(patch))).await?;
+            with_timeout(notes.patch(
+                CLUSTER_CONFIG_MAP,
+                &PatchParams::default(),
+                &Patch::Merge(patch),
+            ))
+            .await?;
         }
         noted = Some(has_enis);
         Ok(())
@@ -62,9 +67,10 @@ pub(crate) async fn keep_note(
 /// annotation also causes a warning, but does not fail the uninstall.
 pub async fn warn(arguments: &Arguments, namespace: &str) -> Result<(), Error> {
     let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
-    let note = within(Api::<ConfigMap>::namespaced(kubernetes, namespace).get(NOTE))
-        .await
-        .ok();
+    let note =
+        with_timeout(Api::<ConfigMap>::namespaced(kubernetes, namespace).get(CLUSTER_CONFIG_MAP))
+            .await
+            .ok();
     let noted = note
         .as_ref()
         .and_then(|note| note.annotations().get(HAS_ENIS));

@@ -32,7 +32,7 @@ use tokio::sync::mpsc;
 use crate::arguments::Arguments;
 use crate::failure::Failure;
 use crate::feed::Feed;
-use crate::follower::Told;
+use crate::follower::FollowerUpdate;
 use crate::runner::Runner;
 use crate::{Error, cluster};
 use declared::Declared;
@@ -40,7 +40,7 @@ use queue::Queue;
 
 /// How long to wait after an object changes before reconciling. One `kubectl apply` changes many
 /// objects, and this delay lets a single round handle them all.
-const GATHER: Duration = Duration::from_millis(200);
+const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// The clients and settings that the controllers of all custom resources share.
 struct Context<'a> {
@@ -93,14 +93,18 @@ pub(crate) async fn run(
 
 /// Starts watching Berth's custom resources and reporting them to the servers. The servers then
 /// know about objects that are not applied yet, and can make a pod wait for such an object.
-pub(crate) fn follow(feed: &mut Feed, kubernetes: &kube::Client, tell: &mpsc::Sender<Told>) {
-    feed.follow::<Declared<vswitch::VSwitch>>(kubernetes, tell);
-    feed.follow::<Declared<claim::IpClaim>>(kubernetes, tell);
-    feed.follow::<Declared<claim_template::IpClaimTemplate>>(kubernetes, tell);
-    feed.follow::<Declared<node_pool::NodePool>>(kubernetes, tell);
-    feed.follow::<Declared<pod_networking::PodNetworking>>(kubernetes, tell);
-    feed.follow::<Declared<quota::IpQuota>>(kubernetes, tell);
-    feed.follow::<Declared<bgp_peer::BgpPeer>>(kubernetes, tell);
+pub(crate) fn follow(
+    feed: &mut Feed,
+    kubernetes: &kube::Client,
+    sender: &mpsc::Sender<FollowerUpdate>,
+) {
+    feed.follow::<Declared<vswitch::VSwitch>>(kubernetes, sender);
+    feed.follow::<Declared<claim::IpClaim>>(kubernetes, sender);
+    feed.follow::<Declared<claim_template::IpClaimTemplate>>(kubernetes, sender);
+    feed.follow::<Declared<node_pool::NodePool>>(kubernetes, sender);
+    feed.follow::<Declared<pod_networking::PodNetworking>>(kubernetes, sender);
+    feed.follow::<Declared<quota::IpQuota>>(kubernetes, sender);
+    feed.follow::<Declared<bgp_peer::BgpPeer>>(kubernetes, sender);
 }
 
 /// Removes Berth's finalizer from all its custom resources. This is run after the last operator has
@@ -108,7 +112,7 @@ pub(crate) fn follow(feed: &mut Feed, kubernetes: &kube::Client, tell: &mpsc::Se
 pub async fn remove_finalizers(arguments: &Arguments) -> Result<(), Error> {
     let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
     let failed = |failure: Failure| Error::Finalizers(Box::new(failure));
-    for kind in Kind::OURS {
+    for kind in Kind::BERTH_KINDS {
         let resources = Resources::new(&kubernetes, kind);
         let list = resources.list().await.map_err(failed)?;
         for mut object in list.into_iter().flatten() {

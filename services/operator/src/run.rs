@@ -43,7 +43,7 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     // admission webhook.
     let mirror = servers::mirror(arguments, Some(&arguments.lease.lease_namespace), |_| {});
     tokio::select! {
-        ended = compete(arguments, &kubernetes, &runner, &scheduling) => ended?,
+        ended = wait_and_lead(arguments, &kubernetes, &runner, &scheduling) => ended?,
         never = scheduling.admit_pods() => match never {},
         never = mirror, if arguments.chart.servers.is_some() => match never {},
     }
@@ -53,7 +53,7 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
 
 /// Waits for the Lease, and then runs all of the leading operator's tasks until the Lease is lost
 /// or the process is stopped.
-async fn compete(
+async fn wait_and_lead(
     arguments: &Arguments,
     kubernetes: &kube::Client,
     runner: &Runner,
@@ -85,14 +85,14 @@ async fn compete(
         "waiting for the leader election Lease"
     );
     let mut candidate = Candidate::new(kubernetes, options);
-    let mut stopped = std::pin::pin!(stopped()?);
+    let mut stopped = std::pin::pin!(shutdown_signal()?);
 
     let source = arguments.chart.network.as_deref();
-    let (set_mode, mode) = watch::channel(PolicyMode::reported(arguments.network_policy));
+    let (set_mode, mode) = watch::channel(PolicyMode::to_proto(arguments.network_policy));
     let mut network = source.map(|source| Network::new(kubernetes, namespace, source, set_mode));
     let win = async {
         if let Some(network) = &mut network {
-            network.begin(runner).await;
+            network.write_at_startup(runner).await;
         }
         candidate.win().await
     };
@@ -101,7 +101,7 @@ async fn compete(
         () = &mut stopped => return Ok(()),
     };
     info!(token, "acquired the Lease; this operator now leads");
-    runner.health.leads();
+    runner.health.set_leading();
     let source = FactsSource::new(&arguments.cluster, SOURCE).fenced(token);
     let mut feed = Feed::start(kubernetes, runner, mode, candidate.restores(), arguments);
     let objects = feed.objects();
@@ -109,7 +109,7 @@ async fn compete(
     let restores = candidate.restores();
     let tasks_with_berth = async {
         if let Some(certificates) = &certificates {
-            certificates.begin(runner).await;
+            certificates.issue_own_certificate(runner).await;
         }
         let berth = &berth.map_or_else(|| client(arguments), Ok)?;
         tokio::select! {
@@ -127,7 +127,7 @@ async fn compete(
         ended = Box::pin(tasks_with_berth) => ended,
         never = Box::pin(servers::run(arguments, kubernetes, runner)) => match never {},
         never = uninstall::delete_leftovers(arguments, kubernetes, runner) => match never {},
-        never = optional(network.as_mut().map(|network| network.keep(runner))) => match never {},
+        never = optional(network.as_mut().map(|network| network.keep_updated(runner))) => match never {},
         never = Box::pin(blocking_webhooks::report(kubernetes, namespace, runner)), if arguments.chart.network.is_some() => match never {},
         never = relist => match never {},
         () = &mut stopped => Ok(()),
@@ -178,7 +178,7 @@ async fn configure(
         never = subnets::keep(kubernetes, berth, runner, Kind::VSWITCH, file) => never,
         never = subnets::keep_chosen(kubernetes, namespace, runner), if arguments.chart.network.is_some() => never,
         never = optional(keep_pools) => never,
-        never = remaining_enis::keep_note(kubernetes, namespace, berth, runner), if pools.is_some() => never,
+        never = remaining_enis::keep_annotation_updated(kubernetes, namespace, berth, runner), if pools.is_some() => never,
     }
 }
 
@@ -213,7 +213,7 @@ fn client(arguments: &Arguments) -> Result<Client, Error> {
 }
 
 /// Returns a future that completes on SIGTERM or SIGINT.
-pub fn stopped() -> Result<impl Future<Output = ()>, Error> {
+pub fn shutdown_signal() -> Result<impl Future<Output = ()>, Error> {
     let mut terminated = signal(SignalKind::terminate()).map_err(Error::Signals)?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(Error::Signals)?;
     Ok(async move {

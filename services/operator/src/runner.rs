@@ -17,10 +17,10 @@ use tracing::{info, warn};
 
 use crate::chain;
 use crate::health::Health;
-use crate::pauses::Pauses;
+use crate::pauses::Backoff;
 
 /// The default pause between two rounds of a task.
-const USUAL_PERIOD: Duration = Duration::from_secs(5);
+const DEFAULT_PERIOD: Duration = Duration::from_secs(5);
 /// How long a task must fail continuously before it is reported as a problem in `berthctl status`.
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 
@@ -48,8 +48,8 @@ pub struct Task {
     name: String,
     triggers: SelectAll<BoxStream<'static, ()>>,
     period: Duration,
-    rest: Duration,
-    retries: Pauses,
+    min_pause: Duration,
+    retries: Backoff,
     /// The last round's error message, kept so that a repeated error is logged only once.
     error: Option<String>,
     failing_since: Option<Instant>,
@@ -73,9 +73,9 @@ impl Runner {
             runner: self.clone(),
             name: name.into(),
             triggers: SelectAll::new(),
-            period: USUAL_PERIOD,
-            rest: Duration::ZERO,
-            retries: Pauses::new(),
+            period: DEFAULT_PERIOD,
+            min_pause: Duration::ZERO,
+            retries: Backoff::new(),
             error: None,
             failing_since: None,
         }
@@ -150,8 +150,8 @@ impl Task {
     }
 
     /// Sets the shortest pause between two rounds. It also applies to triggers and retries.
-    pub fn at_most_every(mut self, rest: Duration) -> Self {
-        self.rest = rest;
+    pub fn at_most_every(mut self, min_pause: Duration) -> Self {
+        self.min_pause = min_pause;
         self
     }
 
@@ -218,15 +218,15 @@ impl Task {
 
     async fn wait(&mut self) {
         let pause = if self.error.is_some() {
-            self.period.min(self.retries.after(Duration::ZERO))
+            self.period.min(self.retries.next_delay(Duration::ZERO))
         } else {
             self.retries.reset();
             self.period
         };
-        sleep(self.rest).await;
+        sleep(self.min_pause).await;
         tokio::select! {
             Some(()) = self.triggers.next() => {}
-            () = sleep(pause.saturating_sub(self.rest)) => {}
+            () = sleep(pause.saturating_sub(self.min_pause)) => {}
         }
         // Discard all pending triggers, because the next round covers them.
         while self.triggers.next().now_or_never().flatten().is_some() {}

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::arguments::Arguments;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::known::Directory;
 use crate::network;
 use crate::runner::{Runner, TaskError};
@@ -83,7 +83,7 @@ impl<'a> Scheduling<'a> {
             self.settings.send_replace(Some(settings));
         }
         if self.is_on() {
-            let kept = webhook.keep(self.settings.subscribe()).await;
+            let kept = webhook.ensure_running(self.settings.subscribe()).await;
             kept.map_err(|error| error as TaskError)?;
         }
         Ok(())
@@ -94,7 +94,7 @@ impl<'a> Scheduling<'a> {
             self.kubernetes.clone(),
             &self.arguments.lease.lease_namespace,
         );
-        let record = within(maps.get_opt(network::RECORD)).await?;
+        let record = with_timeout(maps.get_opt(network::RECORD)).await?;
         Ok(record.and_then(|record| record.data).map(|record| {
             let conflist = record
                 .get("conflist")

@@ -52,7 +52,7 @@ use isolation::Isolation;
 
 /// The shortest pause between two rounds of the tasks that watch the server pods. A starting pod
 /// changes several times a second, and one round should cover those changes.
-const GATHER: Duration = Duration::from_millis(500);
+const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Runs the tasks that do not call Berth's servers: provisioning volumes, publishing addresses and
 /// assisting rollouts. The servers may need these in order to start.
@@ -72,7 +72,7 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runn
     let Some(pods) = &pods else {
         return provision.await;
     };
-    let task = |name| runner.task(name).on(pods.changes()).at_most_every(GATHER);
+    let task = |name| runner.task(name).on(pods.changes()).at_most_every(DEBOUNCE);
     let publisher = hosts::Publisher::new(apis, arguments.chart.collector_service.clone());
     let mut rollout = rollout::Rollout::default();
     tokio::select! {
@@ -125,5 +125,5 @@ fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.iter().flat_map(|status| &status.conditions);
     conditions
         .flatten()
-        .any(|one| one.type_ == "Ready" && one.status == "True")
+        .any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }

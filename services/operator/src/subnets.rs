@@ -21,20 +21,20 @@ use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::failure::{CONFLICT, Failure, within};
+use crate::failure::{CONFLICT, Failure, with_timeout};
 use crate::network::{RECORD, recorded_subnets};
 use crate::resources::{Kind, Resources, is_announced, is_paused};
 use crate::runner::Runner;
 
 /// The name of the ConfigMap that records that the cluster has been created. The servers read it at
 /// every start.
-pub const NOTE: &str = "berth-cluster";
-const BEGUN: (&str, &str) = ("BERTH_INITIAL_CLUSTER_STATE", "existing");
+pub const CLUSTER_CONFIG_MAP: &str = "berth-cluster";
+const EXISTING_CLUSTER_ENTRY: (&str, &str) = ("BERTH_INITIAL_CLUSTER_STATE", "existing");
 /// The longest pause between attempts to record that the cluster has been created. It is short
 /// because the first pods are waiting for that.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
 /// How often the subnets and pools from the Helm values are applied again.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const APPLY_EVERY: Duration = Duration::from_secs(10);
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 const OPERATOR: &str = "berth-operator";
 /// The last words of the error message with which the VSwitch CRD rejects a change of zone or IP
@@ -69,12 +69,15 @@ pub async fn begin(kubernetes: &kube::Client, namespace: &str, berth: &Client, r
     let notes = Api::namespaced(kubernetes.clone(), namespace);
     let task = runner.task("confirm that the servers have formed a cluster");
     task.every(BEGIN_EVERY)
-        .until(async || note(&notes, berth).await.map(|()| true))
+        .until(async || record_if_formed(&notes, berth).await.map(|()| true))
         .await;
 }
 
-async fn note(notes: &Api<ConfigMap>, berth: &Client) -> Result<(), Trouble> {
-    if within(notes.get_opt(NOTE)).await?.is_some() {
+async fn record_if_formed(notes: &Api<ConfigMap>, berth: &Client) -> Result<(), Trouble> {
+    if with_timeout(notes.get_opt(CLUSTER_CONFIG_MAP))
+        .await?
+        .is_some()
+    {
         return Ok(());
     }
     // Only a leader answers this call, so success shows that a cluster exists.
@@ -87,14 +90,14 @@ async fn note(notes: &Api<ConfigMap>, berth: &Client) -> Result<(), Trouble> {
 /// Creates the ConfigMap `berth-cluster` unless it exists. Call this only after a leader has
 /// answered.
 pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
-    let (name, value) = BEGUN;
+    let (name, value) = EXISTING_CLUSTER_ENTRY;
     let mut note = ConfigMap {
         data: Some([(name.to_owned(), value.to_owned())].into()),
         ..ConfigMap::default()
     };
-    note.metadata.name = Some(NOTE.to_owned());
-    match within(notes.create(&PostParams::default(), &note)).await {
-        Err(failure) if !failure.is(CONFLICT) => Err(failure),
+    note.metadata.name = Some(CLUSTER_CONFIG_MAP.to_owned());
+    match with_timeout(notes.create(&PostParams::default(), &note)).await {
+        Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
         _ => Ok(()),
     }
 }
@@ -109,7 +112,7 @@ pub async fn keep_chosen(
     let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
     let objects = Resources::new(kubernetes, Kind::VSWITCH);
     let create = async || -> Result<(), Failure> {
-        let record = within(maps.get_opt(RECORD))
+        let record = with_timeout(maps.get_opt(RECORD))
             .await?
             .and_then(|record| record.data);
         for subnet in record
@@ -153,7 +156,7 @@ pub async fn keep(
 ) -> Infallible {
     let objects = Resources::new(kubernetes, kind);
     let task = runner.task(format!("create {} objects from the Helm values", kind.name));
-    task.every(LOOK_EVERY)
+    task.every(APPLY_EVERY)
         .run(async || apply(&objects, berth, kind, file).await)
         .await
 }
@@ -168,7 +171,7 @@ async fn apply(
         .map_err(|error| Trouble::File(file.into(), error))?;
     let mut declared: Vec<Declared> =
         serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))?;
-    declared.sort_by_key(|one| is_announced(&one.spec));
+    declared.sort_by_key(|entry| is_announced(&entry.spec));
     for Declared { name, spec } in declared {
         let labels = json!({MANAGED_BY: OPERATOR});
         let status = match objects.apply(&name, labels, spec).await {
@@ -209,10 +212,14 @@ async fn is_replaceable(object: &DynamicObject, berth: &Client) -> Result<bool, 
     }
     let list = berth.list_vswitches(Default::default()).await?;
     let is_unused = list.vswitches.iter().all(|row| {
-        let mut counts = row
-            .counts
-            .iter()
-            .flat_map(|one| [&one.bound, &one.held, &one.disputed, &one.quarantined]);
+        let mut counts = row.counts.iter().flat_map(|family| {
+            [
+                &family.bound,
+                &family.held,
+                &family.disputed,
+                &family.quarantined,
+            ]
+        });
         row.cloud_id.is_empty() && row.reservations.is_empty() && counts.all(|count| count == "0")
     });
     Ok(object.finalizers().is_empty() || is_unused && list.next_page_token.is_empty())

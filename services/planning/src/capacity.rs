@@ -1,13 +1,16 @@
 //! Computes how many pods and ENIs a node of a given instance type can hold.
 
-use crate::{Decoded, Known, name, node_mode};
+use crate::{Decoded, LimitsLookup, name, node_mode};
 use berth_domain::capacity::{Capacity, InstanceLimits, NodeMode, NodeSetup, Obstacle, Stack};
 use berth_domain::id::InstanceType;
 use berth_proto::v1;
 
 /// Computes an instance type's capacity for the requested node mode, or for every mode if the
 /// request names none.
-pub fn capacity(request: &v1::CapacityRequest, known: Known<'_>) -> Decoded<v1::CapacityResponse> {
+pub fn capacity(
+    request: &v1::CapacityRequest,
+    known: LimitsLookup<'_>,
+) -> Decoded<v1::CapacityResponse> {
     let instance_type = name("instance_type", &request.instance_type, InstanceType::new)?;
     let known = crate::limits(&instance_type, known)?;
     let limits = InstanceLimits {
@@ -16,7 +19,7 @@ pub fn capacity(request: &v1::CapacityRequest, known: Known<'_>) -> Decoded<v1::
     };
     let modes = match request.mode.as_str() {
         "" => NodeMode::ALL.to_vec(),
-        said => vec![node_mode("mode", said)?],
+        mode_name => vec![node_mode("mode", mode_name)?],
     };
     let row = |mode| {
         let capacity = limits.capacity(&setup(request, mode));
@@ -80,7 +83,7 @@ mod tests {
     use super::*;
 
     fn answer(request: &v1::CapacityRequest) -> Decoded<v1::CapacityResponse> {
-        capacity(request, &crate::in_catalogue)
+        capacity(request, &crate::catalogue_limits)
     }
 
     fn asked(instance_type: &str, mode: &str) -> v1::CapacityRequest {

@@ -19,11 +19,11 @@ type Decoded<T> = Result<T, Refusal>;
 
 /// A function that looks up the network limits of an instance type, and returns `None` if the type
 /// is unknown.
-pub type Known<'a> = &'a dyn Fn(&InstanceType) -> Option<InstanceLimits>;
+pub type LimitsLookup<'a> = &'a dyn Fn(&InstanceType) -> Option<InstanceLimits>;
 
 /// Looks up an instance type's limits in the built-in catalogue, which needs no access to the
 /// cloud.
-pub fn in_catalogue(instance_type: &InstanceType) -> Option<InstanceLimits> {
+pub fn catalogue_limits(instance_type: &InstanceType) -> Option<InstanceLimits> {
     catalogue::find(instance_type.as_str())
 }
 
@@ -41,15 +41,14 @@ pub fn node_mode(field: &'static str, text: &str) -> Decoded<NodeMode> {
 
 /// Looks up the limits of an instance type with `known`. Fails if the name is empty or unknown. For
 /// an unknown name, the error suggests similar names.
-pub fn limits(instance_type: &InstanceType, known: Known<'_>) -> Decoded<InstanceLimits> {
+pub fn limits(instance_type: &InstanceType, known: LimitsLookup<'_>) -> Decoded<InstanceLimits> {
     match instance_type.as_str() {
         "" => Err(invalid(
             "instance_type",
             "required, for example ecs.g7.large",
         )),
-        name => {
-            known(instance_type).ok_or_else(|| invalid("instance_type", catalogue::unknown(name)))
-        }
+        name => known(instance_type)
+            .ok_or_else(|| invalid("instance_type", catalogue::describe_unknown(name))),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Decodes an address plan from an API request, and checks it for conflicts and other mistakes.
 
 use crate::capacity::stack;
-use crate::{Decoded, Known, invalid, name, node_mode};
+use crate::{Decoded, LimitsLookup, invalid, name, node_mode};
 use berth_domain::address::parse;
 use berth_domain::capacity::{NodeMode, Thresholds};
 use berth_domain::id::{InstanceType, NodePoolName, VSwitchName, Zone};
@@ -32,12 +32,12 @@ pub fn instance_types(request: &v1::ValidatePlanRequest) -> Decoded<BTreeSet<Ins
 /// one of those problems, and does not fail the request.
 pub fn validate(
     request: &v1::ValidatePlanRequest,
-    known: Known<'_>,
+    known: LimitsLookup<'_>,
 ) -> Decoded<v1::ValidatePlanResponse> {
     let mut plan = plan(request)?;
     let named = plan.pools.iter().flat_map(|pool| &pool.instance_types);
     plan.limits = named
-        .filter_map(|one| Some((one.clone(), known(one)?)))
+        .filter_map(|instance_type| Some((instance_type.clone(), known(instance_type)?)))
         .collect();
     let findings = plan.findings();
     Ok(v1::ValidatePlanResponse {
@@ -65,13 +65,15 @@ fn plan(request: &v1::ValidatePlanRequest) -> Decoded<Plan> {
     Ok(Plan {
         stack: stack(request.dual_stack),
         kubernetes: version(&request.kubernetes_version)?,
-        node_vswitches: each(&request.node_vswitches, |one| {
-            vswitch("node_vswitches", one)
+        node_vswitches: decode_each(&request.node_vswitches, |planned| {
+            vswitch("node_vswitches", planned)
         })?,
-        pod_vswitches: each(&request.pod_vswitches, |one| vswitch("pod_vswitches", one))?,
+        pod_vswitches: decode_each(&request.pod_vswitches, |planned| {
+            vswitch("pod_vswitches", planned)
+        })?,
         service_ipv4: cidr("service_ipv4_cidr", &request.service_ipv4_cidr)?,
         service_ipv6: cidr("service_ipv6_cidr", &request.service_ipv6_cidr)?,
-        pools: each(&request.pools, pool)?,
+        pools: decode_each(&request.pools, pool)?,
         thresholds: Thresholds::default(),
         limits: BTreeMap::new(),
     })
@@ -89,7 +91,7 @@ fn at_most<T>(field: &'static str, list: &[T], most: usize) -> Decoded<()> {
 }
 
 /// Decodes every entry of `list`, and stops at the first error.
-fn each<W, T>(list: &[W], decode: impl FnMut(&W) -> Decoded<T>) -> Decoded<Vec<T>> {
+fn decode_each<W, T>(list: &[W], decode: impl FnMut(&W) -> Decoded<T>) -> Decoded<Vec<T>> {
     list.iter().map(decode).collect()
 }
 
@@ -104,12 +106,12 @@ fn version(text: &str) -> Decoded<Option<KubernetesVersion>> {
     }
 }
 
-fn vswitch(field: &'static str, said: &v1::PlannedVSwitch) -> Decoded<PlannedVSwitch> {
+fn vswitch(field: &'static str, planned: &v1::PlannedVSwitch) -> Decoded<PlannedVSwitch> {
     Ok(PlannedVSwitch {
-        name: name(field, &said.name, VSwitchName::new)?,
-        zone: name(field, &said.zone, Zone::new)?,
-        ipv4: cidr(field, &said.ipv4_cidr)?,
-        ipv6: cidr(field, &said.ipv6_cidr)?,
+        name: name(field, &planned.name, VSwitchName::new)?,
+        zone: name(field, &planned.zone, Zone::new)?,
+        ipv4: cidr(field, &planned.ipv4_cidr)?,
+        ipv6: cidr(field, &planned.ipv6_cidr)?,
     })
 }
 
@@ -124,22 +126,22 @@ fn cidr(field: &'static str, text: &str) -> Decoded<Option<IpNet>> {
     }
 }
 
-fn pool(said: &v1::PlannedNodePool) -> Decoded<NodePool> {
+fn pool(planned: &v1::PlannedNodePool) -> Decoded<NodePool> {
     let types = "pools.instance_types";
-    at_most(types, &said.instance_types, POOL_TYPES_MAX)?;
-    let one_type = |text: &String| match text.as_str() {
+    at_most(types, &planned.instance_types, POOL_TYPES_MAX)?;
+    let parse_type = |text: &String| match text.as_str() {
         "" => Err(invalid(types, "an instance type must not be empty")),
         text => name(types, text, InstanceType::new),
     };
     Ok(NodePool {
-        name: name("pools.name", &said.name, NodePoolName::new)?,
-        mode: match said.mode.as_str() {
+        name: name("pools.name", &planned.name, NodePoolName::new)?,
+        mode: match planned.mode.as_str() {
             "" => NodeMode::default(),
             text => node_mode("pools.mode", text)?,
         },
-        rdma: said.rdma,
-        acceleration: said.acceleration,
-        instance_types: each(&said.instance_types, one_type)?,
+        rdma: planned.rdma,
+        acceleration: planned.acceleration,
+        instance_types: decode_each(&planned.instance_types, parse_type)?,
     })
 }
 

@@ -42,7 +42,7 @@ impl Cluster {
 
     pub fn policies(&self, namespace: &str) -> impl Iterator<Item = &Policy> {
         let namespace = self.namespaces.get(namespace).into_iter();
-        namespace.flat_map(|one| one.policies.values())
+        namespace.flat_map(|entry| entry.policies.values())
     }
 
     pub fn restricts(&self, namespace: &str, direction: Direction) -> bool {
@@ -57,8 +57,12 @@ impl Cluster {
     /// Returns the addresses of all of the pod's interfaces.
     pub fn addresses(&self, pod: &Pod) -> Vec<IpAddr> {
         let namespace = self.namespaces.get(&pod.namespace);
-        let named = namespace.and_then(|one| one.addresses.get(&pod.name));
-        let is_own = |address: &IpAddr| self.bindings.get(address).is_some_and(|one| pod.owns(one));
+        let named = namespace.and_then(|entry| entry.addresses.get(&pod.name));
+        let is_own = |address: &IpAddr| {
+            self.bindings
+                .get(address)
+                .is_some_and(|binding| pod.owns(binding))
+        };
         named
             .into_iter()
             .flatten()

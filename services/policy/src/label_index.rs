@@ -57,7 +57,7 @@ impl LabelIndex {
 fn insert(by_value: &mut ByValue, key: &str, pod: &Arc<Pod>) {
     if let Some(value) = pod.labels.get(key) {
         let list = by_value.entry(value.clone()).or_default();
-        let at = list.partition_point(|one| one.name < pod.name);
+        let at = list.partition_point(|listed| listed.name < pod.name);
         list.insert(at, Arc::clone(pod));
     }
 }
@@ -65,7 +65,7 @@ fn insert(by_value: &mut ByValue, key: &str, pod: &Arc<Pod>) {
 fn remove(by_value: &mut ByValue, key: &str, pod: &Pod) {
     if let Some(value) = pod.labels.get(key)
         && let Some(list) = by_value.get_mut(value)
-        && let Ok(at) = list.binary_search_by(|one| one.name.cmp(&pod.name))
+        && let Ok(at) = list.binary_search_by(|listed| listed.name.cmp(&pod.name))
     {
         list.remove(at);
         if list.is_empty() {

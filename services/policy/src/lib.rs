@@ -26,6 +26,6 @@ pub use node::{Member, NodeState, PeerSet};
 pub use pod::{Binding, Labels, Pod, PodKey};
 pub use pod_policy::{PodPolicy, RuleGroup, RuleGroupId, Rules, decode_pods, encode_pods};
 pub use policy::{Direction, ENTRIES_MAX, Policy};
-pub use rules::truncated;
+pub use rules::policies_over_limit;
 pub use trace::{Connection, Endpoint, Owner};
 pub use watcher::WatcherId;

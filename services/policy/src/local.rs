@@ -31,7 +31,7 @@ pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodPolicy {
     let [ingress, egress] = Direction::ALL.map(|direction| match &found {
         Some(found) => Selection::new(&policies, found, direction).compile(SetKey::usual_id),
         None => {
-            let is_restricted = policies.iter().any(|one| one.restricts(direction));
+            let is_restricted = policies.iter().any(|policy| policy.restricts(direction));
             is_restricted.then(Default::default)
         }
     });
@@ -39,6 +39,8 @@ pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodPolicy {
         pod: pod.clone(),
         ingress,
         egress,
-        unconfined: found.map(|one| one.unconfined).unwrap_or_default(),
+        unconfined: found
+            .map(|found_pod| found_pod.unconfined)
+            .unwrap_or_default(),
     }
 }

@@ -52,9 +52,9 @@ impl Model {
     /// Sets a namespace's labels. `None` means that the namespace is deleted or unknown.
     pub fn set_namespace(&mut self, name: &str, labels: Option<Labels>) {
         if self.cluster.labels(name) != labels.as_ref() {
-            let before = self
-                .cluster
-                .edit(name, |one| std::mem::replace(&mut one.labels, labels));
+            let before = self.cluster.edit(name, |namespace| {
+                std::mem::replace(&mut namespace.labels, labels)
+            });
             self.sets
                 .namespace_changed(&self.cluster, name, before.as_ref());
             self.note_removals(None);
@@ -90,10 +90,10 @@ impl Model {
         pods: Vec<Pod>,
         policies: Vec<Policy>,
     ) {
-        let listed_pods: HashSet<_> = pods.iter().map(|one| (&one.namespace, &one.name)).collect();
+        let listed_pods: HashSet<_> = pods.iter().map(|pod| (&pod.namespace, &pod.name)).collect();
         let listed_policies: HashSet<_> = policies
             .iter()
-            .map(|one| (&one.namespace, &one.name))
+            .map(|policy| (&policy.namespace, &policy.name))
             .collect();
         let (mut gone_pods, mut gone_policies) = (Vec::new(), Vec::new());
         for (namespace, known) in &self.cluster.namespaces {
@@ -184,7 +184,7 @@ impl Model {
             .cluster
             .namespaces
             .get(&key.0)
-            .and_then(|one| one.addresses.get(&key.1));
+            .and_then(|namespace| namespace.addresses.get(&key.1));
         let gone = Vec::from_iter(
             bound
                 .into_iter()
@@ -199,10 +199,11 @@ impl Model {
     /// Replaces all addresses that the ledger has bound with `bindings`.
     pub fn replace_bindings(&mut self, bindings: HashMap<IpAddr, Binding>) {
         let known = self.cluster.bindings.iter();
-        let gone = known
-            .filter(|(address, one)| one.generation != FOREIGN && !bindings.contains_key(address));
+        let gone = known.filter(|(address, binding)| {
+            binding.generation != FOREIGN && !bindings.contains_key(address)
+        });
         let gone: Vec<_> = gone
-            .map(|(address, one)| (*address, one.generation))
+            .map(|(address, binding)| (*address, binding.generation))
             .collect();
         gone.into_iter()
             .for_each(|(address, generation)| self.unbind(address, generation));
@@ -220,7 +221,7 @@ impl Model {
             return;
         }
         for pod in before.as_deref().into_iter().chain(&pod) {
-            self.alert(&pod.node, |watcher| {
+            self.mark_urgent(&pod.node, |watcher| {
                 drop(watcher.stale.replace(key.clone()))
             });
         }
@@ -229,28 +230,28 @@ impl Model {
     }
 
     fn change_pod(&mut self, key: &PodKey, change: impl FnOnce(&mut Cluster)) {
-        let look = |cluster: &Cluster| {
+        let pod_state = |cluster: &Cluster| {
             let pod = cluster.pod(&key.0, &key.1)?;
             Some((Arc::clone(pod), cluster.addresses(pod)))
         };
-        let before = look(&self.cluster);
+        let before = pod_state(&self.cluster);
         change(&mut self.cluster);
         self.sets
-            .pod_changed(&self.cluster, &key.0, [before, look(&self.cluster)]);
+            .pod_changed(&self.cluster, &key.0, [before, pod_state(&self.cluster)]);
     }
 
     fn replace_policy(&mut self, namespace: &str, name: &str, policy: Option<Policy>) {
         let known = self.cluster.namespaces.get(namespace);
-        if known.and_then(|one| one.policies.get(name)) == policy.as_ref() {
+        if known.and_then(|entry| entry.policies.get(name)) == policy.as_ref() {
             return;
         }
         let selectors = self.edits.entry(namespace.to_owned()).or_default();
-        selectors.extend(policy.as_ref().map(|one| one.pods.clone()));
-        let before = self.cluster.edit(namespace, |one| match policy {
-            Some(policy) => one.policies.insert(name.to_owned(), policy),
-            None => one.policies.remove(name),
+        selectors.extend(policy.as_ref().map(|new_policy| new_policy.pods.clone()));
+        let before = self.cluster.edit(namespace, |entry| match policy {
+            Some(policy) => entry.policies.insert(name.to_owned(), policy),
+            None => entry.policies.remove(name),
         });
-        selectors.extend(before.map(|one| one.pods));
+        selectors.extend(before.map(|old_policy| old_policy.pods));
         for (direction, restricted) in Direction::ALL.into_iter().zip(&mut self.restricted) {
             let is_changed = match self.cluster.restricts(namespace, direction) {
                 true => restricted.insert(namespace.to_owned()),
@@ -290,7 +291,7 @@ impl Model {
     /// get no rules.
     pub fn set_exempt(&mut self, id: WatcherId, is_exempt: bool) {
         let watcher = self.watchers.get_mut(&id);
-        if let Some(watcher) = watcher.filter(|one| one.is_exempt != is_exempt) {
+        if let Some(watcher) = watcher.filter(|watcher| watcher.is_exempt != is_exempt) {
             watcher.is_exempt = is_exempt;
             watcher
                 .stale
@@ -302,7 +303,7 @@ impl Model {
     /// Makes a node receive an update even if none of its rules have changed. Call this when a CNI
     /// ADD on that node is waiting for the node's policy state to reach a new ledger revision.
     pub fn announce_revision(&mut self, node: &str) {
-        self.alert(node, |watcher| watcher.awaits_revision = true);
+        self.mark_urgent(node, |watcher| watcher.awaits_revision = true);
     }
 
     /// Returns the watchers that need an update right away, because something on their node has
@@ -371,7 +372,7 @@ impl Model {
         self.sets.len()
     }
 
-    fn alert(&mut self, node: &str, note: impl Fn(&mut Watcher)) {
+    fn mark_urgent(&mut self, node: &str, note: impl Fn(&mut Watcher)) {
         for id in self.by_node.get(node).into_iter().flatten() {
             self.watchers.entry(*id).and_modify(&note);
             self.urgent.insert(*id);

@@ -98,11 +98,11 @@ impl NodeState {
 
     /// Returns this state's revision and all addresses in its peer sets. The node sends these to
     /// the leader, which replies with the addresses that the node must stop allowing.
-    pub fn held(&self) -> HeldPeers {
+    pub fn held_peers(&self) -> HeldPeers {
         let members = self.sets.values().flat_map(|set| &set.members);
         HeldPeers {
             revision: self.revision,
-            addresses: Some(peer_addresses::encode(members.map(|one| one.address))),
+            addresses: Some(peer_addresses::encode(members.map(|member| member.address))),
         }
     }
 
@@ -123,7 +123,7 @@ impl NodeState {
         let ingress = self.settings.ingress_namespaces.iter();
         ingress
             .chain(&self.settings.egress_namespaces)
-            .any(|one| one == namespace)
+            .any(|restricted| restricted == namespace)
     }
 
     /// Returns true if this state can replace the rules that the node computed itself for a pod
@@ -171,7 +171,7 @@ impl NodeState {
     }
 
     /// Returns true if both states are equal apart from their revision.
-    pub fn has_rules_of(&self, other: &Self) -> bool {
+    pub fn has_same_rules_as(&self, other: &Self) -> bool {
         (&self.settings, &self.pods, &self.sets) == (&other.settings, &other.pods, &other.sets)
     }
 

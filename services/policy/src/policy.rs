@@ -89,7 +89,7 @@ impl Policy {
     /// Converts a NetworkPolicy as reported from Kubernetes. This never fails: invalid parts allow
     /// no traffic, and are listed in `problems`.
     pub fn new(fact: &NetworkPolicyFact) -> Self {
-        let (pods, unclear) = Selector::lenient(fact.pods.as_ref());
+        let (pods, unclear) = Selector::new_lenient(fact.pods.as_ref());
         let mut policy = Self {
             namespace: fact.namespace.clone(),
             name: fact.name.clone(),
@@ -152,7 +152,7 @@ impl Policy {
             let mut ports_of_blocks = Vec::new();
             for (peer, ports) in peers
                 .iter()
-                .flat_map(|peer| ports.iter().map(move |one| (peer, one)))
+                .flat_map(|peer| ports.iter().map(move |port_group| (peer, port_group)))
             {
                 let clause = Clause::new(number, direction, peer, ports);
                 let entries = self.entries(direction) + clause.entries(&mut ports_of_blocks);
@@ -249,8 +249,8 @@ fn peers(namespace: &str, listed: &[PolicyPeer], problems: &mut Vec<String>) -> 
     }
     let mut peers = Vec::new();
     let mut prefixes_left = ENTRIES_MAX;
-    for one in listed {
-        match peer(namespace, one, prefixes_left) {
+    for entry in listed {
+        match peer(namespace, entry, prefixes_left) {
             Ok(Peer::Blocks(blocks)) if blocks.prefixes().is_empty() => {}
             Ok(Peer::Blocks(blocks)) => {
                 prefixes_left -= blocks.prefixes().len();
@@ -294,8 +294,8 @@ fn ports(listed: &[PolicyPort], problems: &mut Vec<String>) -> Vec<Ports> {
         return vec![Ports::All];
     }
     let (mut ports, mut ranges) = (Vec::new(), Vec::new());
-    for one in listed {
-        match port(one) {
+    for entry in listed {
+        match port(entry) {
             Ok(Ports::Ranges(range)) => ranges.extend_from_slice(&range),
             Ok(named) => ports.push(named),
             Err(why) => problems.push(why),

@@ -49,7 +49,9 @@ impl<'a> Selection<'a> {
         direction: Direction,
     ) -> Self {
         let policies = policies.into_iter();
-        let mut policies: Vec<_> = policies.filter(|one| one.selects(pod, direction)).collect();
+        let mut policies: Vec<_> = policies
+            .filter(|policy| policy.selects(pod, direction))
+            .collect();
         policies.sort_by_key(|policy| &policy.name);
         Self {
             pod,
@@ -60,7 +62,7 @@ impl<'a> Selection<'a> {
 
     /// Returns the policies whose rules fit within the pod's limit on entries. The remaining
     /// policies still isolate the pod, but allow no traffic.
-    fn fitting(&self) -> &[&'a Policy] {
+    fn within_limit(&self) -> &[&'a Policy] {
         let mut entries = 0;
         let fits = |policy: &&&Policy| {
             entries += policy.entries(self.direction);
@@ -71,7 +73,7 @@ impl<'a> Selection<'a> {
 
     pub fn clauses(&self) -> impl Iterator<Item = (&'a Policy, &'a Clause)> {
         let direction = self.direction;
-        self.fitting().iter().flat_map(move |&policy| {
+        self.within_limit().iter().flat_map(move |&policy| {
             let clauses = policy.clauses(direction).iter();
             clauses.map(move |clause| (policy, clause))
         })
@@ -86,7 +88,7 @@ impl<'a> Selection<'a> {
             return Some(vec![PeerRule::default()].into());
         }
         let (long, short): (Vec<&Policy>, Vec<_>) = self
-            .fitting()
+            .within_limit()
             .iter()
             .partition(|policy| policy.entries(self.direction) >= LONG_ENTRIES);
         let clauses = short
@@ -173,13 +175,13 @@ impl<'a> Selection<'a> {
 /// Returns the policies whose rules are ignored for this pod because of the [`ENTRIES_MAX`] limit.
 /// Policies are counted in order of name, so these are the ones that come after the limit is used
 /// up.
-pub fn truncated<'a>(
+pub fn policies_over_limit<'a>(
     policies: &'a [Policy],
     pod: &'a Pod,
     direction: Direction,
 ) -> Vec<&'a Policy> {
     let selection = Selection::new(policies, pod, direction);
-    selection.policies[selection.fitting().len()..].to_vec()
+    selection.policies[selection.within_limit().len()..].to_vec()
 }
 
 /// Sorts port ranges, and merges those that overlap or are adjacent.

@@ -26,9 +26,9 @@ struct Requirement {
 impl Selector {
     /// Converts a selector, skipping invalid requirements. Also returns the error for the first
     /// invalid requirement, if there is one.
-    pub fn lenient(selector: Option<&PolicySelector>) -> (Self, Option<String>) {
+    pub fn new_lenient(selector: Option<&PolicySelector>) -> (Self, Option<String>) {
         let (mut requirements, mut problem) = (BTreeSet::new(), None);
-        for requirement in selector.iter().flat_map(|one| &one.requirements) {
+        for requirement in selector.iter().flat_map(|selector| &selector.requirements) {
             match Requirement::new(requirement) {
                 Ok(requirement) => drop(requirements.insert(requirement)),
                 Err(why) => problem = problem.or(Some(why)),
@@ -38,13 +38,15 @@ impl Selector {
     }
 
     pub fn new(selector: Option<&PolicySelector>) -> Result<Self, String> {
-        let (selector, problem) = Self::lenient(selector);
+        let (selector, problem) = Self::new_lenient(selector);
         problem.map_or(Ok(selector), Err)
     }
 
     pub fn matches(&self, labels: &Labels) -> bool {
         let value = |key| labels.get(key).map(String::as_str);
-        self.0.iter().all(|one| one.holds(value(&one.key)))
+        self.0
+            .iter()
+            .all(|requirement| requirement.holds(value(&requirement.key)))
     }
 
     /// Looks for a requirement of the form "the label has one of these values", and returns its key
@@ -54,7 +56,7 @@ impl Selector {
         let found = self
             .0
             .iter()
-            .find(|one| !one.is_negated && !one.values.is_empty())?;
+            .find(|requirement| !requirement.is_negated && !requirement.values.is_empty())?;
         Some((&found.key, &found.values))
     }
 
@@ -63,9 +65,9 @@ impl Selector {
     /// If `labels` is `None`, only the namespace's name is known. A requirement on any other label
     /// then counts as not met, even if its operator is `NotIn`.
     pub fn matches_namespace(&self, name: &str, labels: Option<&Labels>) -> bool {
-        self.0.iter().all(|one| match labels {
-            _ if one.key == NAMESPACE_NAME => one.holds(Some(name)),
-            Some(labels) => one.holds(labels.get(&one.key).map(String::as_str)),
+        self.0.iter().all(|requirement| match labels {
+            _ if requirement.key == NAMESPACE_NAME => requirement.holds(Some(name)),
+            Some(labels) => requirement.holds(labels.get(&requirement.key).map(String::as_str)),
             None => false,
         })
     }
@@ -111,9 +113,9 @@ impl Requirement {
 }
 
 /// Formats labels for a message, as in "labels app=web,tier=front".
-pub struct Shown<'a>(pub &'a Labels);
+pub struct DisplayLabels<'a>(pub &'a Labels);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for DisplayLabels<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.0.is_empty() {
             return formatter.write_str("no labels");

@@ -44,7 +44,7 @@ pub enum Scope {
 pub struct SetKey(u64, Arc<SetDefinition>);
 
 /// A pod together with the addresses that it has at one point in time.
-pub type Addressed = (Arc<Pod>, Vec<IpAddr>);
+pub type PodWithAddresses = (Arc<Pod>, Vec<IpAddr>);
 
 #[derive(Debug, Default)]
 pub struct Sets {
@@ -108,10 +108,10 @@ impl SetDefinition {
             None => vec![0],
         };
         let mut addresses = addresses();
-        addresses.retain(|one| {
+        addresses.retain(|address| {
             self.within
                 .as_ref()
-                .is_none_or(|blocks| blocks.contains(*one))
+                .is_none_or(|blocks| blocks.contains(*address))
         });
         let members = |address| ports.iter().map(move |&port| Member { address, port });
         addresses.into_iter().flat_map(members).collect()
@@ -119,14 +119,15 @@ impl SetDefinition {
 
     fn members_in(&self, cluster: &Cluster, namespace: &str) -> Vec<Member> {
         let pods = cluster.namespaces.get(namespace).into_iter();
-        let pods = pods.flat_map(|one| one.by_label.candidates(&one.pods, &self.pods));
+        let pods = pods.flat_map(|entry| entry.by_label.candidates(&entry.pods, &self.pods));
         pods.flat_map(|pod| self.members(&pod, || cluster.addresses(&pod)))
             .collect()
     }
 
     fn scan(&self, cluster: &Cluster) -> Vec<Member> {
         let namespaces = cluster.namespaces.iter();
-        let covered = namespaces.filter(|(name, one)| self.covers(name, one.labels.as_ref()));
+        let covered =
+            namespaces.filter(|(name, namespace)| self.covers(name, namespace.labels.as_ref()));
         covered
             .flat_map(|(name, _)| self.members_in(cluster, name))
             .collect()
@@ -223,7 +224,7 @@ impl Sets {
         &mut self,
         cluster: &Cluster,
         namespace: &str,
-        states: [Option<Addressed>; 2],
+        states: [Option<PodWithAddresses>; 2],
     ) {
         if states
             .iter()

@@ -8,7 +8,7 @@ use berth_proto::v1::{IpProtocol, TraceStep};
 use crate::pod::{Labels, Pod};
 use crate::policy::{Clause, Direction, Peer, Policy, Range};
 use crate::rules::Selection;
-use crate::selector::Shown;
+use crate::selector::DisplayLabels;
 
 /// One end of a connection. It is displayed as "shop/web-0 (10.88.0.5)".
 #[derive(Clone, Debug, PartialEq)]
@@ -86,7 +86,7 @@ impl Connection<'_> {
                     own.owner
                 ),
             ),
-            _ => self.judge(&selection, pod, peer, direction),
+            _ => self.check_rules(&selection, pod, peer, direction),
         };
         TraceStep {
             policies: selection.policies.iter().map(ToString::to_string).collect(),
@@ -103,7 +103,7 @@ impl Connection<'_> {
         format!("{protocol}/{}", self.port)
     }
 
-    fn judge(
+    fn check_rules(
         &self,
         selection: &Selection,
         pod: &Pod,
@@ -121,7 +121,7 @@ impl Connection<'_> {
                 .filter(|(_, clause)| peer.matches(&clause.peer))
         };
         if let Some((policy, Clause { rule, .. })) =
-            for_peer().find(|(_, one)| self.has_port(one, pod, peer))
+            for_peer().find(|(_, clause)| self.has_port(clause, pod, peer))
         {
             let reason =
                 format!("{policy} allows {port} {towards} {peer} by its {direction} rule {rule}.");
@@ -170,15 +170,16 @@ impl Endpoint {
     fn matches(&self, peer: &Peer) -> bool {
         match (peer, &self.owner) {
             (Peer::Any, _) => true,
-            (Peer::Blocks(blocks), _) => self.address.is_some_and(|one| blocks.contains(one)),
+            (Peer::Blocks(blocks), _) => {
+                self.address.is_some_and(|address| blocks.contains(address))
+            }
             (Peer::Set(key), Owner::Pod(pod, labels)) => {
                 let set = key.definition();
                 set.covers(&pod.namespace, labels.as_ref())
                     && set.pods.matches(&pod.labels)
-                    && set
-                        .within
-                        .as_ref()
-                        .is_none_or(|blocks| self.address.is_some_and(|one| blocks.contains(one)))
+                    && set.within.as_ref().is_none_or(|blocks| {
+                        self.address.is_some_and(|address| blocks.contains(address))
+                    })
             }
             (Peer::Set(_), _) => false,
         }
@@ -189,7 +190,7 @@ impl Endpoint {
         match &self.owner {
             Owner::Pod(pod, _) => format!(
                 "pods with {} in namespace {}",
-                Shown(&pod.labels),
+                DisplayLabels(&pod.labels),
                 pod.namespace
             ),
             _ => "an ipBlock with that address".into(),
@@ -205,7 +206,7 @@ fn unknown_pod(
 ) -> TraceStep {
     match policies
         .iter()
-        .any(|one| one.namespace == namespace && one.restricts(direction))
+        .any(|policy| policy.namespace == namespace && policy.restricts(direction))
     {
         true => step(
             false,

@@ -95,7 +95,9 @@ impl Watcher {
         for key in cluster.pods_on(&self.node) {
             if let Some(selectors) = edits.get(&key.0)
                 && let Some(pod) = cluster.pod(&key.0, &key.1)
-                && selectors.iter().any(|one| one.matches(&pod.labels))
+                && selectors
+                    .iter()
+                    .any(|selector| selector.matches(&pod.labels))
             {
                 self.stale.insert(key.clone());
             }

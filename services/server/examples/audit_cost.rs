@@ -37,7 +37,7 @@ fn processor_time() -> Duration {
 
 /// Simulates one second, in which some of the nodes report and the audit runs once. Returns the
 /// number of commands that the audit wrote.
-fn second(world: &mut World, second: u32) -> usize {
+fn simulate_second(world: &mut World, second: u32) -> usize {
     for number in (second % RENEW_EVERY_S..NODES).step_by(RENEW_EVERY_S as usize) {
         let sightings = (number..PODS)
             .step_by(NODES as usize)
@@ -59,10 +59,12 @@ fn main() {
             Some(status(at % NODES + 1, address(at))),
         )
     });
-    let mut written: usize = (0..RENEW_EVERY_S).map(|at| second(&mut world, at)).sum();
+    let mut written: usize = (0..RENEW_EVERY_S)
+        .map(|at| simulate_second(&mut world, at))
+        .sum();
     let loaded = processor_time();
     written += (0..MEASURED_S)
-        .map(|at| second(&mut world, at))
+        .map(|at| simulate_second(&mut world, at))
         .sum::<usize>();
     let percent = (processor_time() - loaded).as_secs_f64() * 100.0 / f64::from(MEASURED_S);
     println!(

@@ -188,7 +188,10 @@ impl Config {
             options::SNAPSHOT_EVERY_ENTRIES,
         )?;
         let name = start::name(&options, flags)?;
-        let listed = options.members.iter().find(|one| one.name == name.as_str());
+        let listed = options
+            .members
+            .iter()
+            .find(|member| member.name == name.as_str());
         let listeners =
             listeners::listeners(&options, listed, client_tls.is_some(), peer_tls.is_some())?;
         Ok(Self {
@@ -233,9 +236,9 @@ impl Config {
 
 impl Config {
     /// Returns the given options, with the effective values filled in for those that are not set.
-    fn fill(self, said: Options) -> Options {
+    fn fill(self, given: Options) -> Options {
         let listeners = &self.listeners;
-        let holding = Options {
+        let effective = Options {
             name: Some(self.name.to_string()),
             data_dir: Some(self.data_directory),
             listen_client: Some(listeners.client),
@@ -253,7 +256,7 @@ impl Config {
             backup_interval_s: self.backups.as_ref().map(|backups| backups.interval_s),
             backup_keep: self.backups.as_ref().map(|backups| backups.keep),
             hold_cluster_version: self.hold.at.map(|at| at.0),
-            cluster_version_hold_off_s: Some(self.hold.off.as_secs()),
+            cluster_version_hold_off_s: Some(self.hold.delay.as_secs()),
             cluster_version_waits_for_agents: Some(self.hold.waits_for_agents),
             session_ttl_s: Some(self.session_times.ttl_ms / 1_000),
             facts_stale_after_s: Some(self.facts_stale_after_ms / 1_000),
@@ -264,16 +267,16 @@ impl Config {
             log_filter: Some(self.log_filter),
             ..Options::default()
         };
-        said.over(holding)
+        given.merged_over(effective)
     }
 }
 
 /// Returns the history's retention limits from the options. A value of 0 means no limit.
 fn retention(options: &Options) -> Retention {
-    let limit = |said: Option<u64>, by_default| match said {
+    let limit = |given: Option<u64>, by_default| match given {
         None => by_default,
         Some(0) => None,
-        Some(said) => Some(said),
+        Some(given) => Some(given),
     };
     let default = Retention::default();
     let days = limit(
@@ -289,8 +292,8 @@ fn retention(options: &Options) -> Retention {
 
 /// Returns the configured cloud provider and region. A region without a provider is an error.
 fn cloud(options: &Options) -> Result<Option<(CloudName, Option<RegionId>)>, Error> {
-    let said = options.region.as_deref().filter(|text| !text.is_empty());
-    match (options.cloud, said) {
+    let given = options.region.as_deref().filter(|text| !text.is_empty());
+    match (options.cloud, given) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(refuse(
             "region",
@@ -344,13 +347,13 @@ fn orphan_after_ms(options: &Options) -> Result<Option<u64>, Error> {
     let least_s = ORPHAN_AFTER_MS / 1_000;
     match options.orphan_after_s.unwrap_or(least_s) {
         0 => Ok(None),
-        said if said < least_s => Err(refuse(
+        given if given < least_s => Err(refuse(
             "orphan_after_s",
             format!(
-                "{said} is too low; use at least {least_s} seconds, or 0 to never delete orphaned ENIs"
+                "{given} is too low; use at least {least_s} seconds, or 0 to never delete orphaned ENIs"
             ),
         )),
-        said => Ok(Some(said.saturating_mul(1_000))),
+        given => Ok(Some(given.saturating_mul(1_000))),
     }
 }
 
@@ -372,15 +375,15 @@ fn session_times(options: &Options) -> Result<Times, Error> {
 }
 
 fn facts_stale_after_ms(options: &Options) -> Result<u64, Error> {
-    let Some(said) = options.facts_stale_after_s else {
+    let Some(given) = options.facts_stale_after_s else {
         return Ok(STALE_AFTER_MS);
     };
-    match FACTS_STALE_AFTER_S.contains(&said) {
-        true => Ok(said * 1_000),
+    match FACTS_STALE_AFTER_S.contains(&given) {
+        true => Ok(given * 1_000),
         false => Err(refuse(
             "facts_stale_after_s",
             format!(
-                "{said} is out of range; it must be from {} to {}",
+                "{given} is out of range; it must be from {} to {}",
                 FACTS_STALE_AFTER_S.start(),
                 FACTS_STALE_AFTER_S.end()
             ),
@@ -395,7 +398,7 @@ fn hold(options: &Options) -> Result<Hold, Error> {
     let off_s = options.cluster_version_hold_off_s;
     let off_s = off_s.unwrap_or(options::CLUSTER_VERSION_HOLD_OFF_S);
     Ok(Hold {
-        off: Duration::from_secs(off_s),
+        delay: Duration::from_secs(off_s),
         waits_for_agents: options.cluster_version_waits_for_agents.unwrap_or(false),
         at: at.transpose()?,
     })
@@ -406,8 +409,8 @@ fn refuse(key: &'static str, reason: impl Into<String>) -> Error {
     Error::Option { key, reason }
 }
 
-fn positive(key: &'static str, said: Option<u64>, default: u64) -> Result<u64, Error> {
-    match said.unwrap_or(default) {
+fn positive(key: &'static str, given: Option<u64>, default: u64) -> Result<u64, Error> {
+    match given.unwrap_or(default) {
         0 => Err(refuse(key, "must be at least 1")),
         number => Ok(number),
     }

@@ -33,7 +33,7 @@ fn main() -> ExitCode {
 }
 
 fn print(flags: &Flags) -> Result<(), Box<dyn Error>> {
-    output::print(&flags.holding()?.to_toml())?;
+    output::print(&flags.effective_options()?.to_toml())?;
     Ok(())
 }
 

@@ -28,7 +28,7 @@ use berth_domain::id::Endpoint;
 use berth_listener::{Listener, Port};
 use berth_telemetry as telemetry;
 use berthd_api::peer::Dialer;
-use bootstrap::{Advertised, Begun, begin};
+use bootstrap::{Advertised, OpenedDirectory, begin};
 use disk::LocalDisk;
 use running::Running;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -170,7 +170,7 @@ fn system(what: &'static str, source: io::Error) -> Error {
 }
 
 /// The server's three listeners (for clients, replicas and metrics), bound to their addresses.
-pub(crate) struct Bound {
+pub(crate) struct BoundListeners {
     client: Listener,
     peer: Listener,
     metrics: Listener,
@@ -179,10 +179,10 @@ pub(crate) struct Bound {
 
 async fn serve(config: &Config) -> Result<(), Error> {
     let mut signals = Signals::catch().map_err(|source| system("signal handler", source))?;
-    let bound = Bound::new(config).await?;
+    let bound = BoundListeners::new(config).await?;
     let client_certificates = read(config.client_tls.as_ref())?;
     let peer_certificates = read(config.peer_tls.as_ref())?;
-    keep_new([&client_certificates, &peer_certificates], config)?;
+    watch_certificates([&client_certificates, &peer_certificates], config)?;
     let dialer = Dialer {
         certificates: peer_certificates,
         hosts: HostsFile::open(config.hosts_file.as_deref()).map_err(Error::Hosts)?,
@@ -211,7 +211,7 @@ async fn serve(config: &Config) -> Result<(), Error> {
         disk.mark_removed();
     }
     disk.set_state(state, berth_client::chain(&error));
-    let bound = Bound::new(config).await?;
+    let bound = BoundListeners::new(config).await?;
     tokio::select! {
         ended = standby.serve(&bound) => ended,
         () = sleep(RESTART_AFTER), if !error.is_removal() => Err(error),
@@ -224,8 +224,8 @@ async fn serve(config: &Config) -> Result<(), Error> {
 /// or the operator's order to rebuild the cluster.
 async fn run_replica(
     config: &Config,
-    bound: Bound,
-    begun: Begun,
+    bound: BoundListeners,
+    begun: OpenedDirectory,
     dialer: Dialer,
     standby: &Standby<'_>,
     signals: &mut Signals,
@@ -250,19 +250,19 @@ async fn run_replica(
         "http"
     };
     standby.disk.set_state(State::Running, String::new());
-    running.look_after(standby.disk, config);
+    running.spawn_disk_maintenance(standby.disk, config);
     running.open(bound, client_certificates, standby.disk.clone());
     info!(%client, %peer, %metrics, %member, cluster, tls, version = env!("CARGO_PKG_VERSION"), "listening");
     info!("the console is at {scheme}://{metrics}/");
     let served = async {
-        if !running.until_known(signals).await? {
+        if !running.wait_until_ready(signals).await? {
             return Ok(());
         }
         // Tools wait for this log line and parse its fields, so keep it stable.
         info!(%client, %peer, %metrics, %member, cluster, tls, "ready");
         tokio::select! {
             () = signals.first() => Ok(()),
-            error = running.broken() => Err(error),
+            error = running.wait_for_fault() => Err(error),
         }
     };
     let ended = tokio::select! {
@@ -270,7 +270,7 @@ async fn run_replica(
         () = rebuild::wait_for_order(config) => Ok(()),
     };
     tokio::select! {
-        () = running.down() => {}
+        () = running.shut_down() => {}
         () = signals.second() => {}
     }
     ended
@@ -278,7 +278,7 @@ async fn run_replica(
 
 /// Starts a task that reloads the certificates when their files change, or on SIGHUP. A `--dev`
 /// server without certificates does not catch SIGHUP, so that it exits when its terminal is closed.
-fn keep_new(all: [&Option<Certificates>; 2], config: &Config) -> Result<(), Error> {
+fn watch_certificates(all: [&Option<Certificates>; 2], config: &Config) -> Result<(), Error> {
     let all: Vec<Certificates> = all.into_iter().flatten().cloned().collect();
     if all.is_empty() && matches!(config.start, config::Start::Dev) {
         return Ok(());
@@ -294,7 +294,7 @@ fn read(files: Option<&config::TlsFiles>) -> Result<Option<Certificates>, Error>
 
 // === impl Bound ===
 
-impl Bound {
+impl BoundListeners {
     async fn new(config: &Config) -> Result<Self, Error> {
         let listeners = &config.listeners;
         Ok(Self {

@@ -9,14 +9,14 @@ use rustls::RootCertStore;
 
 /// Whether and where the `OTEL_*` environment variables ask for traces to be exported.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ExportTarget {
     /// Trace export is not configured, or is turned off.
     Nowhere,
     /// Export to this endpoint, or to the default collector address if it is `None`.
     To(Option<String>),
     /// The variables ask for an exporter or protocol that we do not support. The string names the
     /// setting.
-    Otherwise(String),
+    Unsupported(String),
 }
 
 /// Returns the value of an environment variable. An empty value counts as unset, as the
@@ -41,20 +41,22 @@ pub fn is_disabled() -> bool {
 }
 
 /// Determines from the environment variables whether and where to export traces.
-pub fn wish() -> Wish {
+pub fn export_target() -> ExportTarget {
     let chosen = value("OTEL_TRACES_EXPORTER").map(|text| text.to_ascii_lowercase());
     let endpoint = exporter("ENDPOINT");
     match chosen.as_deref() {
-        Some("none") => return Wish::Nowhere,
-        None if endpoint.is_none() => return Wish::Nowhere,
+        Some("none") => return ExportTarget::Nowhere,
+        None if endpoint.is_none() => return ExportTarget::Nowhere,
         None | Some("otlp") => {}
-        Some(other) => return Wish::Otherwise(format!("OTEL_TRACES_EXPORTER is {other:?}")),
+        Some(other) => {
+            return ExportTarget::Unsupported(format!("OTEL_TRACES_EXPORTER is {other:?}"));
+        }
     }
     match exporter("PROTOCOL") {
         Some(protocol) if protocol != "grpc" => {
-            Wish::Otherwise(format!("OTEL_EXPORTER_OTLP_PROTOCOL is {protocol:?}"))
+            ExportTarget::Unsupported(format!("OTEL_EXPORTER_OTLP_PROTOCOL is {protocol:?}"))
         }
-        _ => Wish::To(endpoint),
+        _ => ExportTarget::To(endpoint),
     }
 }
 

@@ -13,7 +13,7 @@ use tracing_subscriber::filter::LevelFilter;
 /// The log level that applies if the filter does not set one.
 const DEFAULT: &str = "info";
 /// The prefix of the names of Berth's own crates.
-const OURS: &str = "berth";
+const BERTH_PREFIX: &str = "berth";
 
 /// The error for a log filter that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
@@ -27,9 +27,11 @@ pub struct FilterError {
 }
 
 /// Builds the log filter from the given text, or else from `RUST_LOG`, or else uses "info".
-pub(crate) fn read(said: Option<&str>) -> Result<EnvFilter, FilterError> {
+pub(crate) fn read(configured: Option<&str>) -> Result<EnvFilter, FilterError> {
     let from_environment = std::env::var("RUST_LOG").ok();
-    let filter = said.or(from_environment.as_deref()).unwrap_or_default();
+    let filter = configured
+        .or(from_environment.as_deref())
+        .unwrap_or_default();
     let clean = clean(filter)?;
     EnvFilter::try_new(released::translate(&clean)).map_err(|_| FilterError {
         filter: filter.to_owned(),
@@ -58,12 +60,12 @@ fn clean(filter: &str) -> Result<String, FilterError> {
         .collect::<Result<_, _>>()?;
     // If no directive covers Berth's own crates, as after a typo in a name, add the default level
     // so that their logs are not lost.
-    let is_said = |part: &Directive| {
+    let covers_berth = |part: &Directive| {
         part.target
             .as_ref()
-            .is_none_or(|name| name.starts_with(OURS))
+            .is_none_or(|name| name.starts_with(BERTH_PREFIX))
     };
-    let default = (!parts.iter().any(is_said)).then(|| DEFAULT.to_owned());
+    let default = (!parts.iter().any(covers_berth)).then(|| DEFAULT.to_owned());
     let parts = parts.iter().map(Directive::text);
     Ok(default
         .into_iter()
@@ -85,7 +87,7 @@ impl Directive {
         let (target, level) = match part.split_once('=') {
             Some((target, level)) => (Some(target.trim()), level.trim()),
             None if LevelFilter::from_str(part).is_ok() => (None, part),
-            None if part.starts_with(OURS) => (Some(part), "trace"),
+            None if part.starts_with(BERTH_PREFIX) => (Some(part), "trace"),
             None => return None,
         };
         // Replace "-" with "_", so that a program's name such as berth-agent matches its log

@@ -14,7 +14,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::environment::{self, Wish};
+use crate::environment::{self, ExportTarget};
 use crate::watched::Watched;
 use crate::{Error, Options, collector};
 
@@ -30,7 +30,7 @@ const BATCH_SPANS: usize = 2_048;
 const SEND_EVERY: Duration = Duration::from_secs(1);
 /// The prefix of the log targets of Berth's own crates. Only spans from those crates are exported.
 /// Exporting the exporter's own HTTP/2 spans would cause an endless loop.
-const OURS: &str = "berth";
+const BERTH_PREFIX: &str = "berth";
 /// The prefix of the service name that the OpenTelemetry library uses if none is configured.
 const UNKNOWN_SERVICE: &str = "unknown_service";
 
@@ -45,7 +45,7 @@ pub(crate) struct Started {
     /// The running exporter, or `None` if spans are not exported.
     pub(crate) exporter: Option<Exporter>,
     /// The reason why spans are not exported although the environment variables ask for it, if any.
-    pub(crate) trouble: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 // === impl Started ===
@@ -54,7 +54,7 @@ impl Started {
     fn with(exporter: Exporter) -> Self {
         Self {
             exporter: Some(exporter),
-            trouble: None,
+            error: None,
         }
     }
 }
@@ -77,23 +77,23 @@ impl Exporter {
                     source,
                 }),
             },
-            None => Ok(Self::wished(options)),
+            None => Ok(Self::from_environment(options)),
         }
     }
 
     /// Starts the exporter that the `OTEL_*` variables describe. An invalid setting disables the
     /// export, but does not stop the program. The variables may have been set for other programs
     /// too.
-    fn wished(options: &Options) -> Started {
-        let built = match environment::wish() {
-            Wish::Nowhere => return Started::default(),
-            Wish::To(endpoint) => Self::build(options, endpoint.as_deref()),
-            Wish::Otherwise(reason) => Err(reason.into()),
+    fn from_environment(options: &Options) -> Started {
+        let built = match environment::export_target() {
+            ExportTarget::Nowhere => return Started::default(),
+            ExportTarget::To(endpoint) => Self::build(options, endpoint.as_deref()),
+            ExportTarget::Unsupported(reason) => Err(reason.into()),
         };
         built.map_or_else(
             |error| Started {
                 exporter: None,
-                trouble: Some(error.to_string()),
+                error: Some(error.to_string()),
             },
             Started::with,
         )
@@ -142,7 +142,7 @@ impl Exporter {
         let tracer = self.provider.tracer(options.service.clone());
         tracing_opentelemetry::layer()
             .with_tracer(tracer)
-            .with_filter(filter_fn(wanted))
+            .with_filter(filter_fn(should_export))
     }
 
     /// Exports the remaining spans, and shuts the exporter down. It does not wait for its runtime
@@ -158,9 +158,9 @@ impl Exporter {
 /// and for their events at level INFO or more severe.
 ///
 /// This is independent of the log filter, and is used only if traces are exported.
-fn wanted(metadata: &Metadata<'_>) -> bool {
+fn should_export(metadata: &Metadata<'_>) -> bool {
     let is_wanted = metadata.is_span() || *metadata.level() <= Level::INFO;
-    is_wanted && metadata.target().starts_with(OURS)
+    is_wanted && metadata.target().starts_with(BERTH_PREFIX)
 }
 
 /// Returns the batching settings: Berth's defaults, except where an `OTEL_BSP_*` variable is set.
@@ -182,9 +182,9 @@ fn batches() -> BatchConfigBuilder {
 /// Builds the OpenTelemetry resource from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`. The
 /// service's name and instance default to those in `options`.
 fn resource(options: &Options) -> Resource {
-    let said = Resource::builder().build();
+    let configured = Resource::builder().build();
     let is_open = |key: &'static str| {
-        let value = said.get(&Key::from_static_str(key));
+        let value = configured.get(&Key::from_static_str(key));
         value.is_none_or(|value| value.as_str().starts_with(UNKNOWN_SERVICE))
     };
     let mut builder = Resource::builder();

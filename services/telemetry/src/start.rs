@@ -74,7 +74,10 @@ pub enum Error {
 /// per process.
 pub fn init(options: Options) -> Result<Guard, Error> {
     let filter = filter::read(options.filter.as_deref())?;
-    let Started { exporter, trouble } = Exporter::start(&options)?;
+    let Started {
+        exporter,
+        error: trouble,
+    } = Exporter::start(&options)?;
     let spans = exporter.as_ref().map(|exporter| exporter.layer(&options));
     let subscriber = Registry::default()
         .with(spans)

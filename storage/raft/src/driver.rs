@@ -88,7 +88,7 @@ pub fn run<M: StateMachine, S: LogStore>(
         source,
         mut sink,
     } = parts;
-    let replayed = &mut |outputs: &mut _| pass_on(outputs, &mut sink);
+    let replayed = &mut |outputs: &mut _| emit_replayed_entry(outputs, &mut sink);
     let replica = start::open_with(&mut store, &start, machine, options.clone(), replayed)?;
     let (store, closed) = closing::Closing::new(store);
     let (sender, inbox) = sync_channel(INBOX_MAX);
@@ -106,7 +106,7 @@ pub fn run<M: StateMachine, S: LogStore>(
         transport,
         fetcher: Arc::new(Mutex::new(fetcher)),
         sink,
-        desk: desk::Desk::default(),
+        desk: desk::PendingRequests::default(),
         clock: raft_thread::TickClock::start(),
         sync_micros: 0,
         snapshot_micros: 0,
@@ -124,7 +124,7 @@ pub fn run<M: StateMachine, S: LogStore>(
 
 /// Takes the effect of the entry that was just replayed, and passes it to the event callback. Other
 /// outputs, such as membership changes, stay queued. The raft thread handles them when it starts.
-fn pass_on<M: StateMachine>(outputs: &mut Vec<Output<M>>, sink: &mut Sink<M>) {
+fn emit_replayed_entry<M: StateMachine>(outputs: &mut Vec<Output<M>>, sink: &mut Sink<M>) {
     match outputs.pop() {
         Some(Output::Applied {
             index,

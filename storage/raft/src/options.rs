@@ -175,7 +175,7 @@ impl Options {
     }
 
     #[cfg(feature = "testkit")]
-    pub(crate) fn is_broken(&self, mutant: Mutant) -> bool {
+    pub(crate) fn has_mutant(&self, mutant: Mutant) -> bool {
         let both = [Mutant::ReadWithoutQuorum, Mutant::ServeAfterPause];
         let has_both = self.mutant == Some(Mutant::ReadAloneAfterPause);
         self.mutant == Some(mutant) || has_both && both.contains(&mutant)
@@ -187,7 +187,7 @@ impl Options {
 macro_rules! broken {
     ($options:expr, $mutant:ident) => {{
         #[cfg(feature = "testkit")]
-        let is_broken = $options.is_broken(crate::options::Mutant::$mutant);
+        let is_broken = $options.has_mutant(crate::options::Mutant::$mutant);
         #[cfg(not(feature = "testkit"))]
         let is_broken = {
             let _: &crate::options::Options = &$options;

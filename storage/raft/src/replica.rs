@@ -31,7 +31,7 @@ mod logger;
 #[cfg(feature = "testkit")]
 mod probe;
 #[cfg(feature = "testkit")]
-pub use probe::{EntryMark, MessageKind, Vouched};
+pub use probe::{EntryMark, MessageKind, PromisedState};
 
 use crate::log_store::{Loaded, Membership};
 use crate::options::{
@@ -190,7 +190,7 @@ impl<M: StateMachine> Replica<M> {
         }
         match input {
             Input::Tick => self.tick(),
-            Input::Paused => self.paused(),
+            Input::Paused => self.on_process_stall(),
             Input::Messages { from, messages } => self.receive(from, messages)?,
             Input::Propose(data) => self.proposals.waiting.push(data),
             Input::Read(id) => self.queue_read(id),
@@ -205,9 +205,11 @@ impl<M: StateMachine> Replica<M> {
             Input::SnapshotTaken(meta) => self.snapshot_taken(meta),
             Input::SnapshotArrived { meta, chunks } => self.snapshot_arrived(meta, chunks)?,
             Input::SnapshotFailed { index } => self.snapshot_failed(index),
-            Input::SnapshotServing { to } => self.snapshots.sign_of_life(to, self.ticks),
+            Input::SnapshotServing { to } => {
+                self.snapshots.record_transfer_progress(to, self.ticks)
+            }
         }
-        self.settle_election_timeout();
+        self.refresh_election_timeout();
         Ok(())
     }
 
@@ -215,17 +217,17 @@ impl<M: StateMachine> Replica<M> {
     /// must take, in order.
     ///
     /// Messages and disk writes are returned first, and applying committed entries may be left to a
-    /// later call. Call this again while [`Replica::is_unfinished`] returns true.
+    /// later call. Call this again while [`Replica::has_unapplied_entries`] returns true.
     pub fn outputs(&mut self) -> Result<Vec<Output<M>>, Fatal> {
         if !self.is_removed {
             self.flush_proposals();
             self.start_reads();
-            self.work()?;
+            self.process_and_apply()?;
             self.answer_reads();
-            self.settle_transfer();
+            self.check_transfer();
             self.watch_snapshots();
-            self.settle_taken();
-            self.want_snapshot();
+            self.install_taken_snapshot();
+            self.start_snapshot_if_due();
         }
         self.announce_role();
         Ok(std::mem::take(&mut self.outbox))
@@ -233,13 +235,13 @@ impl<M: StateMachine> Replica<M> {
 
     /// Returns true if committed entries are still waiting to be applied. The caller should then
     /// call [`Replica::outputs`] again.
-    pub fn is_unfinished(&self) -> bool {
+    pub fn has_unapplied_entries(&self) -> bool {
         !self.committed.is_empty() && !self.is_removed
     }
 
     /// Returns how many ticks the driver may sleep before the replica needs a tick. A leader has
     /// nothing to do until its next heartbeat. Any other replica needs every tick.
-    pub(crate) fn restful_ticks(&self) -> usize {
+    pub(crate) fn ticks_until_needed(&self) -> usize {
         let elapsed = self.node.raft.heartbeat_elapsed();
         match self.is_raft_leader() {
             true => self.options.heartbeat_ticks.saturating_sub(elapsed),
@@ -264,7 +266,7 @@ impl<M: StateMachine> Replica<M> {
     /// leader.
     fn replay(&mut self, replayed: start::Replayed<'_, M>) -> Result<(), Fatal> {
         self.process_readies()?;
-        while self.is_unfinished() {
+        while self.has_unapplied_entries() {
             self.apply_each(&mut |replica| replayed(&mut replica.outbox))?;
             self.evict();
             self.process_readies()?;

@@ -182,7 +182,7 @@ fn bootstrap<M: StateMachine, S: LogStore>(
     member: u64,
     members: &[u64],
 ) -> Result<(), Error> {
-    found(store, member, members, M::encode(machine.freeze()))
+    initialize_cluster(store, member, members, M::encode(machine.freeze()))
 }
 
 /// Initializes an empty store as a new cluster, with the `encoded` chunks as its first snapshot.
@@ -192,7 +192,7 @@ fn bootstrap<M: StateMachine, S: LogStore>(
 /// # Errors
 /// Returns `NotEmpty` if the store has data, `Members` if the member list is invalid, or the
 /// store's error.
-pub fn found<S: LogStore>(
+pub fn initialize_cluster<S: LogStore>(
     store: &mut S,
     member: u64,
     members: &[u64],

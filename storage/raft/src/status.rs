@@ -19,7 +19,7 @@ pub struct Sender {
 
 /// A member's current state in raft: follower, candidate or leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
+pub enum RoleKind {
     /// The member follows a leader, or is waiting for one.
     #[default]
     Follower,
@@ -34,7 +34,7 @@ pub struct Role {
     /// The replica's current raft term.
     pub term: u64,
     /// Whether this member is a follower, a candidate or the leader.
-    pub standing: Standing,
+    pub kind: RoleKind,
     /// The id of the current term's leader, or `None` if it is unknown.
     pub leader: Option<u64>,
     /// True if this member is the leader and may serve requests. A new leader is ready once it has
@@ -106,6 +106,6 @@ pub struct MemberStatus {
 impl Role {
     /// Returns true if this member is the leader.
     pub fn leads(&self) -> bool {
-        self.standing == Standing::Leader
+        self.kind == RoleKind::Leader
     }
 }

@@ -100,7 +100,7 @@ fn log_speed(path: &Path, options: DatabaseOptions, group: u64, compact: bool) -
         at(500),
         at(990),
         at(999),
-        weight(path)? >> 20,
+        disk_usage_bytes(path)? >> 20,
     );
     Ok(())
 }
@@ -128,18 +128,18 @@ fn batch(first: u64, count: u64, compact: bool) -> Batch {
     }
 }
 
-/// Appends one record for each of the given revisions, committing `each` records at a time. Prints
+/// Appends one record for each of the given revisions, committing `records_per_commit` records at a time. Prints
 /// the rate and the commit latencies. A few commits also write the index of a history file that has
 /// become full. They show up in the highest percentiles.
-fn commits(
+fn measure_commits(
     writer: &mut history::HistoryWriter,
     revisions: std::ops::RangeInclusive<u64>,
-    each: usize,
+    records_per_commit: usize,
 ) -> Outcome<()> {
     let begun = Instant::now();
     let (mut times, mut next, last) = (Vec::new(), *revisions.start(), *revisions.end());
     while next <= last {
-        let end = last.min(next + each as u64 - 1);
+        let end = last.min(next + records_per_commit as u64 - 1);
         writer.append((next..=end).map(record).collect())?;
         let started = Instant::now();
         writer.commit()?;
@@ -150,7 +150,7 @@ fn commits(
     times.sort_unstable();
     let quantile = |parts: usize| times[(times.len() * parts / 1000).min(times.len() - 1)];
     println!(
-        "  {each:>4} per commit: {rate:>9.0} records/s, commit p50 {:.1} ms, p99 {:.1} ms, p99.9 {:.1} ms, slowest {:.1} ms",
+        "  {records_per_commit:>4} per commit: {rate:>9.0} records/s, commit p50 {:.1} ms, p99 {:.1} ms, p99.9 {:.1} ms, slowest {:.1} ms",
         milliseconds(quantile(500)),
         milliseconds(quantile(990)),
         milliseconds(quantile(999)),
@@ -179,7 +179,7 @@ fn history_speed(path: &Path, options: DatabaseOptions) -> Outcome<()> {
         let rate = (next - 1) as f64 / begun.elapsed().as_secs_f64();
         println!(
             "  {commit:>4} per commit: {rate:>9.0} records/s, {} MiB",
-            weight(&path)? >> 20
+            disk_usage_bytes(&path)? >> 20
         );
     }
     history::create(path)?;
@@ -187,11 +187,11 @@ fn history_speed(path: &Path, options: DatabaseOptions) -> Outcome<()> {
     // A replica that handles 2,000 records per second commits about 200 records at a time. A
     // replica at full speed commits about 2,000 at a time. Measure both.
     let middle = HISTORY_RECORDS / 2;
-    commits(&mut writer, 1..=middle, 200)?;
-    commits(&mut writer, middle + 1..=HISTORY_RECORDS, 2000)?;
+    measure_commits(&mut writer, 1..=middle, 200)?;
+    measure_commits(&mut writer, middle + 1..=HISTORY_RECORDS, 2000)?;
     println!(
         "  {HISTORY_RECORDS} records weigh {} MiB",
-        weight(path)? >> 20
+        disk_usage_bytes(path)? >> 20
     );
     query_speed(
         "the newest 10 of an address (50 records)",
@@ -305,12 +305,12 @@ fn noise(seed: u64, count: usize) -> Vec<u8> {
 }
 
 /// Returns the disk space that a directory's files occupy, in bytes, including subdirectories.
-fn weight(path: &Path) -> Outcome<u64> {
+fn disk_usage_bytes(path: &Path) -> Outcome<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(path)? {
         let path = entry?.path();
         bytes += match path.is_dir() {
-            true => weight(&path)?,
+            true => disk_usage_bytes(&path)?,
             false => std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path)?) * 512,
         };
     }

@@ -16,9 +16,9 @@ use std::sync::OnceLock;
 const HARMLESS_TARGET: &str = "sled::config";
 
 static FIRST_FAULT: OnceLock<String> = OnceLock::new();
-static WATCH: Watch = Watch;
+static WATCH: FaultLogger = FaultLogger;
 
-struct Watch;
+struct FaultLogger;
 
 /// Installs the process-wide `log` logger that detects sled's background errors. It also forwards
 /// the warnings and errors of all libraries to `tracing`.
@@ -45,7 +45,7 @@ fn is_fault(target: &str, level: Level) -> bool {
 
 // === impl Watch ===
 
-impl Log for Watch {
+impl Log for FaultLogger {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.level() <= Level::Warn
     }

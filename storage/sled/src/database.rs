@@ -63,7 +63,7 @@ const HEAD_KEY: [u8; 1] = [1];
 const PADDING_RECORDS: u8 = 40;
 
 /// The key of the last padding record, which holds the id of the data directory that the database
-/// belongs to. It is empty until [`Database::belong_to`] is called.
+/// belongs to. It is empty until [`Database::check_or_set_owner`] is called.
 const OWNER_KEY: [u8; 2] = [HEAD_KEY[0], PADDING_RECORDS - 1];
 
 const KIND_HEAD: u8 = b'h';
@@ -90,7 +90,7 @@ pub(crate) struct Database {
     draft: Option<Box<shrink::Draft>>,
     /// Two sizes in bytes, measured at the last attempt to shrink the file: the size of the file,
     /// and the total size of its records.
-    shrunk: (u64, u64),
+    sizes_at_last_shrink: (u64, u64),
 }
 
 // === impl Database ===
@@ -136,7 +136,7 @@ impl Database {
             options,
             first_error: OnceLock::new(),
             draft: None,
-            shrunk: (0, 0),
+            sizes_at_last_shrink: (0, 0),
         })
     }
 
@@ -146,7 +146,7 @@ impl Database {
     ///
     /// If the database has no owner yet, records `store` as the owner. That becomes durable with
     /// the next commit.
-    pub(crate) fn belong_to(&self, store: Uuid) -> Result<(), Error> {
+    pub(crate) fn check_or_set_owner(&self, store: Uuid) -> Result<(), Error> {
         let value = self.value(&OWNER_KEY)?.unwrap_or_default();
         let owner = unframe(KIND_PADDING, &OWNER_KEY, &value).map_err(|what| self.damaged(what))?;
         if owner.is_empty() {
@@ -206,7 +206,7 @@ impl Database {
 
     /// Stores a payload that fits into one value, without using a batch. It is not durable until
     /// `commit`.
-    pub(crate) fn put_alone(&self, kind: u8, key: &[u8], payload: &[u8]) -> Result<(), Error> {
+    pub(crate) fn put_unbatched(&self, kind: u8, key: &[u8], payload: &[u8]) -> Result<(), Error> {
         let key = part_key(key, 0);
         self.insert(&key, frame(kind, &key, payload))
     }
@@ -249,7 +249,7 @@ impl Database {
     pub(crate) fn commit(&self, sequence: u64) -> Result<(), Error> {
         self.guarded(|| {
             self.sync()?;
-            self.witness.note(sequence)
+            self.witness.record(sequence)
         })
     }
 

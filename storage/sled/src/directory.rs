@@ -122,7 +122,7 @@ impl Directory {
             return Ok(Found::Unfinished);
         }
         let (form, identity) = Identity::read(path)?.unzip();
-        let parts = match DIRECTORY.after(form.unwrap_or(FORMAT), path)? {
+        let parts = match DIRECTORY.steps_from(form.unwrap_or(FORMAT), path)? {
             [] => PARTS,
             _ => LEGACY_PARTS,
         };
@@ -235,7 +235,7 @@ impl Directory {
         let Found::Store(identity) = Self::inspect(path)? else {
             return Err(Error::Absent { path: path.into() });
         };
-        ballast::settle(path, options.ballast_bytes)?;
+        ballast::release_or_restore(path, options.ballast_bytes)?;
         Ok(Self {
             path: path.to_owned(),
             identity,
@@ -256,15 +256,19 @@ impl Directory {
     /// Returns the directory's note, a small file with hints for the next start. It may be read and
     /// written while the log and the history are open.
     pub fn note(&self) -> Note {
-        Note::of(&self.path)
+        Note::in_directory(&self.path)
     }
 
     /// Checks that the directory belongs to the given cluster and member. `None` accepts any id.
     ///
     /// # Errors
-    /// Returns `Stranger`, with the id that was found and the one that was expected.
-    pub fn expect(&self, cluster_id: Option<&str>, member_id: Option<u64>) -> Result<(), Error> {
-        let stranger = |what, found: String, expected: String| Error::Stranger {
+    /// Returns `WrongOwner`, with the id that was found and the one that was expected.
+    pub fn check_owner(
+        &self,
+        cluster_id: Option<&str>,
+        member_id: Option<u64>,
+    ) -> Result<(), Error> {
+        let stranger = |what, found: String, expected: String| Error::WrongOwner {
             path: self.path.clone(),
             what,
             found,
@@ -294,8 +298,8 @@ impl Directory {
     /// error.
     pub fn log(&self) -> Result<SledLog, Error> {
         let log = SledLog::open(&self.path.join(LOG), self.options.database)?;
-        let log = log.belonging_to(self.identity.store)?;
-        Ok(log.keeping(self.lock.clone()))
+        let log = log.with_owner_checked(self.identity.store)?;
+        Ok(log.with_lock(self.lock.clone()))
     }
 
     /// Returns the free disk space, and whether it is too low to accept new work.
@@ -334,7 +338,7 @@ impl Directory {
 
 /// Upgrades a data directory from format 1 to format 2. First writes the new format number to the
 /// identity file. Then deletes the sled database in which format 1 kept the event history.
-pub(crate) fn leave_legacy(path: &Path) -> Result<(), Error> {
+pub(crate) fn upgrade_from_format_1(path: &Path) -> Result<(), Error> {
     if let Some((_, identity)) = Identity::read(path)? {
         identity.write(path)?;
     }

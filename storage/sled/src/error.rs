@@ -72,7 +72,7 @@ pub enum Error {
     },
     /// The data directory belongs to a different cluster or member than expected.
     #[error("the data directory {} belongs to {what} {found}, not to {expected}; check --data-dir", path.display())]
-    Stranger {
+    WrongOwner {
         /// The path of the data directory.
         path: PathBuf,
         /// Which id differs: "cluster" or "member".
@@ -84,7 +84,7 @@ pub enum Error {
     /// The data has a format version that this program cannot read.
     #[error(
         "the {schema} {} has format version {found}, but this berthd supports only {}; run the release that wrote it, or start with --rejoin",
-        path.display(), span(*oldest, *newest)
+        path.display(), format_range(*oldest, *newest)
     )]
     Format {
         /// The path of the data directory, or of a database in it.
@@ -123,7 +123,7 @@ pub enum Error {
 }
 
 /// Formats a range of format versions for an error message, as "1" or "1 to 3".
-fn span(oldest: u32, newest: u32) -> String {
+fn format_range(oldest: u32, newest: u32) -> String {
     match oldest == newest {
         true => newest.to_string(),
         false => format!("{oldest} to {newest}"),

@@ -57,7 +57,7 @@ pub struct SledLog {
     garbage: VecDeque<Vec<IVec>>,
     /// True if removing obsolete keys has fallen behind, meaning that many were still queued when
     /// the current snapshot was installed. Each write then removes the maximum number.
-    is_garbage_old: bool,
+    is_removal_behind: bool,
     /// The size of the installed snapshot in bytes.
     snapshot_bytes: usize,
     /// The bytes of entries appended since the last call of [`LogStore::tidy`].
@@ -92,7 +92,7 @@ impl SledLog {
             tail: Tail::default(),
             staging: Staging::default(),
             garbage: VecDeque::new(),
-            is_garbage_old: false,
+            is_removal_behind: false,
             snapshot_bytes: 0,
             appended_bytes: 0,
             quiet_calls: 0,
@@ -111,13 +111,13 @@ impl SledLog {
 
     /// Checks that the log belongs to the data directory with the id `store`, and fails if it was
     /// copied from another one.
-    pub(crate) fn belonging_to(self, store: Uuid) -> Result<Self, Error> {
-        self.database.belong_to(store)?;
+    pub(crate) fn with_owner_checked(self, store: Uuid) -> Result<Self, Error> {
+        self.database.check_or_set_owner(store)?;
         Ok(self)
     }
 
     /// Keeps `lock` alive for as long as the log is open, so that the data directory stays locked.
-    pub(crate) fn keeping(mut self, lock: Arc<dyn Any + Send + Sync>) -> Self {
+    pub(crate) fn with_lock(mut self, lock: Arc<dyn Any + Send + Sync>) -> Self {
         self._lock = Some(lock);
         self
     }
@@ -132,11 +132,11 @@ impl SledLog {
         let bytes: usize = sizes.sum();
         self.appended_bytes = self.appended_bytes.saturating_add(bytes);
         let head = self.head.next(batch.hard_state);
-        if !self.write_alone(&head, batch)? {
-            self.write_together(head, batch)?;
+        if !self.try_write_single_value(&head, batch)? {
+            self.write_as_sled_batch(head, batch)?;
         }
         if batch.must_sync {
-            self.remove_garbage(match self.is_garbage_old {
+            self.remove_garbage(match self.is_removal_behind {
                 true => REMOVALS_PER_WRITE,
                 false => REMOVALS_PER_WRITE.min(REMOVALS_MIN + bytes / 1024),
             })?;
@@ -148,7 +148,7 @@ impl SledLog {
     /// Tries to write the batch as a single sled value, which is cheaper than a sled batch. That is
     /// possible if the batch only appends one chunk of entries, or only changes the hard state.
     /// Otherwise returns false without writing.
-    fn write_alone(&mut self, head: &Head, batch: &Batch) -> Result<bool, Error> {
+    fn try_write_single_value(&mut self, head: &Head, batch: &Batch) -> Result<bool, Error> {
         let is_more =
             batch.snapshot.is_some() || batch.membership.is_some() || batch.compact_to.is_some();
         if is_more {
@@ -157,16 +157,17 @@ impl SledLog {
         let mut head = head.clone();
         match batch.entries.first() {
             None => {
-                head.check_promise(batch)?;
+                head.check_commit_index(batch)?;
                 self.database.replace_head(&head.encode())?;
             }
             Some(first) => {
                 let key = chunk::key(first.index);
-                let Some((payload, added)) = tail::alone(&mut head, &batch.entries)? else {
+                let Some((payload, added)) = tail::encode_single_value(&mut head, &batch.entries)?
+                else {
                     return Ok(false);
                 };
-                head.check_promise(batch)?;
-                self.database.put_alone(chunk::KIND, &key, &payload)?;
+                head.check_commit_index(batch)?;
+                self.database.put_unbatched(chunk::KIND, &key, &payload)?;
                 self.tail.chunks.insert(first.index, added);
             }
         }
@@ -175,14 +176,14 @@ impl SledLog {
     }
 
     /// Writes any kind of batch, together with the head record, as one atomic sled batch.
-    fn write_together(&mut self, mut head: Head, batch: &Batch) -> Result<(), Error> {
-        let mut tail = tail::Change::of(&self.tail);
+    fn write_as_sled_batch(&mut self, mut head: Head, batch: &Batch) -> Result<(), Error> {
+        let mut tail = tail::Change::new(&self.tail);
         let mut changes = sled::Batch::default();
         if let Some(install) = &batch.snapshot {
             snapshot::install(self, install, &mut head, &mut tail, &mut changes)?;
         }
         tail.append(&self.database, &mut head, &batch.entries, &mut changes)?;
-        head.check_promise(batch)?;
+        head.check_commit_index(batch)?;
         if let Some(membership) = &batch.membership {
             head.membership = membership.clone();
         }
@@ -191,11 +192,11 @@ impl SledLog {
         }
         let tail = tail.finish();
         self.database.apply(changes, &head.encode())?;
-        tail.take_effect(&mut self.tail);
+        tail.apply_to(&mut self.tail);
         self.garbage.extend(self.tail.compact(head.truncated_index));
         let before = std::mem::replace(&mut self.head, head);
         if batch.snapshot.is_some() {
-            self.settle_snapshot(&before);
+            self.discard_obsolete_snapshots(&before);
         }
         Ok(())
     }
@@ -213,20 +214,20 @@ impl SledLog {
             removed += keys.len();
             self.database.remove(&keys)?;
         }
-        self.is_garbage_old &= !self.garbage.is_empty();
+        self.is_removal_behind &= !self.garbage.is_empty();
         Ok(())
     }
 
     /// Called after a snapshot has been installed. Queues the chunks of obsolete snapshots for
     /// removal. These are the previously installed snapshot, and any older snapshots that were
     /// never installed.
-    fn settle_snapshot(&mut self, before: &Head) {
+    fn discard_obsolete_snapshots(&mut self, before: &Head) {
         let Some(installed) = &self.head.snapshot else {
             return;
         };
         self.snapshot_bytes = self.staging.bytes(installed.index);
-        self.is_garbage_old = self.garbage.len() > REMOVALS_PER_WRITE;
-        let mut keys = self.staging.settle(installed);
+        self.is_removal_behind = self.garbage.len() > REMOVALS_PER_WRITE;
+        let mut keys = self.staging.take_obsolete_keys(installed);
         if let Some(old) = &before.snapshot {
             keys.extend(snapshot::keys(before.snapshot_generation, old));
         }
@@ -271,7 +272,7 @@ impl SledLog {
 
     /// Converts an error to the log store's error type, labelled with the operation `doing`. Also
     /// marks the database as failed, so that all later calls fail.
-    fn finish<R>(
+    fn poison_on_error<R>(
         &self,
         doing: &'static str,
         result: Result<R, Error>,
@@ -289,12 +290,12 @@ impl SledLog {
 impl LogStore for SledLog {
     fn load(&mut self) -> Result<Loaded, log_store::Error> {
         let result = load::load(self);
-        self.finish("loading the raft log", result)
+        self.poison_on_error("loading the raft log", result)
     }
 
     fn write(&mut self, batch: &Batch) -> Result<(), log_store::Error> {
         let result = self.write_batch(batch);
-        self.finish("writing to the raft log", result)
+        self.poison_on_error("writing to the raft log", result)
     }
 
     fn stage_chunk(
@@ -304,12 +305,12 @@ impl LogStore for SledLog {
         chunk: &[u8],
     ) -> Result<(), log_store::Error> {
         let result = snapshot::stage(self, index, number, chunk);
-        self.finish("writing a snapshot chunk", result)
+        self.poison_on_error("writing a snapshot chunk", result)
     }
 
     fn tidy(&mut self) -> Result<bool, log_store::Error> {
         let result = self.tidy_step();
-        self.finish("compacting the raft log", result)
+        self.poison_on_error("compacting the raft log", result)
     }
 
     fn read_chunk(&self, index: u64, number: u32) -> Result<Bytes, log_store::Error> {

@@ -24,7 +24,7 @@ pub(crate) struct Step<F> {
 
 /// The supported format versions of one kind of stored data, and the upgrade steps between them.
 #[derive(Debug)]
-pub(crate) struct Forms<F: 'static> {
+pub(crate) struct FormatVersions<F: 'static> {
     /// The name of this kind of data in messages, for example "data directory".
     pub(crate) schema: &'static str,
     /// The format version that this program writes.
@@ -35,13 +35,13 @@ pub(crate) struct Forms<F: 'static> {
 
 /// A function that upgrades a record by one format version. It takes and returns the bytes after
 /// the version byte, and returns `None` if they are damaged.
-pub(crate) type OfRecord = fn(&[u8]) -> Option<Vec<u8>>;
+pub(crate) type UpgradeRecord = fn(&[u8]) -> Option<Vec<u8>>;
 
 /// The format versions of a data directory's layout. The version is stored in the identity file.
 ///
 /// A directory is only upgraded after the cluster version has been raised, which marks the upgrade
 /// of all servers as complete. Until then, the server can be rolled back to the previous release.
-pub(crate) const DIRECTORY: Forms<()> = Forms {
+pub(crate) const DIRECTORY: FormatVersions<()> = FormatVersions {
     schema: "data directory",
     newest: 2,
     steps: &[Step {
@@ -52,14 +52,14 @@ pub(crate) const DIRECTORY: Forms<()> = Forms {
 };
 
 /// The format versions of the raft log's head record. The version is the record's first byte.
-pub(crate) const LOG_HEAD: Forms<OfRecord> = Forms {
+pub(crate) const LOG_HEAD: FormatVersions<UpgradeRecord> = FormatVersions {
     schema: "log",
     newest: 1,
     steps: &[],
 };
 /// The format versions of the metadata record in the event history of release 0.1.0, which is a
 /// sled database. The version is the record's first byte.
-pub(crate) const HISTORY_HEAD: Forms<OfRecord> = Forms {
+pub(crate) const HISTORY_HEAD: FormatVersions<UpgradeRecord> = FormatVersions {
     schema: "history",
     newest: 2,
     steps: &[Step {
@@ -71,7 +71,7 @@ pub(crate) const HISTORY_HEAD: Forms<OfRecord> = Forms {
 
 // === impl Forms ===
 
-impl<F> Forms<F> {
+impl<F> FormatVersions<F> {
     fn oldest(&self) -> u32 {
         self.steps.first().map_or(self.newest, |step| step.from)
     }
@@ -81,7 +81,7 @@ impl<F> Forms<F> {
     ///
     /// # Errors
     /// Returns `Format` if the version is too old or too new.
-    pub(crate) fn after(&self, found: u32, path: &Path) -> Result<&'static [Step<F>], Error> {
+    pub(crate) fn steps_from(&self, found: u32, path: &Path) -> Result<&'static [Step<F>], Error> {
         let (oldest, newest) = (self.oldest(), self.newest);
         if !(oldest..=newest).contains(&found) {
             return Err(Error::Format {
@@ -96,17 +96,17 @@ impl<F> Forms<F> {
     }
 }
 
-impl Forms<OfRecord> {
+impl FormatVersions<UpgradeRecord> {
     /// Upgrades a record to the newest format version. The input and the result both start with the
     /// version byte.
     ///
     /// # Errors
     /// Returns `Format` if the version is not supported, or `Damaged` if a step cannot decode the
     /// record.
-    pub(crate) fn brought_up(&self, bytes: Vec<u8>, path: &Path) -> Result<Vec<u8>, Error> {
+    pub(crate) fn upgrade(&self, bytes: Vec<u8>, path: &Path) -> Result<Vec<u8>, Error> {
         let damaged = |what: &str| Error::damaged(path, format!("its header record {what}"));
         let (form, body) = bytes.split_first().ok_or_else(|| damaged("is empty"))?;
-        let steps = self.after(u32::from(*form), path)?;
+        let steps = self.steps_from(u32::from(*form), path)?;
         if steps.is_empty() {
             return Ok(bytes);
         }
@@ -131,7 +131,7 @@ impl Forms<OfRecord> {
 mod tests {
     use super::*;
 
-    fn whole<F>(forms: &Forms<F>) -> bool {
+    fn whole<F>(forms: &FormatVersions<F>) -> bool {
         let froms: Vec<u32> = forms.steps.iter().map(|step| step.from).collect();
         froms == (forms.oldest()..forms.newest).collect::<Vec<u32>>()
     }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     /// Two forms that never were: numbers were text, then one byte too long.
-    const INVENTED: Forms<OfRecord> = Forms {
+    const INVENTED: FormatVersions<UpgradeRecord> = FormatVersions {
         schema: "invention",
         newest: 3,
         steps: &[
@@ -172,7 +172,7 @@ mod tests {
     #[test]
     fn a_record_is_brought_up() {
         let path = Path::new("store/log");
-        let up = |bytes: &[u8]| INVENTED.brought_up(bytes.to_vec(), path);
+        let up = |bytes: &[u8]| INVENTED.upgrade(bytes.to_vec(), path);
         assert_eq!(up(b"\x01200").expect("two steps"), [3, 200]);
         assert_eq!(up(b"\x02\xc8\x00").expect("one step"), [3, 200]);
         assert_eq!(up(b"\x03\xc8").expect("none"), [3, 200]);
@@ -184,9 +184,7 @@ mod tests {
     fn what_is_not_known_is_refused() {
         let path = Path::new("store/log");
         let refused = |bytes: &[u8]| {
-            let error = INVENTED
-                .brought_up(bytes.to_vec(), path)
-                .expect_err("refused");
+            let error = INVENTED.upgrade(bytes.to_vec(), path).expect_err("refused");
             error.to_string()
         };
         let newer = refused(b"\x04");

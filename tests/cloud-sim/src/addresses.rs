@@ -57,13 +57,13 @@ impl World {
             .setup
             .reservations
             .iter()
-            .filter(|one| one.vswitch == vswitch);
+            .filter(|reservation| reservation.vswitch == vswitch);
         let enis = self
             .enis
             .values()
             .filter(|eni| !eni.prefixes.is_empty() && eni.vswitch == vswitch);
         reserved
-            .map(|one| one.cidr)
+            .map(|reservation| reservation.cidr)
             .chain(enis.flat_map(|eni| eni.prefixes.clone()))
             .collect()
     }

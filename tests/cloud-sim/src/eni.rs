@@ -83,9 +83,9 @@ impl Eni {
             let prefixes = self
                 .prefixes
                 .iter()
-                .filter(|one| one.addr().is_ipv6() == is_ipv6);
+                .filter(|network| network.addr().is_ipv6() == is_ipv6);
             let prefixes: Vec<Value> = prefixes
-                .map(|one| json!({ name: one.to_string() }))
+                .map(|network| json!({ name: network.to_string() }))
                 .collect();
             shown.insert(
                 format!("{name}Sets"),

@@ -153,7 +153,7 @@ impl Simulator {
         }
         let action = known(request)?;
         self.admit(request)?;
-        if !action.only_looks() {
+        if !action.is_read_only() {
             self.world.check_zone(request)?;
         }
         let Some(token) = request.text("ClientToken") else {

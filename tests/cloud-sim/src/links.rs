@@ -43,7 +43,7 @@ impl Links {
         let machines = cloud.with(|simulator| simulator.setup().instances.clone());
         for host in machines
             .iter()
-            .map(|one| one.id.as_str())
+            .map(|instance| instance.id.as_str())
             .chain([VPC, OUTSIDE])
         {
             links.add_namespace(host)?;

@@ -238,7 +238,7 @@ impl World {
     }
 
     pub(super) fn release(&mut self, instance: &str) {
-        self.setup.instances.retain(|one| one.id != instance);
+        self.setup.instances.retain(|item| item.id != instance);
         let on_it = |eni: &&Eni| eni.instance.as_deref() == Some(instance);
         let enis: Vec<(String, bool)> = { self.enis.values().filter(on_it) }
             .map(|eni| (eni.id.clone(), eni.delete_on_release))

@@ -11,18 +11,24 @@ fn at(path: &str, expected: &Value, found: &Value) -> Result<(), String> {
     match (expected, found) {
         (Value::Object(expected), Value::Object(found)) => {
             for key in expected.keys().chain(found.keys()) {
-                let (one, other) = (expected.get(key), found.get(key));
-                let (Some(one), Some(other)) = (one, other) else {
-                    let side = if one.is_some() { "missing" } else { "too much" };
+                let (value, other) = (expected.get(key), found.get(key));
+                let (Some(value), Some(other)) = (value, other) else {
+                    let side = if value.is_some() {
+                        "missing"
+                    } else {
+                        "too much"
+                    };
                     return Err(format!("{path}.{key} is {side}"));
                 };
-                at(&format!("{path}.{key}"), one, other)?;
+                at(&format!("{path}.{key}"), value, other)?;
             }
             Ok(())
         }
         (Value::Array(expected), Value::Array(found)) if expected.len() == found.len() => {
             let mut pairs = expected.iter().zip(found).enumerate();
-            pairs.try_for_each(|(index, (one, other))| at(&format!("{path}[{index}]"), one, other))
+            pairs.try_for_each(|(index, (value, other))| {
+                at(&format!("{path}[{index}]"), value, other)
+            })
         }
         (Value::String(expected), Value::String(found)) if begins(expected, found) => Ok(()),
         _ if expected == found => Ok(()),

@@ -170,7 +170,7 @@ impl Recorder {
         };
         let mut seen = HashSet::new();
         let all = self.heard().into_iter().filter_map(release);
-        all.filter(|one| seen.insert((one.attachment.clone(), one.invoked_at_ms)))
+        all.filter(|request| seen.insert((request.attachment.clone(), request.invoked_at_ms)))
             .collect()
     }
 

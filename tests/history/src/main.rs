@@ -7,7 +7,7 @@ use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::command::*;
 use berth_domain::id::*;
-use berth_raft::start::{BOOTSTRAP_INDEX, found};
+use berth_raft::start::{BOOTSTRAP_INDEX, initialize_cluster};
 use berth_store::directory::{Directory, Options};
 use berth_store::history::HistoryWriter;
 use berthd_replica::codec::SnapshotChunks;
@@ -46,9 +46,9 @@ fn main() -> Result<()> {
             began_wall_ms: berthd_leader::wall_clock::now_wall_ms() - WEEK_MS,
         };
         week.live()?;
-        week.history.reach(BOOTSTRAP_INDEX);
+        week.history.complete_through_index(BOOTSTRAP_INDEX);
         week.history.commit()?;
-        found(
+        initialize_cluster(
             &mut directory.log()?,
             1,
             &[1],
@@ -63,7 +63,7 @@ impl Week {
     fn live(&mut self) -> Result<()> {
         let pods = self.events * 9 / 100;
         self.apply([Ok(Command::SetClusterVersion(SetClusterVersion {
-            to: berth_domain::version::applies().highest,
+            to: berth_domain::version::supported_versions().highest,
         }))])?;
         self.apply((0..SUBNETS).map(vswitch))?;
         self.apply((0..(pods / PODS_PER_NODE + 1).next_multiple_of(SUBNETS)).map(node))?;

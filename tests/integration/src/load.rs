@@ -169,8 +169,8 @@ async fn everybody(shared: Arc<Shared>) {
     all.push(tokio::task::spawn_local(nodes::collect(Arc::clone(
         &shared,
     ))));
-    for one in all {
-        one.await.expect("no part of the load panics");
+    for join_handle in all {
+        join_handle.await.expect("no part of the load panics");
     }
 }
 

@@ -116,16 +116,20 @@ impl Fault {
     }
 
     fn cuts(self, leader: usize, follower: usize, random: &mut Random) -> Vec<(usize, Cut)> {
-        let [one, other] = others(leader);
+        let [number, other] = others(leader);
         match self {
             Self::CutLeaderFromPeers => vec![(leader, Cut::Peers)],
             Self::CutLeader => vec![(leader, Cut::Alone)],
             Self::CutFollower => vec![(follower, Cut::Alone)],
-            Self::DeafLeader => vec![(leader, Cut::DeafTo(vec![one, other]))],
+            Self::DeafLeader => vec![(leader, Cut::DeafTo(vec![number, other]))],
             Self::DeafFollower => vec![(follower, Cut::DeafTo(vec![leader]))],
             Self::CutOneLink => vec![(leader, Cut::From(vec![follower]))],
             Self::CutEverybody => {
-                vec![(one, Cut::Peers), (other, Cut::Peers), (leader, Cut::Peers)]
+                vec![
+                    (number, Cut::Peers),
+                    (other, Cut::Peers),
+                    (leader, Cut::Peers),
+                ]
             }
             _ => {
                 let percent = u32::try_from(random.between(10, 33)).unwrap_or(10);

@@ -187,9 +187,9 @@ impl Recording {
                 }
             }
         }
-        record.uses.retain(|one| one.from_us <= now_us);
-        for one in &mut record.uses {
-            one.until_us = one.until_us.filter(|until| *until <= now_us);
+        record.uses.retain(|item| item.from_us <= now_us);
+        for item in &mut record.uses {
+            item.until_us = item.until_us.filter(|until| *until <= now_us);
         }
         record
     }

@@ -60,8 +60,10 @@ impl Auditor {
         let container = self
             .container
             .as_mut()
-            .filter(|one| !fleet.is_calm && one.boot == fleet.boot_id(MACHINE));
-        let foreign = container.map(|one| one.judge(ledger, fleet)).transpose()?;
+            .filter(|container| !fleet.is_calm && container.boot == fleet.boot_id(MACHINE));
+        let foreign = container
+            .map(|container| container.judge(ledger, fleet))
+            .transpose()?;
         let now_ms = fleet.now * fleet.moment_ms();
         self.rounds += 1;
         let scans =

@@ -150,7 +150,7 @@ impl Node {
         if self.stream.is_none() && reaches_leader {
             let request = WatchPoliciesRequest {
                 node: make::node_name(machine).to_string(),
-                held: Some(self.rules.held()),
+                held: Some(self.rules.held_peers()),
                 shares_rules: true,
                 ..WatchPoliciesRequest::default()
             };

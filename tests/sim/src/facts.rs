@@ -2,7 +2,7 @@
 
 use crate::fleet::Fleet;
 use crate::{make, objects};
-use berth_operator::{Known, Object};
+use berth_operator::{KnownObjects, Object};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit_core::random::Random;
@@ -26,7 +26,7 @@ struct Stream {
     member: u64,
     session: Session,
     version: u64,
-    known: Known,
+    known: KnownObjects,
     told: BTreeMap<usize, Fact>,
     told_of_vm: Vec<v1::WorkloadFact>,
     told_nodes: Vec<v1::NodeFact>,
@@ -118,7 +118,7 @@ impl Stream {
             member,
             session,
             version: 0,
-            known: Known::default(),
+            known: KnownObjects::default(),
             told: BTreeMap::new(),
             told_of_vm: Vec::new(),
             told_nodes: Vec::new(),
@@ -158,8 +158,8 @@ impl Stream {
             let (uid, node) = fact.or(told).unwrap_or_default();
             let object = objects::pod(fleet, number, uid, node);
             let reports = match fact {
-                Some(_) => self.known.there(object),
-                None => Vec::from_iter(self.known.deleted(&object)),
+                Some(_) => self.known.upsert(object),
+                None => Vec::from_iter(self.known.remove(&object)),
             };
             if !reports.into_iter().all(|report| self.say(report)) {
                 return false;

@@ -6,7 +6,7 @@ use crate::make;
 use berth_domain::outcome::Refusal;
 use berth_proto::v1::LedgerPosition;
 use berthd_leader::Backend;
-use berthd_leader::guard::Standing;
+use berthd_leader::guard::PositionStatus;
 use berthd_replica::failure::Failure;
 
 /// What a call says of the ledger that its machine has served.
@@ -48,9 +48,13 @@ pub async fn serve(backend: &Backend, mut body: Body, header: Option<Header>) ->
     Reply { answer, position }
 }
 
-async fn admit(backend: &Backend, body: &mut Body, header: &Header) -> Result<Standing, Failure> {
+async fn admit(
+    backend: &Backend,
+    body: &mut Body,
+    header: &Header,
+) -> Result<PositionStatus, Failure> {
     if backend.guard.is_current(&header.position) {
-        return Ok(Standing::Current);
+        return Ok(PositionStatus::Current);
     }
     let node = make::node_name(header.machine);
     let admitted = backend
@@ -62,7 +66,7 @@ async fn admit(backend: &Backend, body: &mut Body, header: &Header) -> Result<St
         leader_endpoint: None,
     })?;
     match body {
-        _ if standing == Standing::Current => {}
+        _ if standing == PositionStatus::Current => {}
         Body::Open(opening) => opening.is_ahead = true,
         Body::Report(report) => report.is_ahead = true,
         _ => {

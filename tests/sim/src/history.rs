@@ -115,7 +115,7 @@ impl History {
                 (shelf.revision, shelf.index) = (place.revision.0, place.index);
                 shelf.chains.insert(place.revision.0, place.chain);
                 self.next_revision = place.revision.0 + 1;
-                self.progress.reach(place.revision, 0);
+                self.progress.record_durable(place.revision, 0);
             }
             Message::Fetched { .. } | Message::End => {}
         }
@@ -155,6 +155,7 @@ impl History {
                 shelf.chains.insert(group.revision.0, group.chain);
             }
         }
-        self.progress.reach(Revision(shelf.revision), count);
+        self.progress
+            .record_durable(Revision(shelf.revision), count);
     }
 }

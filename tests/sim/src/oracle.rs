@@ -228,7 +228,7 @@ impl Oracle {
         self.counts.entries += 1;
         for group in groups {
             self.counts.groups += 1;
-            invariant::handed_over(&self.shadow, group).map_err(rule)?;
+            invariant::handover_has_proof(&self.shadow, group).map_err(rule)?;
             // H1: gap-free; H3: it hashes to its chain.
             if let Err(error) = self.shadow.replay(group) {
                 return broken("H1", error.to_string());
@@ -240,7 +240,7 @@ impl Oracle {
 
     fn group(&mut self, group: &EventGroup, fleet: &Fleet) -> Result<(), Violation> {
         invariant::steps_allowed(group).map_err(rule)?;
-        invariant::cooled_down(group).map_err(rule)?;
+        invariant::cooling_period_respected(group).map_err(rule)?;
         self.effect(group)?;
         for change in &group.changes {
             match change {

@@ -6,7 +6,7 @@ use berth_domain::id::{ClusterId, Reason};
 use berth_domain::ledger::Record;
 use berth_domain::row::{EniState, RecoveryKind};
 use berth_domain::{Ledger, invariant};
-use berthd_recovery::offline::{Recovered, RecoveryRequest, founding, recover_ledger};
+use berthd_recovery::offline::{Recovered, RecoveryRequest, empty_ledger_like, recover_ledger};
 use berthd_replica::backup::copy::LoadedCopy;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -46,7 +46,7 @@ pub fn rebuild(
             ledger: ledger.clone(),
             groups: Vec::new(),
         },
-        None => founding(&copy, &order),
+        None => empty_ledger_like(&copy, &order),
     };
     let rebuilt = recover_ledger(source.ledger.clone(), RecoveryKind::Restored, &order);
     let mut rebuilt = rebuilt.map_err(|error| broken("restore", error))?;

@@ -8,7 +8,7 @@ use crate::wire::Place;
 use crate::world::Begin;
 use berth_actors::{Clock, MonotonicClock, Spawner};
 use berth_domain::id::{ClusterId, Endpoint, MemberId};
-use berth_domain::version::applies;
+use berth_domain::version::supported_versions;
 use berth_raft::driver::seat::Seat;
 use berthd_allocator::cloud::Provision;
 use berthd_leader::engine::components::{Components, Environment, Raft};
@@ -131,7 +131,7 @@ impl Server {
                     .collect(),
                 faults: told,
                 limits: site.plan.limits,
-                first_version: applies().highest,
+                first_version: supported_versions().highest,
                 cloud,
                 session_times: site.plan.sessions.unwrap_or_default(),
             })

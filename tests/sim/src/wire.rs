@@ -85,8 +85,8 @@ impl Wire {
         let until = now + random.between(5, 300);
         // One member, or all of them: a machine on its own.
         let all = random.chance(300);
-        let one = members[random.below(members.len() as u64) as usize];
-        for member in members.iter().filter(|member| all || **member == one) {
+        let number = members[random.below(members.len() as u64) as usize];
+        for member in members.iter().filter(|member| all || **member == number) {
             if random.chance(700) {
                 self.cut.insert((place, *member, true), until);
             }
@@ -103,16 +103,16 @@ impl Wire {
         }
         let place = random.below(places as u64) as usize;
         let until = now + random.between(50, 500);
-        let one = members[random.below(members.len() as u64) as usize];
-        for member in members.iter().filter(|member| **member != one) {
+        let number = members[random.below(members.len() as u64) as usize];
+        for member in members.iter().filter(|member| **member != number) {
             self.cut.insert((place, *member, true), until);
             self.cut.insert((place, *member, false), until);
         }
     }
 
     /// A machine reaches only this one of the members, or none, until all is healed.
-    pub fn leave(&mut self, place: usize, one: Option<u64>, members: &[u64]) {
-        for member in members.iter().filter(|member| Some(**member) != one) {
+    pub fn leave(&mut self, place: usize, number: Option<u64>, members: &[u64]) {
+        for member in members.iter().filter(|member| Some(**member) != number) {
             self.cut.insert((place, *member, true), u64::MAX);
             self.cut.insert((place, *member, false), u64::MAX);
         }

@@ -88,7 +88,11 @@ pub fn run(mut arguments: Arguments) -> Result<bool> {
     let mut settings = container::Settings::read(&root)?;
     let mut tag = VERSION.to_owned();
     if arguments.quick {
-        if arguments.only.iter().any(|one| *one != Package::Image) {
+        if arguments
+            .only
+            .iter()
+            .any(|package| *package != Package::Image)
+        {
             return Err(Error::new(
                 "--quick makes only the image; leave out --quick or --only",
             ));
@@ -186,8 +190,9 @@ fn built(arguments: &Arguments) -> Result<Vec<build::Paths>> {
         architectures.insert(Architecture::native()?);
     }
     // A missing cross compiler shows before the long native build.
-    let (native, foreign): (Vec<_>, Vec<_>) =
-        architectures.into_iter().partition(|one| one.is_native());
+    let (native, foreign): (Vec<_>, Vec<_>) = architectures
+        .into_iter()
+        .partition(|architecture| architecture.is_native());
     if profile_guided && native.is_empty() {
         return Err(Error::new(
             "--profile-guided must run the server; add this machine's processor to --arch, or leave the option out",

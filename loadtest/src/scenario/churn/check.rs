@@ -16,12 +16,12 @@ const NUMBER_MAX: f64 = 1e12;
 
 impl Churn {
     pub(crate) fn check(&self) -> Result<(), String> {
-        number("arrivals_per_second", self.arrivals_per_second)?;
+        check_number("arrivals_per_second", self.arrivals_per_second)?;
         for stage in &self.stages {
-            number("stages.arrivals_per_second", stage.arrivals_per_second)?;
+            check_number("stages.arrivals_per_second", stage.arrivals_per_second)?;
         }
-        number("reschedules_per_second", self.reschedules_per_second)?;
-        number("stay_seconds_mean", self.stay_seconds_mean)?;
+        check_number("reschedules_per_second", self.reschedules_per_second)?;
+        check_number("stay_seconds_mean", self.stay_seconds_mean)?;
         require(
             self.highest_arrival_rate() == 0.0 || self.stay_seconds_mean > 0.0,
             "stay_seconds_mean must be more than 0",
@@ -39,7 +39,7 @@ impl Churn {
                 .is_none_or(|replay| !replay.trace.stays.is_empty()),
             "replay is not a key of scenarios; use --replay FILE",
         )?;
-        number("termination_seconds", self.termination_seconds)?;
+        check_number("termination_seconds", self.termination_seconds)?;
         require(
             self.replay.is_none() || self.termination_seconds == 0.0,
             "the recorded times of a replay include each pod's termination; remove termination_seconds",
@@ -90,20 +90,20 @@ impl Churn {
         for update in self
             .deployments()
             .into_iter()
-            .filter_map(|one| one.rolling_update)
+            .filter_map(|deployment| deployment.rolling_update)
         {
             require(
                 update.surge.of(1) > 0,
                 "rolling_update.surge must not be 0 or absent",
             )?;
-            number("rolling_update.ready_seconds", update.ready_seconds)?;
+            check_number("rolling_update.ready_seconds", update.ready_seconds)?;
         }
         for jobs in &self.jobs {
-            number("jobs.run_seconds", jobs.run_seconds)?;
+            check_number("jobs.run_seconds", jobs.run_seconds)?;
         }
         for set in &self.stateful_set {
             require(set.replicas > 0, "stateful_set.replicas must not be 0")?;
-            number("stateful_set.moves_per_second", set.moves_per_second)?;
+            check_number("stateful_set.moves_per_second", set.moves_per_second)?;
         }
         for drain in self.drains() {
             require(
@@ -113,13 +113,13 @@ impl Churn {
                     drain.nodes, self.nodes
                 ),
             )?;
-            number("down_seconds", drain.down_seconds)?;
+            check_number("down_seconds", drain.down_seconds)?;
         }
         Ok(())
     }
 }
 
-fn number(key: &str, value: f64) -> Result<(), String> {
+fn check_number(key: &str, value: f64) -> Result<(), String> {
     require(
         (0.0..=NUMBER_MAX).contains(&value),
         &format!("{key} is {value}, and must be between 0 and {NUMBER_MAX:e}"),

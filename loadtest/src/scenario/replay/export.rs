@@ -229,7 +229,7 @@ fn csv(input: impl BufRead, delimiter: u8) -> Result<Vec<Row>, String> {
             }
         } else if record.iter().any(|cell| !cell.is_empty()) {
             let cells: Vec<&str> = places.iter().filter_map(|at| record.get(*at)).collect();
-            let row = Row::of_cells(&cells).map_err(|reason| format!("line {line}: {reason}"))?;
+            let row = Row::from_cells(&cells).map_err(|reason| format!("line {line}: {reason}"))?;
             rows.extend(row.if_needed());
         }
     }
@@ -265,7 +265,7 @@ fn table(input: impl BufRead) -> Result<Vec<Row>, String> {
             {
                 event = Row::at(revision, time).map_err(located)?
             }
-            _ => rows.extend(Row::of_cells(&cells).map_err(located)?.if_needed()),
+            _ => rows.extend(Row::from_cells(&cells).map_err(located)?.if_needed()),
         }
     }
     rows.extend(event.with_change(&change));
@@ -298,7 +298,7 @@ impl Row {
         })
     }
 
-    fn of_cells(cells: &[&str]) -> Result<Self, String> {
+    fn from_cells(cells: &[&str]) -> Result<Self, String> {
         let [revision, time, _, kind, key, before, after, ..] = *cells else {
             return Err(format!("expected the columns {}", COLUMNS.join(", ")));
         };

@@ -10,7 +10,7 @@ use super::export::{Row, STANDING};
 /// The pods, nodes and settings that an exported history shows.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Trace {
-    pub(crate) stays: Vec<Stay>,
+    pub(crate) stays: Vec<PodLifetime>,
     /// For each node, the index of its subnet in `subnets`. A node whose pods used two subnets
     /// counts as two nodes.
     pub(crate) node_subnets: Vec<usize>,
@@ -31,7 +31,7 @@ pub(crate) struct Trace {
 
 /// The period during which one recorded pod had an address.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Stay {
+pub(crate) struct PodLifetime {
     pub(crate) node: usize,
     /// The time at which the pod got its address, or `None` if it already had it when the export
     /// began.
@@ -44,7 +44,7 @@ pub(crate) struct Stay {
 }
 
 /// A subnet and a node name, which together identify one simulated node.
-type Place<'a> = (Option<IpNet>, &'a str);
+type RecordedNode<'a> = (Option<IpNet>, &'a str);
 
 impl Trace {
     pub(super) fn new(mut rows: Vec<Row>) -> Result<Self, String> {
@@ -59,7 +59,7 @@ impl Trace {
         if changes.is_empty() {
             return Err("no pod has an address in it".to_owned());
         }
-        let places = places(&changes);
+        let places = recorded_nodes(&changes);
         let subnets = Vec::from_iter(places.iter().map(|place| place.0).collect::<BTreeSet<_>>());
         let mut trace = Self {
             node_subnets: places
@@ -85,7 +85,7 @@ impl Trace {
     fn add_stays<'a>(
         &mut self,
         changes: &[(Option<IpNet>, &'a Row)],
-        nodes: &HashMap<Place<'a>, usize>,
+        nodes: &HashMap<RecordedNode<'a>, usize>,
     ) {
         let (mut running, mut claims) = (HashMap::new(), HashMap::new());
         let mut last_ms = None;
@@ -102,7 +102,7 @@ impl Trace {
                 || old.and(new).is_some();
             let next = claims.len();
             let claim = is_static.then(|| *claims.entry(&row.key).or_insert(next));
-            let stay = |node, from_ms| Stay {
+            let stay = |node, from_ms| PodLifetime {
                 node,
                 from_ms,
                 until_ms: None,
@@ -201,7 +201,7 @@ fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
 /// Returns the recorded nodes, each with its subnet. A scaled-down replay uses only the first part
 /// of this list. So the nodes are interleaved, which gives any first part the same mix of subnets
 /// as the whole list.
-fn places<'a>(changes: &[(Option<IpNet>, &'a Row)]) -> Vec<Place<'a>> {
+fn recorded_nodes<'a>(changes: &[(Option<IpNet>, &'a Row)]) -> Vec<RecordedNode<'a>> {
     let mut by_subnet: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     for (subnet, row) in changes {
         by_subnet

@@ -91,7 +91,7 @@ impl Installed {
 
     /// Returns those of Berth's conflists that have a successor. A successor is another network
     /// plugin's configuration in the same folder, which the runtime would use next.
-    pub fn succeeded(&self) -> Vec<PathBuf> {
+    pub fn conflists_with_successor(&self) -> Vec<PathBuf> {
         let all = self.conflists.iter();
         all.filter(|path| successor(path).is_some())
             .cloned()
@@ -137,20 +137,20 @@ pub fn remove_conflist(path: &Path) -> Result<(), FileError> {
 /// that configuration. We cannot just delete Berth's file: Multus chose its path at startup, and
 /// reads it again for every pod.
 fn redirect(path: &Path, next: &Configuration) -> std::io::Result<()> {
-    let fresh = path.with_added_extension("new");
+    let temporary = path.with_added_extension("new");
     // Remove the temporary file of an interrupted run. If that fails, the next step reports the
     // error.
-    drop(fs::remove_file(&fresh));
+    drop(fs::remove_file(&temporary));
     if next.path.extension() == path.extension() {
-        symlink(next.path.file_name().unwrap_or_default(), &fresh)?;
+        symlink(next.path.file_name().unwrap_or_default(), &temporary)?;
     } else {
         // Wrap the single plugin's configuration in a list, because Multus expects a list in a
         // `.conflist` file.
         let plugin: Value = serde_json::from_str(&next.text)?;
         let list = json!({"cniVersion": plugin["cniVersion"], "name": plugin["name"], "plugins": [plugin]});
-        fs::write(&fresh, list.to_string())?;
+        fs::write(&temporary, list.to_string())?;
     }
-    fs::rename(&fresh, path)?;
+    fs::rename(&temporary, path)?;
     note(&format!(
         "berth-agent: Multus still names {}, so that file now stands for {}; delete it, and then restart Multus or change its clusterNetwork",
         path.display(),

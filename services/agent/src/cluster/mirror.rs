@@ -150,17 +150,18 @@ impl Mirror {
         let ids: BTreeMap<&String, u64> = silent.map(|node| (&node.name, node.id)).collect();
         for (address, at) in old.locations().take_while(|_| !ids.is_empty()) {
             if let Some(&node) = old.nodes.get(&at.node).and_then(|peer| ids.get(&peer.name)) {
-                self.state.locate(address, Some(Location { node, ..at }));
+                self.state
+                    .set_location(address, Some(Location { node, ..at }));
             }
         }
     }
 
     fn apply_topology(&mut self, update: &NetworkUpdate, changes: &mut Changes, only_adds: bool) {
         if let Some(listed) = &update.subnets {
-            let read = |one: &PodSubnet| {
+            let read = |pod_subnet: &PodSubnet| {
                 Some((
-                    parse::network(&one.cidr).ok()?.trunc(),
-                    one.networks.clone(),
+                    parse::network(&pod_subnet.cidr).ok()?.trunc(),
+                    pod_subnet.networks.clone(),
                 ))
             };
             let mut subnets = BTreeMap::from_iter(listed.subnets.iter().filter_map(read));
@@ -192,11 +193,11 @@ impl Mirror {
     /// settings that running pods depend on, so it never removes any.
     fn apply_outside(&mut self, listed: &PodSubnets, is_partial: bool) {
         let mut kept = std::mem::take(&mut self.state.outside);
-        for one in &listed.subnets {
-            let Ok(subnet) = parse::network(&one.cidr).map(|cidr| cidr.trunc()) else {
+        for pod_subnet in &listed.subnets {
+            let Ok(subnet) = parse::network(&pod_subnet.cidr).map(|cidr| cidr.trunc()) else {
                 continue;
             };
-            if let Some(outside) = outside::decode(one) {
+            if let Some(outside) = outside::decode(pod_subnet) {
                 self.state.outside.insert(subnet, outside);
                 kept.remove(&subnet);
             } else if !is_partial {
@@ -205,7 +206,11 @@ impl Mirror {
         }
         kept.retain(|subnet, _| self.state.subnets.contains_key(subnet));
         let mut known = std::mem::replace(&mut self.bgp_peers, listed.bgp_peers.clone());
-        if is_partial || kept.values().any(|one| one.announce == Announce::Bgp) {
+        if is_partial
+            || kept
+                .values()
+                .any(|settings| settings.announce == Announce::Bgp)
+        {
             known.retain(|peer| listed.bgp_peers.iter().all(|new| new.name != peer.name));
             self.bgp_peers.extend(known);
         }
@@ -233,7 +238,7 @@ impl Mirror {
                 is_static,
                 handover,
             });
-            let before = self.state.locate(address, location);
+            let before = self.state.set_location(address, location);
             if let Some(before) = before.filter(|before| before.node != node)
                 && (before.is_static || self.outside_of(address).is_some())
             {
@@ -260,7 +265,7 @@ impl Mirror {
         known.is_some_and(|known| {
             nodes
                 .get(&node)
-                .is_none_or(|said| said.name != known.name || said.addresses.is_empty())
+                .is_none_or(|reported| reported.name != known.name || reported.addresses.is_empty())
         })
     }
 
@@ -370,7 +375,7 @@ fn peer(node: &PeerNode) -> Peer {
         fenced: node
             .fenced
             .iter()
-            .map(|one| (one.generation, record::addresses(&one.addresses)))
+            .map(|fenced| (fenced.generation, record::addresses(&fenced.addresses)))
             .collect(),
         addresses: addresses
             .filter_map(|text| parse::address(text).ok())

@@ -134,7 +134,7 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     let settings_changed = changes.everything || settings() != settings_before;
     let statics_moved = !statics.is_disjoint(&changes.addresses);
     if settings_changed || statics_moved || ranges_changed {
-        links.keep_up_now();
+        links.request_repair();
     }
     // Save now if masquerading or announcements are affected. If the agent restarts while the
     // servers are down, it relies on the saved state for both.
@@ -149,7 +149,7 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
 /// allocation.
 ///
 /// The fences are saved to disk first, so that they still apply after a reboot. Blocks the thread.
-pub fn dropped(cluster: &Cluster) -> Vec<u64> {
+pub fn enforced_fences(cluster: &Cluster) -> Vec<u64> {
     let mut routes = cluster.routes();
     let mirror = cluster.mirror();
     let peers = mirror.state.fenced_peers();

@@ -18,7 +18,9 @@ use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::call::Call;
-use super::conflicts::{CHOICES_MAX, Conflict, give_back, somebody_has, taken};
+use super::conflicts::{
+    ATTEMPTS_MAX, Conflict, conflict_refusal, find_conflict, release_conflicting_address,
+};
 use super::{offline, outside};
 use crate::clock::boot_time_ms;
 use crate::kernel::fence::Fences;
@@ -26,7 +28,7 @@ use crate::kernel::neighbour;
 use crate::pods::Pods;
 use crate::pods::record::{Allocation, CLOUD, Key, assigned};
 use crate::pods::sandbox::{Sandbox, inside};
-use crate::refusal::{of_error, refusal};
+use crate::refusal::{from_client_error, refusal};
 use crate::session::Session;
 use crate::session::state::State;
 use crate::session::warm_pool::texts;
@@ -40,14 +42,14 @@ const AGE_MAX_MS: u64 = 120_000;
 /// How long an ADD waits for queued DELs to reach the servers. The DELs go first, because the new
 /// pod may need a static address that one of them releases. Two seconds is also the longest that a
 /// queued DEL waits for its pod's interface to disappear.
-const EARLIER_DELS_WITHIN: Duration = Duration::from_secs(2);
+const QUEUED_DELS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an ADD may take before the agent checks whether the servers' leader is still reachable.
 /// A leader election takes only about a second. So if an ADD takes longer than this, either the
 /// leader is waiting for the cloud, or there is no leader.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// After an address conflict, the agent requests another address only if this much time is left
 /// before the deadline. With less time, the response would arrive too late.
-const CHOICE_WITHIN: Duration = Duration::from_millis(500);
+const RETRY_MIN_TIME_LEFT: Duration = Duration::from_millis(500);
 
 const SUPERSEDED: &str = "this attempt to start the pod is outdated: its static address has since been assigned to a newer instance of the pod; no action is \
      needed";
@@ -87,22 +89,22 @@ pub(super) async fn run(
         return Ok(response); // a repeat of an ADD that the servers have not heard of yet
     }
     call.scanner.before_add(&key.network, call.deadline).await;
-    if !call.session.is_alone() {
-        let patience = EARLIER_DELS_WITHIN.min(call.deadline.duration_since(Instant::now()));
-        call.session.outbox.none_within(patience).await;
+    if !call.session.is_leader_unreachable() {
+        let wait = QUEUED_DELS_TIMEOUT.min(call.deadline.duration_since(Instant::now()));
+        call.session.outbox.wait_until_empty(wait).await;
     }
-    let mut offer = match call.session.is_alone() {
+    let mut offer = match call.session.is_leader_unreachable() {
         true => None,
         false => call.session.offer().await,
     };
     let offered = offer.iter().flat_map(|offer| texts(offer.set()));
     request.offered_addresses = offered.collect();
     let served = {
-        let mut served = pin!(forward(&call, request.clone()));
+        let mut served = pin!(request_conflict_free_addresses(&call, request.clone()));
         let alone = tokio::select! {
             biased;
             served = &mut served => Some(served),
-            () = left_alone(call.session) => None,
+            () = wait_until_leader_unreachable(call.session) => None,
         };
         match alone {
             Some(served) => served,
@@ -110,7 +112,7 @@ pub(super) async fn run(
                 Ok(response) => return Ok(response),
                 // The agent cannot serve this pod itself. Keep waiting for the forwarded request,
                 // because a leader may return before the deadline.
-                Err(why) => offline::refused(served.await, &why),
+                Err(why) => offline::add_offline_reason(served.await, &why),
             },
         }
     };
@@ -127,11 +129,11 @@ pub(super) async fn run(
 /// To find that out, it triggers a session renewal every two seconds. Only a leader with a quorum
 /// can confirm a renewal. So a confirmed renewal shows that the leader is just slow to serve the
 /// ADD.
-async fn left_alone(session: &'static Session) {
+async fn wait_until_leader_unreachable(session: &'static Session) {
     let mut state = session.state.subscribe();
     loop {
-        let alone = async { state.wait_for(State::is_alone).await.is_ok() };
-        if timeout(ANSWERED_WITHIN, alone).await == Ok(true) {
+        let alone = async { state.wait_for(State::is_leader_unreachable).await.is_ok() };
+        if timeout(LEADER_CHECK_INTERVAL, alone).await == Ok(true) {
             return;
         }
         session.renew_soon();
@@ -140,10 +142,13 @@ async fn left_alone(session: &'static Session) {
 
 /// Requests addresses from the servers until it gets some that no other host on the network uses. A
 /// conflicting address is returned to the servers before the next attempt.
-async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, Box<Refusal>> {
-    let mut strangers: Vec<Conflict> = Vec::new();
+async fn request_conflict_free_addresses(
+    call: &Call,
+    mut request: AllocateRequest,
+) -> Result<Granted, Box<Refusal>> {
+    let mut conflicts: Vec<Conflict> = Vec::new();
     loop {
-        let granted = ask(call, &mut request).await?;
+        let granted = send_allocate(call, &mut request).await?;
         let response = &granted.response;
         // Before probing the network, end any older allocation of these addresses on this node. The
         // pod's previous sandbox may still be using them, because its DEL can arrive late or never.
@@ -153,7 +158,7 @@ async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, B
         };
         call.kernel.end(call.pods, earlier).await;
         outside::wait_for_settings(call, response).await;
-        let Some(stranger) = somebody_has(call, response).await else {
+        let Some(conflict) = find_conflict(call, response).await else {
             return Ok(granted);
         };
         // If the answer came from the MAC of a cluster node, there may be no real conflict: a
@@ -162,39 +167,39 @@ async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, B
         // - the caller requested this exact address, or
         // - the servers returned the same address again. They do that if the address was already
         //   reserved for this pod, but may choose another for a new reservation.
-        let is_repeat = strangers
+        let is_repeat = conflicts
             .iter()
-            .any(|known| known.address == stranger.address);
+            .any(|known| known.address == conflict.address);
         let is_requested = !request.requested_addresses.is_empty();
         let is_static = !response.claim.is_empty();
-        if stranger.may_be_stale && is_static && (is_repeat || is_requested) {
+        if conflict.may_be_stale && is_static && (is_repeat || is_requested) {
             return Ok(granted);
         }
-        if stranger.may_be_stale {
-            info!(address = %stranger.address, host = stranger.host, "a node's MAC answers for this address; asking the servers whether the pod can have another one");
+        if conflict.may_be_stale {
+            info!(address = %conflict.address, host = conflict.host, "a node's MAC answers for this address; asking the servers whether the pod can have another one");
         } else {
             warn!(
-                address = stranger.address.to_string(),
-                host = stranger.host,
+                address = conflict.address.to_string(),
+                host = conflict.host,
                 "another host on the network already uses this address; returning it to the servers. Stop that host, or, if no claim has the \
              address, exclude it from its vSwitch"
             );
         }
-        let is_back = give_back(call, &request, response, &stranger).await;
+        let is_back = release_conflicting_address(call, &request, response, &conflict).await;
         if is_repeat {
-            return Err(taken(&strangers, is_static));
+            return Err(conflict_refusal(&conflicts, is_static));
         }
-        strangers.push(stranger);
+        conflicts.push(conflict);
         // Give up if the address could not be released. The servers would treat the next request as
         // a repeat, and assign the same address again.
         //
         // Also give up after too many attempts, near the deadline, or if the caller requested this
         // exact address.
-        let is_over = !is_back || strangers.len() >= CHOICES_MAX;
-        let is_late = Instant::now() + CHOICE_WITHIN > call.deadline;
+        let is_over = !is_back || conflicts.len() >= ATTEMPTS_MAX;
+        let is_late = Instant::now() + RETRY_MIN_TIME_LEFT > call.deadline;
         if is_over || is_late || is_requested {
-            let is_fixed = is_requested || is_static && strangers.len() == 1;
-            return Err(taken(&strangers, is_fixed));
+            let is_fixed = is_requested || is_static && conflicts.len() == 1;
+            return Err(conflict_refusal(&conflicts, is_fixed));
         }
         // Give the retry a new timestamp, so that the servers order it after the release that was
         // just sent.
@@ -205,7 +210,10 @@ async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, B
 
 /// Sends an ADD to the leader within the node's session. If the session has ended, waits for a new
 /// one and sends the request again.
-async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<Refusal>> {
+async fn send_allocate(
+    call: &Call,
+    request: &mut AllocateRequest,
+) -> Result<Granted, Box<Refusal>> {
     loop {
         let Some(epoch) = call.session.epoch_by(call.deadline).await else {
             return Err(no_session(call.session));
@@ -220,7 +228,7 @@ async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<
                     reports,
                 });
             }
-            Err(error) => of_error(error),
+            Err(error) => from_client_error(error),
         };
         if refusal.code() == RefusalCode::Recovering {
             // The cluster was restored after this session was opened. Renew now, so that the agent
@@ -245,7 +253,9 @@ async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<
 /// session with them.
 pub(super) fn no_session(session: &Session) -> Box<Refusal> {
     let state = session.state.borrow();
-    let trouble = state.trouble().unwrap_or("the agent is still connecting");
+    let trouble = state
+        .last_error()
+        .unwrap_or("the agent is still connecting");
     let message = format!(
         "berth-agent on this node has no session with the Berth servers: {trouble}. The agent keeps trying to open one"
     );
@@ -287,13 +297,15 @@ async fn finish_add(
     }
     let prepared = {
         let (key, allocation) = (key.clone(), allocation.clone());
-        spawn_blocking(move || prepare(call.pods, call.kernel.fences.as_ref(), &key, &allocation))
-            .await
+        spawn_blocking(move || {
+            prepare_static_address(call.pods, call.kernel.fences.as_ref(), &key, &allocation)
+        })
+        .await
     };
     let needs_renewal = prepared.unwrap_or_else(|panic| Err(panic.to_string()));
     let needs_renewal =
         needs_renewal.map_err(|reason| refusal(RefusalCode::Unavailable, reason))?;
-    if needs_renewal && !opened(&call, &key).await {
+    if needs_renewal && !wait_for_open_fence(&call, &key).await {
         let reason = "cannot activate the pod's static address: its vSwitch uses fencing \"lease\", and the node's session was not renewed \
             in time; see `berthctl session list`";
         return Err(refusal(RefusalCode::Unavailable, reason));
@@ -307,7 +319,7 @@ async fn finish_add(
 /// Renews the node's session, which should open the pod's fence. The fence is a set of nftables
 /// rules that block the pod's static address until then. Returns true if the fence opened before
 /// the call's deadline.
-async fn opened(call: &Call, key: &Key) -> bool {
+async fn wait_for_open_fence(call: &Call, key: &Key) -> bool {
     let (fences, key) = (call.kernel.fences.as_ref(), key.clone());
     // Check on a blocking thread, because the fences' lock is held while nftables rules are being
     // changed.
@@ -320,7 +332,7 @@ async fn opened(call: &Call, key: &Key) -> bool {
 /// If the address may be used only under a lease, this also installs a fence: nftables rules that
 /// block its traffic. Returns true in that case. The caller must then renew the node's session,
 /// which opens the fence.
-fn prepare(
+fn prepare_static_address(
     pods: &Pods,
     fences: Option<&Fences>,
     key: &Key,
@@ -378,10 +390,10 @@ fn announce(interface: String, allocation: Allocation) {
         return;
     };
     spawn_blocking(move || {
-        let told = inside(&sandbox.path, || {
+        let announced = inside(&sandbox.path, || {
             neighbour::announce(&interface, &allocation.addresses)
         });
-        match told.and_then(|told| told) {
+        match announced.and_then(|announced| announced) {
             Ok(true) => {}
             Ok(false) => info!(
                 interface,

@@ -17,20 +17,20 @@ use super::{allocate, outside, release};
 use crate::cluster::Cluster;
 use crate::features::{Parts, fast_path, policy, services};
 use crate::kernel::links::migration;
-use crate::kernel::links::options::{self, Asked};
+use crate::kernel::links::options::{self, AddDetails};
 use crate::kernel::neighbour;
 use crate::pods::record::{Key, assigned};
-use crate::refusal::{of_link, refusal};
+use crate::refusal::{from_link_error, refusal};
 
 /// How often to check whether an ENI that the cloud has attached has appeared in the kernel.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const ENI_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// If the pod's cloud network interface (ENI) has not appeared, we stop waiting for it this long
 /// before the call's deadline. That leaves time to report the missing ENI, release the addresses
 /// and reply.
-const UNDO_WITHIN: Duration = Duration::from_millis(1_500);
+const ROLLBACK_MARGIN: Duration = Duration::from_millis(1_500);
 /// The minimum time to wait for an ENI before reporting it as missing. After a shorter wait, it may
 /// simply not have appeared yet.
-const APPEARS_WITHIN: Duration = Duration::from_secs(2);
+const ENI_MIN_WAIT: Duration = Duration::from_secs(2);
 
 /// Handles an ADD in these steps:
 /// - check that the pod's interface can be created,
@@ -54,7 +54,7 @@ pub(super) async fn run(
         admit(&call, &key).await?;
     }
     let pod = policy::pod(request.pod.as_ref());
-    let asked = Asked {
+    let asked = AddDetails {
         pod: pod.as_ref().map_or_else(
             || key.container_id.clone(),
             |pod| format!("{}/{}", pod.namespace, pod.name),
@@ -68,14 +68,14 @@ pub(super) async fn run(
     let rules = async { Ok(policy::look_up_rules(parts.policy, pod.as_ref()).await) };
     let (mut response, rules) = tokio::try_join!(allocate::run(call.clone(), key, request), rules)?;
     if let Some(refusal) = migration::obstacle(parts.cluster.is_needed(), &asked, &response) {
-        give_back(&call, asked.key).await;
+        release_after_failure(&call, asked.key).await;
         return Err(refusal);
     }
     if asked.options.vlan_only && response.vlan_id == 0 {
         return Ok(response);
     }
     if let Err(refusal) = outside::admit(parts.cluster, &response).await {
-        give_back(&call, asked.key).await;
+        release_after_failure(&call, asked.key).await;
         return Err(refusal);
     }
     if let Some(pod) = pod {
@@ -83,7 +83,7 @@ pub(super) async fn run(
     }
     let attached = match asked.request(&call.kernel.links.defaults, &response) {
         Ok(request) => attach(&call, parts.cluster, &asked.key, request).await,
-        Err(error) => Err(of_link(error)),
+        Err(error) => Err(from_link_error(error)),
     };
     if let Err(refusal) = &attached {
         warn!(
@@ -91,12 +91,12 @@ pub(super) async fn run(
             reason = refusal.message,
             "cannot create the pod's network interface"
         );
-        give_back(&call, asked.key).await;
+        release_after_failure(&call, asked.key).await;
     }
     let attachment = attached?;
     call.announcer.refresh(&assigned(&response)).await;
     services::update_pods(parts.services, &call.kernel.links).await;
-    response.link = Some(Box::new(options::made(&attachment)));
+    response.link = Some(Box::new(options::to_pod_link(&attachment)));
     fast_path::hook_soon(&call.kernel.links);
     announce(attachment);
     Ok(response)
@@ -105,8 +105,8 @@ pub(super) async fn run(
 /// Runs the checks that can refuse the pod's interface before any address is allocated.
 async fn admit(call: &Call, key: &Key) -> Result<(), Box<Refusal>> {
     let (owner, network, netns) = (key.owner(), key.network.clone(), call.sandbox.clone());
-    let admit = move |node: &mut Node| node.admit(&owner, &network, &netns);
-    call.kernel.links.with(admit).await.map_err(of_link)
+    let admit = move |node: &mut Node| node.check_before_add(&owner, &network, &netns);
+    call.kernel.links.with(admit).await.map_err(from_link_error)
 }
 
 /// Creates the pod's interface and routes. If the pod needs an ENI that the kernel does not show
@@ -119,7 +119,7 @@ async fn attach(
 ) -> Result<Attachment, Box<Refusal>> {
     let (pods, begun) = (call.pods, Instant::now());
     let has_overlay = request.mode == Mode::Overlay && cluster.settings.overlay.is_some();
-    if has_overlay && !request.is_standby && !call.session.is_alone() {
+    if has_overlay && !request.is_standby && !call.session.is_leader_unreachable() {
         let addresses = Vec::from_iter(request.ips());
         cluster.wait_for_location(&addresses).await;
     }
@@ -133,12 +133,12 @@ async fn attach(
             is_held.then(|| node.attach(request)).transpose()
         });
         match attached.await {
-            Err(Error::EniMissing(_)) if Instant::now() + UNDO_WITHIN < call.deadline => {
-                sleep(LOOK_EVERY).await
+            Err(Error::EniMissing(_)) if Instant::now() + ROLLBACK_MARGIN < call.deadline => {
+                sleep(ENI_POLL_INTERVAL).await
             }
             Err(Error::EniMissing(mac)) => break mac,
             outcome => {
-                return outcome.map_err(of_link)?.ok_or_else(|| {
+                return outcome.map_err(from_link_error)?.ok_or_else(|| {
                     refusal(
                         RefusalCode::Tombstone,
                         "the pod's addresses were released or reassigned before its interface was created; try again",
@@ -147,12 +147,12 @@ async fn attach(
             }
         }
     };
-    if begun.elapsed() >= APPEARS_WITHIN {
-        call.kernel.links.miss(&request, mac);
+    if begun.elapsed() >= ENI_MIN_WAIT {
+        call.kernel.links.record_missing_eni(&request, mac);
         // Renew the session before replying, because the renewal reports the missing ENI to the
         // servers. The runtime's next attempt then gets a different ENI.
         call.session
-            .renewed_by(call.deadline - UNDO_WITHIN / 2)
+            .renewed_by(call.deadline - ROLLBACK_MARGIN / 2)
             .await;
     }
     let message = format!(
@@ -165,7 +165,7 @@ async fn attach(
 
 /// Releases the addresses of a failed ADD. Does nothing if an interface still uses them, as when a
 /// repeated ADD fails after an earlier one succeeded.
-async fn give_back(call: &Call, key: Key) {
+async fn release_after_failure(call: &Call, key: Key) {
     let invoked_at_ms = call
         .pods
         .attachments()
@@ -181,7 +181,7 @@ async fn give_back(call: &Call, key: Key) {
         invoked_at_ms,
         ..ReleaseRequest::default()
     };
-    if let Err(refusal) = release::end(call, key, release).await {
+    if let Err(refusal) = release::release_attachment(call, key, release).await {
         info!(
             reason = refusal.message,
             "cannot release the addresses of a failed ADD now; the container runtime's DEL will release them"

@@ -9,7 +9,7 @@ use berth_proto::v1::{AssignedAddress, CheckRequest, CheckResponse, Refusal, Ref
 
 use super::call::Call;
 use crate::pods::record::Key;
-use crate::refusal::{of_error, of_link, refusal};
+use crate::refusal::{from_client_error, from_link_error, refusal};
 
 pub(super) async fn run(
     call: Call,
@@ -17,7 +17,7 @@ pub(super) async fn run(
     request: CheckRequest,
 ) -> Result<CheckResponse, Box<Refusal>> {
     if let Some(link) = call.kernel.links.find(key).await {
-        return of_main_plugin(call, key, link, &request).await;
+        return check_own_link(call, key, link, &request).await;
     }
     let known = {
         let attachments = call.pods.attachments();
@@ -28,7 +28,7 @@ pub(super) async fn run(
         Some(known) => compare(known, &request),
         // The agent has just started and has not received its allocations yet, so forward the CHECK
         // to the servers.
-        None => call.client.check(request).await.map_err(of_error),
+        None => call.client.check(request).await.map_err(from_client_error),
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn run(
 ///
 /// We compare the runtime's list with the addresses configured on the interface, not with all
 /// allocated addresses. The interface may use only one of the allocated IP families.
-async fn of_main_plugin(
+async fn check_own_link(
     call: Call,
     key: &Key,
     link: berth_datapath::Request,
@@ -52,7 +52,7 @@ async fn of_main_plugin(
         .links
         .with(move |node| node.check(&link.owner))
         .await
-        .map_err(of_link)?;
+        .map_err(from_link_error)?;
     Ok(response)
 }
 

@@ -4,7 +4,7 @@
 use berth_proto::v1::{CollectRequest, CollectResponse, Refusal};
 
 use super::call::Call;
-use crate::refusal::{of_error, of_link};
+use crate::refusal::{from_client_error, from_link_error};
 
 /// The time limit for a GC, whose request has no deadline of its own. The runtime does not start
 /// pods while a GC is running.
@@ -25,8 +25,12 @@ pub(super) async fn run(
         .links
         .with(move |node| node.detach(|link| is_stale(&collect, link)))
         .await
-        .map_err(of_link)?;
-    let response = call.client.collect(request).await.map_err(of_error)?;
+        .map_err(from_link_error)?;
+    let response = call
+        .client
+        .collect(request)
+        .await
+        .map_err(from_client_error)?;
     // End the stale allocations on this node too, which blocks their static addresses. A runtime
     // that has lost its state may have left a running pod out of its list. That pod must stop using
     // its static address, because another pod can now get it.
@@ -35,8 +39,9 @@ pub(super) async fn run(
 }
 
 fn is_stale(collect: &CollectRequest, link: &berth_datapath::Request) -> bool {
-    let is_valid = collect.valid.iter().any(|one| {
-        one.container_id == link.owner.container_id && one.interface == link.owner.interface
+    let is_valid = collect.valid.iter().any(|attachment| {
+        attachment.container_id == link.owner.container_id
+            && attachment.interface == link.owner.interface
     });
     link.network == collect.network && link.invoked_at_ms <= collect.invoked_at_ms && !is_valid
 }

@@ -19,14 +19,14 @@ use super::call::Call;
 use super::outside;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
-use crate::kernel::neighbour::{self, Heard, Probe};
+use crate::kernel::neighbour::{self, NeighbourMessage, Probe};
 use crate::pods::record::{assigned, is_on_link};
 use crate::refusal::refusal;
 
 /// The maximum number of addresses that one ADD tries if each turns out to be in use by another
 /// host. Each attempt takes a few tens of milliseconds. The conflicts are reported to the servers,
 /// so the next ADD gets different addresses.
-pub(super) const CHOICES_MAX: usize = 16;
+pub(super) const ATTEMPTS_MAX: usize = 16;
 
 /// An address that is already in use on the network, and the host that uses it.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ pub(super) struct Conflict {
 
 /// Probes the network for another host that uses one of the newly allocated addresses. Returns the
 /// conflict, or `None` if there is none or no probe is needed.
-pub(super) async fn somebody_has(call: &Call, response: &AllocateResponse) -> Option<Conflict> {
+pub(super) async fn find_conflict(call: &Call, response: &AllocateResponse) -> Option<Conflict> {
     // Skip the probe for a repeated ADD, and on cloud networks. Also skip it if this pod is the
     // target of a VM's live migration, because the running VM would answer the probe.
     if !response.created || response.standby || !is_on_link(&response.fencing) {
@@ -69,17 +69,17 @@ pub(super) async fn somebody_has(call: &Call, response: &AllocateResponse) -> Op
         Some(Conflict {
             address,
             host,
-            mac: answered.map(|one| one.mac).unwrap_or_default(),
+            mac: answered.map(|found| found.mac).unwrap_or_default(),
             may_be_stale: false,
         })
     };
-    let asked = spawn_blocking(move || {
+    let probing = spawn_blocking(move || {
         addresses
             .into_iter()
             .filter_map(conflict)
-            .min_by_key(|one| one.may_be_stale)
+            .min_by_key(|found| found.may_be_stale)
     });
-    asked.await.ok().flatten()
+    probing.await.ok().flatten()
 }
 
 fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) -> Option<Conflict> {
@@ -98,7 +98,7 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
             info!(%address, %reason, "cannot probe the network for an address conflict; using the address without that check");
         });
         let (_, host) = found.ok()?.pop()?;
-        let heard = Heard {
+        let heard = NeighbourMessage {
             address,
             host,
             is_probe: false,
@@ -107,7 +107,7 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
         let nodes = cluster.mirror().node_addresses(address);
         let may_be_stale = is_node
             || !nodes.is_empty()
-                && neighbour::speaks_for_node(interface, heard, &nodes, wait).unwrap_or(false);
+                && neighbour::is_node_or_proxy(interface, heard, &nodes, wait).unwrap_or(false);
         Some(Conflict {
             address,
             mac: Mac(host),
@@ -144,7 +144,7 @@ fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
 
 /// Returns a conflicting address to the servers, and reports the host that uses it, so that no pod
 /// gets the address for a while. Returns true if the servers accepted the release.
-pub(super) async fn give_back(
+pub(super) async fn release_conflicting_address(
     call: &Call,
     request: &AllocateRequest,
     response: &AllocateResponse,
@@ -163,8 +163,8 @@ pub(super) async fn give_back(
         }),
         ..ReleaseRequest::default()
     };
-    let told = call.client.release(release).await;
-    told.inspect_err(|reason| {
+    let released = call.client.release(release).await;
+    released.inspect_err(|reason| {
         // The ADD now fails, and the runtime's following DEL releases the address.
         info!(%reason, "cannot return the conflicting address to the servers now; the container runtime's DEL will release it");
     })
@@ -176,10 +176,10 @@ pub(super) async fn give_back(
 ///
 /// `is_fixed` is true if the pod must keep this exact address. We then never advise giving the
 /// address up, because it may be on allowlists.
-pub(super) fn taken(strangers: &[Conflict], is_fixed: bool) -> Box<Refusal> {
-    let named = strangers.iter();
+pub(super) fn conflict_refusal(conflicts: &[Conflict], is_fixed: bool) -> Box<Refusal> {
+    let named = conflicts.iter();
     let named: Vec<String> = named
-        .map(|one| format!("{} is used by {}", one.address, one.host))
+        .map(|conflict| format!("{} is used by {}", conflict.address, conflict.host))
         .collect();
     let advice = if is_fixed {
         "The pod keeps this static address, and waits until the conflict ends. Give that host another address, or stop it; \
@@ -188,7 +188,10 @@ pub(super) fn taken(strangers: &[Conflict], is_fixed: bool) -> Box<Refusal> {
         "Stop that host, or exclude the address with `berthctl vswitch set NAME --add-exclude ADDRESS` (on Kubernetes: in the Helm \
          value subnets or the VSwitch object)"
     };
-    let who = match strangers.iter().any(|one| one.host == one.mac.to_string()) {
+    let who = match conflicts
+        .iter()
+        .any(|conflict| conflict.host == conflict.mac.to_string())
+    {
         true => " (a leftover pod, or a host that Berth does not manage)",
         false => "",
     };
@@ -216,7 +219,7 @@ mod tests {
             host: host.to_owned(),
             may_be_stale: false,
         });
-        let ordinary = taken(&strangers, false);
+        let ordinary = conflict_refusal(&strangers, false);
         assert_eq!(ordinary.code(), RefusalCode::AddressInUse);
         for part in [
             "10.0.3.7 is used by 02:00:00:00:00:07, 10.0.3.8 is used by 02:00:00:00:00:08",
@@ -224,7 +227,7 @@ mod tests {
         ] {
             assert!(ordinary.message.contains(part), "{}", ordinary.message);
         }
-        let fixed = taken(&strangers[..1], true).message;
+        let fixed = conflict_refusal(&strangers[..1], true).message;
         assert!(
             fixed.contains("waits") && !fixed.contains("berthctl"),
             "{fixed}"

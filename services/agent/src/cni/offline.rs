@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::call::Call;
-use super::conflicts::{CHOICES_MAX, somebody_has};
+use super::conflicts::{ATTEMPTS_MAX, find_conflict};
 use crate::pods::record::{Allocation, Key, assigned};
 use crate::pods::sandbox::Sandbox;
 use crate::refusal::refusal;
@@ -30,12 +30,12 @@ pub(super) async fn bind(
     request: &AllocateRequest,
     offer: Option<Offer<'_>>,
 ) -> Result<AllocateResponse, String> {
-    if let Some(why) = call.session.warm_pool.why_not(request) {
+    if let Some(why) = call.session.warm_pool.why_leader_is_needed(request) {
         return Err(why);
     }
     let fits = |set: &LentSet| fits(request, set);
     let mut next = offer.filter(|offer| fits(offer.set()));
-    for _ in 0..CHOICES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let given = next.take().or_else(|| call.session.warm_pool.give(fits));
         let given = given.ok_or("no warm address is left on this node")?;
         let response = AllocateResponse {
@@ -44,7 +44,7 @@ pub(super) async fn bind(
             created: true,
             ..AllocateResponse::default()
         };
-        if let Some(conflict) = somebody_has(call, &response).await {
+        if let Some(conflict) = find_conflict(call, &response).await {
             let (address, holder) = (conflict.address, conflict.host);
             warn!(%address, holder, "another host on the network already uses this warm address; skipping it. Stop that host, or exclude \
                 the address from its vSwitch");
@@ -75,19 +75,22 @@ fn fits(request: &AllocateRequest, set: &LentSet) -> bool {
     let vswitch = vswitch(request);
     let bridge = request.main_plugin.as_ref();
     let bridge = bridge.filter(|plugin| plugin.is_gateway && !plugin.addresses.is_empty());
-    set.addresses.iter().all(|one| {
-        let is_named = vswitch.is_empty() || one.vswitch == vswitch;
-        let has_gateway = |plugin: &MainPlugin| plugin.addresses.contains(&one.gateway);
+    set.addresses.iter().all(|assigned| {
+        let is_named = vswitch.is_empty() || assigned.vswitch == vswitch;
+        let has_gateway = |plugin: &MainPlugin| plugin.addresses.contains(&assigned.gateway);
         is_named
-            && is_in_range(request, &one.address)
-            && (one.gateway.is_empty() || bridge.is_none_or(has_gateway))
+            && is_in_range(request, &assigned.address)
+            && (assigned.gateway.is_empty() || bridge.is_none_or(has_gateway))
     })
 }
 
 /// Returns true if the address is within the ranges of the network's CNI configuration, or if that
 /// configuration has no ranges.
 fn is_in_range(request: &AllocateRequest, address: &str) -> bool {
-    let subnets = request.definition.iter().flat_map(|one| &one.subnets);
+    let subnets = request
+        .definition
+        .iter()
+        .flat_map(|definition| &definition.subnets);
     let texts = subnets.flat_map(|subnet| &subnet.ranges);
     let ranges: Vec<_> = texts
         .flat_map(|text| parse::ranges(text))
@@ -134,7 +137,7 @@ async fn enqueue(call: &Call, add: Pending) -> Result<(), String> {
             .map_err(|error| error.to_string())?;
         // A failure to save the pool of warm addresses does not fail the ADD, because the queued
         // entry already marks the addresses as used.
-        if let Err(reason) = session.warm_pool.write_down() {
+        if let Err(reason) = session.warm_pool.flush() {
             warn!(%reason, "cannot save the list of warm addresses; check the disk that holds --state-dir");
         }
         Ok(())
@@ -145,16 +148,19 @@ async fn enqueue(call: &Call, add: Pending) -> Result<(), String> {
 /// Adds an explanation to the error of an ADD that neither the servers nor the agent could serve.
 /// `served` is the outcome of the request to the servers, and `why` is the reason that the agent
 /// could not assign an address itself. The error is changed only if the servers were unavailable.
-pub(super) fn refused<T>(served: Result<T, Box<Refusal>>, why: &str) -> Result<T, Box<Refusal>> {
-    served.map_err(|said| match said.code() {
+pub(super) fn add_offline_reason<T>(
+    served: Result<T, Box<Refusal>>,
+    why: &str,
+) -> Result<T, Box<Refusal>> {
+    served.map_err(|error| match error.code() {
         RefusalCode::Unavailable | RefusalCode::Busy | RefusalCode::OutcomeUnknown => {
             let message = format!(
                 "cannot reach the leader of the Berth servers, and the node cannot assign this pod an address by itself: {why}. The pod \
                  waits until the leader responds. Last error: {}",
-                said.message
+                error.message
             );
             refusal(RefusalCode::Unavailable, message)
         }
-        _ => said,
+        _ => error,
     })
 }

@@ -16,16 +16,16 @@ use super::call::Call;
 use crate::cluster::Cluster;
 use crate::cluster::mirror::Mirror;
 use crate::pods::record::assigned;
-use crate::refusal::{of_link, refusal};
+use crate::refusal::{from_link_error, refusal};
 
 /// How long an ADD waits for the route update from the servers that includes its new address. That
 /// normally takes a few milliseconds. After this time, the ADD uses the subnet's settings that the
 /// node already has.
-const CURRENT_WITHIN: Duration = Duration::from_secs(1);
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an ADD waits if the node has received no settings at all for the pod's vSwitch
 /// (subnet). This wait is long, because the agent may first have to open its stream of route
 /// updates.
-const KNOWN_WITHIN: Duration = Duration::from_secs(10);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until the node has received the vSwitch's masquerading and announcement settings, so that
 /// the pod's first packet has the right source address.
@@ -41,8 +41,8 @@ pub(super) async fn wait_for_settings(call: &Call, response: &AllocateResponse) 
         let is_here = |at: &IpAddr| response.standby || mirror.state.is_local(*at) == Some(true);
         mirror.is_current && has_settings(mirror, &addresses) && addresses.iter().all(is_here)
     };
-    if !call.cluster.wait_for(CURRENT_WITHIN, is_current).await {
-        let limit = KNOWN_WITHIN.min(call.deadline.duration_since(Instant::now()) / 2);
+    if !call.cluster.wait_for(UPDATE_TIMEOUT, is_current).await {
+        let limit = SETTINGS_TIMEOUT.min(call.deadline.duration_since(Instant::now()) / 2);
         let is_known = |mirror: &Mirror| has_settings(mirror, &addresses);
         call.cluster.wait_for(limit, is_known).await;
     }
@@ -68,7 +68,7 @@ pub(super) async fn admit(
     let check = move |address| check_link(cluster, address);
     let checked = spawn_blocking(move || addresses.into_iter().try_for_each(check)).await;
     let checked = checked.map_err(|panic| refusal(RefusalCode::Unavailable, panic.to_string()))?;
-    checked.map_err(of_link)
+    checked.map_err(from_link_error)
 }
 
 /// Returns the host interface on which the address is announced by ARP or ND, or `None` if it is
@@ -83,7 +83,7 @@ pub(super) fn interface(cluster: &Cluster, address: IpAddr) -> Result<Option<Int
             _ => return Ok(None),
         }
     };
-    Interface::of_subnet(&cluster.settings, &all, subnet).map(Some)
+    Interface::for_subnet(&cluster.settings, &all, subnet).map(Some)
 }
 
 pub(super) fn has_settings(mirror: &Mirror, addresses: &[IpAddr]) -> bool {

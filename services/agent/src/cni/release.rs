@@ -11,7 +11,7 @@ use crate::kernel::Kernel;
 use crate::pods::Pods;
 use crate::pods::record::{Allocation, Key};
 use crate::pods::sandbox::Sandbox;
-use crate::refusal::{of_link, refusal};
+use crate::refusal::{from_link_error, refusal};
 use crate::session::Session;
 use crate::session::outbox::{Error, Pending};
 
@@ -34,16 +34,16 @@ pub(super) async fn run(
         .links
         .detach(&key, request.invoked_at_ms)
         .await
-        .map_err(of_link)?;
+        .map_err(from_link_error)?;
     request.node.clone_from(&call.session.identity.node);
     request.boot_id.clone_from(&call.session.identity.boot_id);
     let mut all = ReleaseResponse::default();
-    let meant = call.pods.attachments().matching(&key);
-    for key in meant {
+    let matching_keys = call.pods.attachments().matching(&key);
+    for key in matching_keys {
         request.attachment = Some(AttachmentKey::from(&key));
-        let one = end(&call, key, request.clone()).await?;
-        all.revision = all.revision.max(one.revision);
-        all.released |= one.released;
+        let response = release_attachment(&call, key, request.clone()).await?;
+        all.revision = all.revision.max(response.revision);
+        all.released |= response.released;
     }
     if !all.released {
         info!(
@@ -57,7 +57,7 @@ pub(super) async fn run(
 
 /// Releases one attachment's addresses, either directly with the servers or through the queue, and
 /// updates the agent's records.
-pub(super) async fn end(
+pub(super) async fn release_attachment(
     call: &Call,
     key: Key,
     request: ReleaseRequest,
@@ -68,23 +68,23 @@ pub(super) async fn end(
         call.announcer.refresh(&known.addresses).await;
     }
     let invoked_at_ms = request.invoked_at_ms;
-    let waiting = Pending {
+    let pending = Pending {
         release: Some(request),
         traceparent: call.traceparent.clone(),
-        ..looked_for(known, &call.sandbox)
+        ..pending_with_static_addresses(known, &call.sandbox)
     };
-    let response = match tell(call.session, &key, &waiting).await {
+    let response = match try_send_release(call.session, &key, &pending).await {
         Some(response) => response,
-        None => write_down(call.session, waiting).await?,
+        None => queue_release(call.session, pending).await?,
     };
-    released(call.session, call.pods, call.kernel, &key, invoked_at_ms);
+    apply_release(call.session, call.pods, call.kernel, &key, invoked_at_ms);
     Ok(response)
 }
 
 /// Updates the agent's records after a DEL was sent or queued, and blocks the pod's static address
 /// by closing its fence. Does nothing if the allocation comes from an ADD that started after the
 /// DEL (`invoked_at_ms`).
-pub(super) fn released(
+pub(super) fn apply_release(
     session: &Session,
     pods: &Pods,
     kernel: &'static Kernel,
@@ -109,12 +109,12 @@ pub(super) fn released(
 ///
 /// Otherwise the entry is empty. Only a static address can have another pod waiting to take it
 /// over.
-fn looked_for(known: Option<Allocation>, said: &str) -> Pending {
+fn pending_with_static_addresses(known: Option<Allocation>, netns_path: &str) -> Pending {
     let Some(known) = known.filter(|known| !known.claim.is_empty()) else {
         return Pending::default();
     };
     Pending {
-        sandbox: known.sandbox.or_else(|| Sandbox::at(said).ok()),
+        sandbox: known.sandbox.or_else(|| Sandbox::at(netns_path).ok()),
         addresses: known.addresses.iter().map(ToString::to_string).collect(),
         ..Pending::default()
     }
@@ -126,32 +126,36 @@ fn looked_for(known: Option<Allocation>, said: &str) -> Pending {
 /// - earlier requests for this attachment are still queued, or
 /// - the pod's interface still has its static addresses (some plugins remove the interface only
 ///   after we reply to the DEL).
-async fn tell(session: &Session, key: &Key, waiting: &Pending) -> Option<ReleaseResponse> {
-    let troubled = session.state.borrow().trouble().is_some();
+async fn try_send_release(
+    session: &Session,
+    key: &Key,
+    pending: &Pending,
+) -> Option<ReleaseResponse> {
+    let troubled = session.state.borrow().last_error().is_some();
     if troubled || session.outbox.has(key) {
         return None;
     }
-    let link_gone = delivery::look(waiting).await;
-    if link_gone == Some(false) {
+    let addresses_gone = delivery::are_addresses_gone(pending).await;
+    if addresses_gone == Some(false) {
         return None;
     }
-    match delivery::tell(session, waiting, link_gone == Some(true)).await {
-        Delivery::Yes(response) => Some(response),
+    match delivery::send_release(session, pending, addresses_gone == Some(true)).await {
+        Delivery::Accepted(response) => Some(response),
         // Report success even though the servers refused, because the runtime would otherwise
         // repeat the DEL forever.
         Delivery::Refused(refusal) => {
-            delivery::say_refused(waiting, &refusal);
+            delivery::log_refusal(pending, &refusal);
             Some(ReleaseResponse::default())
         }
-        Delivery::NotNow(_) => None,
+        Delivery::RetryLater(_) => None,
     }
 }
 
-async fn write_down(
+async fn queue_release(
     session: &'static Session,
-    waiting: Pending,
+    pending: Pending,
 ) -> Result<ReleaseResponse, Box<Refusal>> {
-    let written = spawn_blocking(move || session.outbox.push(waiting)).await;
+    let written = spawn_blocking(move || session.outbox.push(pending)).await;
     match written {
         Ok(Ok(())) => Ok(ReleaseResponse {
             revision: 0, // the servers' to say

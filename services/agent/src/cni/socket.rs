@@ -22,17 +22,17 @@ pub async fn listen(path: &Path) -> io::Result<UnixListener> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;
     }
-    let mut fresh = PathBuf::from(path).into_os_string();
-    fresh.push(".new");
-    let fresh = PathBuf::from(fresh);
-    if fs::symlink_metadata(&fresh).is_ok() {
-        fs::remove_file(&fresh)?;
+    let mut temporary = PathBuf::from(path).into_os_string();
+    temporary.push(".new");
+    let temporary = PathBuf::from(temporary);
+    if fs::symlink_metadata(&temporary).is_ok() {
+        fs::remove_file(&temporary)?;
     }
-    let listener = UnixListener::bind(&fresh)?;
+    let listener = UnixListener::bind(&temporary)?;
     // Set the mode while the socket still has its temporary name, so that no client connects before
     // the permissions are in place.
-    fs::set_permissions(&fresh, Permissions::from_mode(MODE))?;
-    fs::rename(&fresh, path)?;
+    fs::set_permissions(&temporary, Permissions::from_mode(MODE))?;
+    fs::rename(&temporary, path)?;
     Ok(listener)
 }
 
@@ -64,8 +64,8 @@ pub fn callers(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStre
     tokio_stream::StreamExt::filter(accepted, move |connection| {
         match connection {
         Ok(stream) => stream.peer_cred().is_ok_and(|peer| {
-            let welcome = may_ask(peer.uid(), own);
-            if !welcome {
+            let is_allowed = may_connect(peer.uid(), own);
+            if !is_allowed {
                 warn!(
                     uid = peer.uid(),
                     pid = peer.pid(),
@@ -73,14 +73,14 @@ pub fn callers(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStre
                      it should not have access"
                 );
             }
-            welcome
+            is_allowed
         }),
         Err(_) => true,
     }
     })
 }
 
-fn may_ask(uid: u32, own: u32) -> bool {
+fn may_connect(uid: u32, own: u32) -> bool {
     uid == ROOT || uid == own
 }
 
@@ -92,13 +92,13 @@ mod tests {
     use tempfile::TempDir;
     use tokio::net::UnixStream;
 
-    use super::{listen, may_ask};
+    use super::{listen, may_connect};
 
     /// Promise: root and the agent's own user may ask, nobody else.
     #[test]
     fn few_may_ask() {
-        assert!(may_ask(0, 990) && may_ask(990, 990));
-        assert!(!may_ask(1000, 990) && !may_ask(1000, 0));
+        assert!(may_connect(0, 990) && may_connect(990, 990));
+        assert!(!may_connect(1000, 990) && !may_connect(1000, 0));
     }
 
     /// Promise: a dead agent's socket is replaced, a living one's never, and neither is a file that is no socket.

@@ -16,7 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::release::released;
+use super::release::apply_release;
 use crate::features::Parts;
 use crate::pods::record::Key;
 use crate::session::outbox::{Error, Pending};
@@ -25,7 +25,7 @@ const FOLDER: &str = "dels";
 /// How often to check for DELs that the plugin left on disk. Checking only at startup is not
 /// enough: the plugin may give up on an agent that is merely slow, or write its file just after a
 /// check.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Moves the DELs that the CNI plugin left on disk into the agent's queue for the servers.
 #[derive(Clone, Copy)]
@@ -43,25 +43,25 @@ impl Spool {
                 return;
             }
         };
-        self.look(&folder).await;
+        self.poll(&folder).await;
         tokio::spawn(async move {
             loop {
-                sleep(LOOK_EVERY).await;
-                self.look(&folder).await;
+                sleep(POLL_INTERVAL).await;
+                self.poll(&folder).await;
             }
         });
     }
 
-    async fn look(self, folder: &Path) {
+    async fn poll(self, folder: &Path) {
         let folder = folder.to_owned();
-        if let Ok(Err(reason)) = spawn_blocking(move || self.take(&folder)).await {
+        if let Ok(Err(reason)) = spawn_blocking(move || self.drain_folder(&folder)).await {
             warn!(%reason, "cannot process a DEL request that berth-cni queued while the agent was unreachable; retrying");
         }
     }
 
     /// Moves each DEL file into the outbox, the agent's queue for the servers. A file is removed
     /// only after its entry is on disk. A crash in between sends the DEL twice, which is harmless.
-    fn take(self, folder: &Path) -> Result<(), Error> {
+    fn drain_folder(self, folder: &Path) -> Result<(), Error> {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -69,7 +69,7 @@ impl Spool {
                 continue; // the plugin is writing it
             }
             match ReleaseRequest::decode(&fs::read(&path)?[..]) {
-                Ok(release) => self.join(&release)?,
+                Ok(release) => self.enqueue(&release)?,
                 Err(reason) => {
                     warn!(%name, %reason, "cannot parse a DEL request that berth-cni queued; dropped it. If the pod's address stays allocated, \
                         free it with `berthctl allocation release NAMESPACE/POD`")
@@ -80,7 +80,7 @@ impl Spool {
         Ok(())
     }
 
-    fn join(self, release: &ReleaseRequest) -> Result<(), Error> {
+    fn enqueue(self, release: &ReleaseRequest) -> Result<(), Error> {
         let Some(key) = release.attachment.as_ref().map(Key::from) else {
             return Ok(());
         };
@@ -93,10 +93,10 @@ impl Spool {
         self.0
             .kernel
             .links
-            .detach_here(&key, release.invoked_at_ms)
+            .detach_blocking(&key, release.invoked_at_ms)
             .map_err(io::Error::other)?;
-        let meant = self.0.pods.attachments().matching(&key);
-        for key in meant {
+        let matching_keys = self.0.pods.attachments().matching(&key);
+        for key in matching_keys {
             let known = self.0.pods.attachments().get(&key).cloned();
             if known.is_some_and(|known| known.invoked_at_ms > release.invoked_at_ms) {
                 continue; // the sandbox was attached again since
@@ -115,7 +115,7 @@ impl Spool {
                 container = key.container_id,
                 "processing a DEL request that berth-cni queued while the agent was unreachable"
             );
-            released(
+            apply_release(
                 self.0.session,
                 self.0.pods,
                 self.0.kernel,

@@ -11,8 +11,8 @@ use tokio::task::spawn_blocking;
 use super::allocate;
 use super::call::Call;
 use crate::features::{Parts, preflight};
-use crate::refusal::of_error;
-use crate::session::state::Right;
+use crate::refusal::from_client_error;
+use crate::session::state::Authority;
 
 pub(super) async fn run(
     call: Call,
@@ -25,14 +25,14 @@ pub(super) async fn run(
             .send_if_modified(|known| std::mem::replace(known, problem.clone()) != problem);
         return Ok(StatusResponse::default());
     }
-    let is_opening = call.session.state.borrow().trouble().is_none();
+    let is_opening = call.session.state.borrow().last_error().is_none();
     if is_opening {
         // If no attempt has failed yet, the agent may have only just started. Wait for its session,
         // which normally opens within milliseconds.
         call.session.epoch_by(call.deadline).await;
     }
     let warm = call.session.warm_pool.len();
-    if call.session.is_alone() && warm > 0 && request.displacement.is_none() {
+    if call.session.is_leader_unreachable() && warm > 0 && request.displacement.is_none() {
         return Ok(StatusResponse {
             ready: true,
             reason: format!(
@@ -41,7 +41,7 @@ pub(super) async fn run(
             ..StatusResponse::default()
         });
     }
-    if call.session.right() == Right::None {
+    if call.session.authority() == Authority::None {
         return Ok(StatusResponse {
             reason: allocate::no_session(call.session).message,
             ..StatusResponse::default()
@@ -49,7 +49,11 @@ pub(super) async fn run(
     }
     request.node.clone_from(&call.session.identity.node);
     let plan = request.displacement.clone();
-    let mut status = call.client.status(request).await.map_err(of_error)?;
+    let mut status = call
+        .client
+        .status(request)
+        .await
+        .map_err(from_client_error)?;
     if let (Some(plan), Some(checks)) = (plan, status.preflight.take()) {
         let found = spawn_blocking(move || preflight::obstacle(parts, &plan, &checks)).await;
         if let Some(reason) = found.unwrap_or_else(|error| Some(error.to_string())) {

@@ -38,7 +38,7 @@ pub fn describe_pod(span: &Span, pod: Option<&PodIdentity>) {
 }
 
 /// Records the call's outcome on the span, and returns that outcome unchanged.
-pub fn ended<T>(span: &Span, answer: Result<T, Status>) -> Result<T, Status> {
+pub fn record_outcome<T>(span: &Span, answer: Result<T, Status>) -> Result<T, Status> {
     attributes::rpc_ended(span, answer.as_ref().err());
     answer
 }

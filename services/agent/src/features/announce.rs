@@ -25,7 +25,7 @@ use tokio::task::spawn_blocking;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::bgp::Bgp;
-use crate::features::egress_claim::EgressIps;
+use crate::features::egress_claim::EgressClaims;
 use crate::kernel::Kernel;
 use crate::mutex::Mutex;
 use crate::pods::Pods;
@@ -44,7 +44,7 @@ pub struct Parts {
     pub cluster: &'static Cluster,
     pub streams: &'static Streams,
     pub bgp: &'static Bgp,
-    pub egress_ips: &'static EgressIps,
+    pub egress_claims: &'static EgressClaims,
 }
 
 /// Keeps the node's ARP, ND and BGP announcements in line with its pods, and reports them to the
@@ -123,7 +123,7 @@ impl Announcer {
                     state.own().is_some_and(is_in) || !state.nodes.values().any(is_in)
                 };
                 is_on_link
-                    && Interface::of_subnet(&cluster.settings, &subnets, subnet)
+                    && Interface::for_subnet(&cluster.settings, &subnets, subnet)
                         .is_ok_and(|link| link.is_up())
             }
         }
@@ -175,7 +175,7 @@ pub(super) fn reconcilers(parts: &'static super::Parts) -> Vec<Reconciler> {
         .on(Cause::Cluster, parts.cluster.changed())
         .on(Cause::Pods, parts.links.changed())
         .on(Cause::Signal, parts.session.state.subscribe())
-        .on(Cause::Signal, parts.egress_ips.role())
+        .on(Cause::Signal, parts.egress_claims.role())
         .on(Cause::Signal, announcer.defender.conflicts.subscribe())
         .on_host(Topic::Links);
     vec![

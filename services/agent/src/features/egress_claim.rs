@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, io};
 
 use berth_datapath::egress_claim::{EgressRoutes, Plan, end_outdated_connections};
-use berth_datapath::{EgressIp, Error, Node, Topic};
+use berth_datapath::{EgressClaim, Error, Node, Topic};
 use berth_proto::v1::NodeEgress;
 use prost::Message;
 use tokio::sync::watch;
@@ -31,7 +31,7 @@ use crate::mutex::Mutex;
 use crate::pods::record;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-pub struct EgressIps {
+pub struct EgressClaims {
     node: String,
     file: PathBuf,
     /// The latest egress settings that the servers' leader assigned to this node. They are stored
@@ -43,7 +43,7 @@ pub struct EgressIps {
     routes: Mutex<EgressRoutes>,
     /// The time (in ms since boot) at which the servers' leader last answered this node's request
     /// for its egress settings.
-    heard_at_ms: AtomicU64,
+    leader_answered_at_ms: AtomicU64,
     /// True if the kernel has egress rules that are missing from the state file. The agent must
     /// then ask the servers for its egress settings, even if the cluster no longer has any egress
     /// claim.
@@ -59,7 +59,7 @@ pub struct Role {
     announcing: BTreeSet<String>,
 }
 
-impl EgressIps {
+impl EgressClaims {
     /// Loads the egress settings that an earlier run saved. If this node is first in the list of
     /// nodes that may announce an egress address, it resumes announcing that address immediately.
     pub fn open(state_dir: &Path, node: &str) -> Self {
@@ -83,7 +83,7 @@ impl EgressIps {
             applied: watch::Sender::new(saved),
             role: watch::Sender::new(role),
             routes: Mutex::default(),
-            heard_at_ms: AtomicU64::new(boot_time_ms()),
+            leader_answered_at_ms: AtomicU64::new(boot_time_ms()),
             is_file_lost: AtomicBool::default(),
         }
     }
@@ -98,7 +98,7 @@ impl EgressIps {
     /// The agent reports them to a cluster that was restored from a backup. That report must
     /// include every block of ports that this node uses, even one from the old cluster's very last
     /// response.
-    pub async fn settled(&'static self) -> NodeEgress {
+    pub async fn wait_for_applied(&'static self) -> NodeEgress {
         drop(spawn_blocking(|| drop(self.routes.lock())).await);
         self.applied.borrow().clone()
     }
@@ -135,7 +135,7 @@ impl EgressIps {
         all
     }
 
-    fn claims(&self) -> Vec<EgressIp> {
+    fn claims(&self) -> Vec<EgressClaim> {
         orders::decode(&self.applied.borrow(), &self.node)
     }
 
@@ -155,9 +155,9 @@ impl EgressIps {
 /// Passes the saved egress claims to the data path. Call this before anything writes the pods'
 /// nftables table.
 pub fn restore(parts: &Parts, node: &mut Node) {
-    let egress = parts.egress_ips;
-    node.set_egress(egress.claims(), node_addresses(parts));
-    if node.keep_unrecorded_egress() {
+    let egress = parts.egress_claims;
+    node.set_egress_claims(egress.claims(), node_addresses(parts));
+    if node.keep_unrecorded_egress_claims() {
         warn!(file = %egress.file.display(), "the file of egress claims is lost or damaged; the pods' rules stay until a server answers");
         egress.is_file_lost.store(true, Ordering::Relaxed);
     }
@@ -170,12 +170,12 @@ fn node_addresses(parts: &Parts) -> BTreeSet<IpAddr> {
 /// Applies new egress assignments from the leader to the kernel, and saves them to disk. Blocks the
 /// thread.
 fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
-    let egress = parts.egress_ips;
+    let egress = parts.egress_claims;
     let mut routes = egress.routes.lock();
     let before = egress.claims();
     let claims = orders::decode(&orders, &egress.node);
     let is_written = write(parts, &mut routes, &claims)?;
-    if orders::translates_otherwise(&before, &claims) {
+    if orders::changes_translation(&before, &claims) {
         let nat = parts.links.read(Node::egress_nat);
         end_outdated_connections(&nat, &egress.addresses())?;
     }
@@ -197,7 +197,7 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
 /// Writes the egress routes and then the pods' NAT table. The routes come first, so that replies to
 /// the first translated connection can be routed. Returns false if the NAT table could not be
 /// updated and was left as it was.
-fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressIp]) -> Result<bool, Error> {
+fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressClaim]) -> Result<bool, Error> {
     let plan = {
         let cluster = parts.cluster.routes();
         let overlay = cluster.overlay.as_ref();
@@ -206,8 +206,8 @@ fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressIp]) -> Resul
     let routed = plan.map_or(Ok(()), |plan| routes.repair(plan));
     let nodes = node_addresses(parts);
     let written = parts.links.change(|node| {
-        node.set_egress(claims.to_vec(), nodes);
-        node.write_egress()
+        node.set_egress_claims(claims.to_vec(), nodes);
+        node.write_egress_claims()
     });
     routed.and(written)
 }
@@ -215,7 +215,7 @@ fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressIp]) -> Resul
 /// Creates the reconcilers for egress claims. None of them starts until the cluster has such a
 /// claim.
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
-    let egress = parts.egress_ips;
+    let egress = parts.egress_claims;
     let repair = Reconciler::new("repair the rules of egress claims", move |round| {
         let mut routes = egress.routes.lock();
         let claims = egress.claims();

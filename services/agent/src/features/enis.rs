@@ -24,7 +24,11 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let task = "remove other programs' addresses and routes from Berth's ENIs";
     let leases = Reconciler::new(task, move |round| {
         if let Cause::Host(changes) = &round.cause
-            && !has_eni(parts, &parts.host.cards(&changes.addresses)?, &mut unknown)
+            && !has_eni(
+                parts,
+                &parts.host.card_macs(&changes.addresses)?,
+                &mut unknown,
+            )
         {
             return Ok(());
         }
@@ -61,7 +65,7 @@ pub(super) fn clear(parts: &Parts, node: &Node) -> Result<(), Error> {
     // If another plugin is the main one, leave the ENIs alone. The administrator then manages their
     // addresses and routes.
     let has_other_plugin = parts.session.identity.secondary_only
-        || node.requests().all(|one| one.vlan_only)
+        || node.requests().all(|request| request.vlan_only)
             && parts.pods.attachments().iter().next().is_some();
     let enis = parts
         .links

@@ -79,7 +79,7 @@ fn follow_rules(parts: &'static Parts, bpf_dir: &'static Path) -> Reconciler {
             return Ok(());
         }
         let bypass = links.read(Node::bypass);
-        let unproven = prover.unproven(parts.host, &bypass);
+        let unproven = prover.find_unproven(parts.host, &bypass);
         links.change(|node| node.set_unproven(bypass, unproven))?;
         if prover.take_change() {
             resample(bpf_dir)?;

@@ -102,7 +102,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let recording = Reconciler::new("record the flows of a pod", move |round| {
         let direct = links.read(direct_attachments);
         let pods = links.read(|node| node.requests().flat_map(Request::ips).collect());
-        let followed = flows.recorder.lock().follow(pods, direct);
+        let followed = flows.recorder.lock().update_pods(pods, direct);
         if matches!(round.cause, Cause::Timer) {
             let problem = pace.run(|| flows.record()).err().map(|cause| {
                 let message = format!("this node records no flows, or only some: {cause}");
@@ -133,7 +133,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
 fn direct_attachments(node: &Node) -> Vec<Attachment> {
     let direct = node
         .attachments()
-        .filter(|one| one.request.mode.direct().is_some());
+        .filter(|attachment| attachment.request.mode.direct_mac().is_some());
     direct.cloned().collect()
 }
 
@@ -195,7 +195,7 @@ impl Flows {
     /// counted in a table inside its network namespace, which disappears with the pod.
     pub async fn read_before_del(&'static self, links: &Links, key: &Key) {
         let request = links.find(key).await;
-        let Some(request) = request.filter(|one| one.mode.direct().is_some()) else {
+        let Some(request) = request.filter(|request| request.mode.direct_mac().is_some()) else {
             return;
         };
         let read = spawn_blocking(move || {

@@ -22,7 +22,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         round.problems = Vec::from_iter(
             Resource::ALL
                 .into_iter()
-                .filter_map(|one| check_age(parts, one)),
+                .filter_map(|resource| check_age(parts, resource)),
         );
         Ok(())
     });
@@ -33,10 +33,13 @@ fn publish(parts: &Parts) {
     let mut problems = Vec::from_iter(parts.findings.borrow().values().flatten().cloned());
     limits::save(&parts.state_dir, &problems);
     // Sort informational notes last, so that the limit drops them before real faults.
-    problems.sort_by_key(|one| is_note(&one.reason));
+    problems.sort_by_key(|problem| is_note(&problem.reason));
     problems.truncate(PROBLEMS_MAX);
     let before = parts.cluster.problems.send_replace(problems.clone());
-    for problem in problems.iter().filter(|one| !before.contains(one)) {
+    for problem in problems
+        .iter()
+        .filter(|candidate| !before.contains(candidate))
+    {
         if is_note(&problem.reason) {
             info!(reason = problem.reason.name(), "{}", problem.message);
         } else {

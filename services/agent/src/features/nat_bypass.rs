@@ -21,7 +21,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         }
         let mut scope = parts.links.read(Node::nat_bypass_scope);
         scope.nodes = parts.cluster.mirror().state.node_addresses().collect();
-        bypass.keep_up(parts.host, &scope);
+        bypass.reconcile(parts.host, &scope);
         Ok(())
     });
     let reconciler = reconciler.every(ROUND_EVERY).at_least_every(ROUND_EVERY);

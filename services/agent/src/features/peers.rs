@@ -13,7 +13,7 @@ use berth_datapath::{Mac, Overlay, Problem, Uplink};
 use super::Parts;
 use crate::cluster::{Cluster, Report, mirror};
 use crate::runner::{Cause, Reconciler};
-use diagnose::Facts;
+use diagnose::PeerSnapshot;
 use probes::Probes;
 use unrouted::Unrouted;
 
@@ -37,7 +37,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             .send_replace(Some(report.clone()))
             .unwrap_or_default();
         if report.off_link != before.off_link {
-            links.keep_up_now();
+            links.request_repair();
         }
         if report != before {
             parts.session.renew_soon();
@@ -70,14 +70,14 @@ pub(super) fn check_now(cluster: &Cluster, names: &[String], mtu: u32) -> Result
                     .into(),
             );
         }
-        Facts::of_peers(
+        PeerSnapshot::for_peers(
             peers,
             &cluster.settings,
             &uplink,
             routes.overlay.as_ref().map(Overlay::paths),
         )
     };
-    let probes = Probes::of_all(&facts.targets(), mtu);
+    let probes = Probes::probe_all(&facts.targets(), mtu);
     let problems = facts.problems(&probes, &BTreeSet::new());
     problems
         .into_iter()
@@ -87,7 +87,7 @@ pub(super) fn check_now(cluster: &Cluster, names: &[String], mtu: u32) -> Result
 
 /// Probes the named nodes by ARP, and returns for each name whether the node answered. Nodes that
 /// cannot be probed are left out. Blocks the thread.
-pub fn answers(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<String, bool> {
+pub fn probe_nodes(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<String, bool> {
     let Ok(uplink) = Uplink::find(&cluster.settings) else {
         return HashMap::new();
     };
@@ -101,9 +101,10 @@ pub fn answers(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<String, b
             .filter(|(_, peer)| names.contains(&peer.name));
         BTreeMap::from_iter(named.map(|(node, peer)| (*node, peer.clone())))
     };
-    let targets = Facts::of_peers(peers.clone(), &cluster.settings, &uplink, paths).targets();
+    let targets =
+        PeerSnapshot::for_peers(peers.clone(), &cluster.settings, &uplink, paths).targets();
     let mut answers = HashMap::new();
-    for (node, answer) in probes::senders(&targets) {
+    for (node, answer) in probes::probe_responders(&targets) {
         let peer = &peers[&node];
         // For a broadcast probe, accept the answer only if it came from the probed node's MAC. It
         // could also come from a router with proxy ARP, or from another host that now has the
@@ -136,7 +137,7 @@ fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Repor
             Some(overlay) => (Some(overlay.paths()), overlay.subnets().unwrap_or_default()),
             None => (None, ranges.subnets().collect()),
         };
-        Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
+        PeerSnapshot::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
     };
     // Limit the probe's size to what the path supports. During a migration to the overlay, pods
     // created before it still have an MTU that is too large for the tunnel.

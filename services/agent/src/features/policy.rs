@@ -123,7 +123,7 @@ impl Policy {
     /// node's rules currently allow. The leader can then tell the node which of them must no longer
     /// be allowed.
     fn watch_request(&self, node: &str) -> WatchPoliciesRequest {
-        let held = self.applied.borrow().as_ref().map(NodeState::held);
+        let held = self.applied.borrow().as_ref().map(NodeState::held_peers);
         WatchPoliciesRequest {
             node: node.to_owned(),
             held: held.filter(|held| held.encoded_len() <= HELD_BYTES_MAX),
@@ -136,7 +136,7 @@ impl Policy {
         self.error.lock().clone()
     }
 
-    fn note(&self, outcome: Result<(), Error>) {
+    fn record_outcome(&self, outcome: Result<(), Error>) {
         let mut known = self.error.lock();
         let error = outcome.err().map(|error| error.to_string());
         match &error {
@@ -159,7 +159,7 @@ impl Policy {
 
     /// Records that these updates were received. Call this after trying to install them in the
     /// kernel, with `is_installed` set to whether that succeeded.
-    fn received(&self, updates: &[PolicyUpdate], is_installed: bool) {
+    fn record_received(&self, updates: &[PolicyUpdate], is_installed: bool) {
         for update in updates {
             self.is_current
                 .store(update.revoked.is_none(), Ordering::Relaxed);
@@ -215,7 +215,7 @@ async fn apply(policy: &'static Policy, updates: Vec<PolicyUpdate>) {
         let mut state = policy.applied.borrow().clone().unwrap_or_default();
         updates.iter().for_each(|update| state.apply(update));
         let mut outcome = Ok(());
-        if !policy.state_is(|known| known.has_rules_of(&state)) {
+        if !policy.state_is(|known| known.has_same_rules_as(&state)) {
             policy.save(&state);
             let local_before = node.local_rules().len();
             outcome = node.set_policies(state.clone());
@@ -223,10 +223,10 @@ async fn apply(policy: &'static Policy, updates: Vec<PolicyUpdate>) {
                 local::save(policy, node);
             }
         } else if policy.error().is_some() {
-            outcome = node.keep_up_filters();
+            outcome = node.repair_filters();
         }
         policy.save_revision(&state);
-        policy.received(&updates, outcome.is_ok());
+        policy.record_received(&updates, outcome.is_ok());
         policy.applied.send_replace(Some(state));
         outcome
     })
@@ -240,13 +240,13 @@ async fn change(
     work: impl FnOnce(&mut Node) -> Result<(), Error> + Send + 'static,
 ) {
     let changed = policy.links.with(move |node| {
-        tell_bound_pods(policy, node);
+        update_bound_pods(policy, node);
         work(node)
     });
-    policy.note(changed.await);
+    policy.record_outcome(changed.await);
 }
 
-fn tell_bound_pods(policy: &Policy, node: &mut Node) {
+fn update_bound_pods(policy: &Policy, node: &mut Node) {
     let attachments = policy.pods.attachments();
     if attachments.is_exhaustive() {
         // Leave out pods whose ADD is still running, because they have an address but no interface
@@ -254,7 +254,8 @@ fn tell_bound_pods(policy: &Policy, node: &mut Node) {
         let settled = attachments
             .iter()
             .filter(|(key, _)| !policy.pods.in_flight.has(key));
-        let pods = settled.filter_map(|(key, one)| Some((key.owner(), pod(one.pod.as_ref())?)));
+        let pods = settled
+            .filter_map(|(key, allocation)| Some((key.owner(), pod(allocation.pod.as_ref())?)));
         node.set_bound_pods(pods.collect());
     }
 }
@@ -274,12 +275,12 @@ fn read_update(file: &Path) -> Option<PolicyUpdate> {
 /// machine crashes, its pods are gone anyway. At worst the file is then damaged, and new pods start
 /// with their traffic blocked.
 fn save(file: &Path, update: &PolicyUpdate) -> io::Result<()> {
-    let fresh = file.with_extension("new");
+    let temporary = file.with_extension("new");
     let mut bytes = Vec::new();
     if !update.shared_rules.is_empty() {
         bytes.extend(journal::frame(NOT_FOR_OLDER_AGENTS)?);
     }
     bytes.extend(journal::frame(&update.encode_to_vec())?);
-    fs::write(&fresh, bytes)?;
-    fs::rename(fresh, file)
+    fs::write(&temporary, bytes)?;
+    fs::rename(temporary, file)
 }

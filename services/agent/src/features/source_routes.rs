@@ -29,7 +29,7 @@ const RECONNECTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The state of the reconciler that keeps the source-based routes in line with the cluster's
 /// settings and the BGP sessions.
-struct Egress {
+struct SourceRouting {
     parts: &'static Parts,
     routes: SourceRoutes,
     /// The subnets and routers that the last round planned the routes from.
@@ -48,7 +48,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         bgp,
         ..
     } = parts;
-    let mut egress = Egress {
+    let mut egress = SourceRouting {
         parts,
         routes: SourceRoutes::default(),
         input: Input::default(),
@@ -70,20 +70,20 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             .after(has_state)
             .on(Cause::Cluster, cluster.changed())
             .on(Cause::Signal, bgp.sessions())
-            .on(Cause::Signal, parts.egress_ips.applied())
+            .on(Cause::Signal, parts.egress_claims.applied())
             .on(Cause::Pods, links.changed())
             .on_host(Topic::Links),
     ]
 }
 
-impl Egress {
+impl SourceRouting {
     fn reconcile(&mut self, round: &mut Round) {
         self.started_at.get_or_insert_with(Instant::now);
         let is_needed = match &round.cause {
             Cause::Timer => true,
             Cause::Host(changes) => self.routes.uses_any(&changes.links),
-            Cause::Pods => self.routes.follows_pods(),
-            Cause::Cluster | Cause::Signal => !self.read().routes_like(&self.input),
+            Cause::Pods => self.routes.depends_on_pods(),
+            Cause::Cluster | Cause::Signal => !self.read().gives_same_routes(&self.input),
         };
         if !is_needed {
             return;
@@ -124,14 +124,14 @@ impl Egress {
         let mut input = Input::new(&mirror.state, &cluster.settings, &ranges, routers.collect());
         input
             .egress_addresses
-            .extend(self.parts.egress_ips.addresses());
+            .extend(self.parts.egress_claims.addresses());
         input
     }
 
     fn state(&mut self, peer: &str, sessions: &[BgpSession]) -> SessionState {
         if sessions
             .iter()
-            .any(|one| one.peer == peer && is_established(one))
+            .any(|session| session.peer == peer && is_established(session))
         {
             self.lost_at.insert(peer.to_owned(), None);
             return SessionState::Established;

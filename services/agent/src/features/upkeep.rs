@@ -3,14 +3,14 @@
 
 use std::net::IpAddr;
 
-use berth_datapath::{Error, Held, Node, cleanup};
+use berth_datapath::{Error, HeldAttachments, Node, cleanup};
 
 use super::{Parts, enis};
 use crate::cluster::Cluster;
 use crate::pods::Pods;
 use crate::runner::{Cause, Reconciler};
 use crate::session::Session;
-use crate::session::state::Right;
+use crate::session::state::Authority;
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let Parts { links, cluster, .. } = parts;
@@ -50,30 +50,31 @@ fn repair(parts: &Parts, node: &mut Node) -> Result<(), Error> {
     let cleared = enis::clear(parts, node);
     if node.is_used() {
         node.set_cluster(cluster.subnets());
-        let mut held = held(cluster, parts.session, parts.pods);
+        let mut held = send_permissions(cluster, parts.session, parts.pods);
         hold_back(cluster, node, held.as_mut());
-        let repaired = node.keep_up(held.as_ref());
-        links.unrouted.send_replace(node.unrouted()?);
+        let repaired = node.repair(held.as_ref());
+        links.unrouted.send_replace(node.unrouted_addresses()?);
         repaired?;
         links.arrivals.announce(node, held.as_ref());
         links.shaping.update(node.shaping()?);
     }
-    links.look_for_enis(node).and(cleared)
+    links.update_missing_enis(node).and(cleared)
 }
 
 /// Returns, for each pod interface that has an allocation, whether it may send packets. Returns
 /// `None` until the servers have sent the node's allocations.
-fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
+fn send_permissions(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<HeldAttachments> {
     // Wait until the first session is open. The servers' list of allocations is applied a moment
     // earlier. In that moment, addresses that need a session would wrongly lose their routes.
     if !session.state.borrow().has_opened() {
         return None;
     }
-    let has_session = session.right() != Right::None;
+    let has_session = session.authority() != Authority::None;
     let attachments = pods.attachments();
-    let all = attachments.iter().map(|(key, one)| {
-        let has_moved = |address: &IpAddr| cluster.has_moved(*address, one.generation);
-        let may_send = (has_session || !one.is_fenced()) && !one.addresses.iter().any(has_moved);
+    let all = attachments.iter().map(|(key, allocation)| {
+        let has_moved = |address: &IpAddr| cluster.has_moved(*address, allocation.generation);
+        let may_send =
+            (has_session || !allocation.is_fenced()) && !allocation.addresses.iter().any(has_moved);
         (key.owner(), may_send)
     });
     attachments.is_synced().then(|| all.collect())
@@ -82,9 +83,9 @@ fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
 /// Stops the target pod of a live migration from sending, until the cluster's state places its
 /// addresses on this node. All other pods are unaffected: they may send until their addresses are
 /// placed on another node.
-fn hold_back(cluster: &Cluster, node: &Node, held: Option<&mut Held>) {
+fn hold_back(cluster: &Cluster, node: &Node, held: Option<&mut HeldAttachments>) {
     let Some(held) = held else { return };
-    for request in node.requests().filter(|one| one.is_standby) {
+    for request in node.requests().filter(|request| request.is_standby) {
         if let Some(may_send) = held.get_mut(&request.owner) {
             *may_send &= request.ips().all(|address| cluster.is_here(address));
         }

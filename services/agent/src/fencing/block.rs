@@ -29,7 +29,7 @@ pub fn carry_out(order: &BlockOrder, pods: &Pods, kernel: &Kernel) -> io::Result
     if record
         .allocation
         .as_ref()
-        .is_some_and(|one| one.generation > order.generation)
+        .is_some_and(|allocation| allocation.generation > order.generation)
     {
         return Ok(()); // the servers have bound the attachment again
     }
@@ -37,12 +37,12 @@ pub fn carry_out(order: &BlockOrder, pods: &Pods, kernel: &Kernel) -> io::Result
     let mut is_cut_off = record.link.is_some() || has_veth();
     kernel
         .links
-        .detach_here(&key, began_ms)
+        .detach_blocking(&key, began_ms)
         .map_err(io::Error::other)?;
     if has_veth() {
         return Err(io::Error::other("the pod's veth is still there"));
     }
-    kernel.links.keep_up_now();
+    kernel.links.request_repair();
     let addresses = record::addresses(&order.addresses);
     if let Some(sandbox) = record.sandbox() {
         if sandbox.has_lost(&addresses)? {

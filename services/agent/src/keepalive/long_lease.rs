@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use super::Keepalive;
 use crate::clock::boot_time_ms;
 use crate::kernel::fence::Fences;
-use crate::session::state::{Grant, Right};
+use crate::session::state::{Authority, Grant};
 
 impl Keepalive {
     /// Obtains a long lease for the node's static addresses, and then applies it to the kernel's
@@ -25,11 +25,11 @@ impl Keepalive {
         {
             return;
         }
-        let right = self.parts.session.state.borrow().right(boot_time_ms());
-        let Right::Session(epoch) = right else {
+        let right = self.parts.session.state.borrow().authority(boot_time_ms());
+        let Authority::Session(epoch) = right else {
             return;
         };
-        let answer = self.ask(0, true).await.ok();
+        let answer = self.request_session(0, true).await.ok();
         // Accept the lease only if the response belongs to our current session. In a new session,
         // the servers could list different allocations for this node.
         let granted = answer.filter(|answer| answer.epoch == epoch && answer.long_lease_ms > 0);

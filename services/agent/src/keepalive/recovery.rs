@@ -18,7 +18,7 @@ use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
 
 /// The timeout for sending the node's report, which the servers write in a single Raft commit.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The report of running pods that was sent to a restored cluster, if any. It is kept until the
 /// next session opens.
@@ -49,21 +49,24 @@ impl LastReport {
             return Vec::new();
         };
         let is_over = |listed: &&NodeAllocation| {
-            listed.invoked_at_ms < at_ms && !live.iter().any(|one| may_be(one, listed))
+            listed.invoked_at_ms < at_ms
+                && !live
+                    .iter()
+                    .any(|sandbox| may_be_same_sandbox(sandbox, listed))
         };
         list.iter().filter(is_over).cloned().collect()
     }
 }
 
-fn may_be(live: &LiveSandbox, listed: &NodeAllocation) -> bool {
+fn may_be_same_sandbox(live: &LiveSandbox, listed: &NodeAllocation) -> bool {
     match live.attachment.as_ref().zip(listed.attachment.as_ref()) {
-        Some((one, other)) => Key::from(one).may_be(&Key::from(other)),
+        Some((item, other)) => Key::from(item).may_refer_to(&Key::from(other)),
         None => {
             live.addresses.is_empty()
                 || listed
                     .addresses
                     .iter()
-                    .any(|one| live.addresses.contains(one))
+                    .any(|item| live.addresses.contains(item))
         }
     }
 }
@@ -82,7 +85,7 @@ impl Recovery {
         // its first network check, so wait for that.
         drop(
             timeout(
-                PATIENCE,
+                REPORT_TIMEOUT,
                 self.parts
                     .cluster
                     .report
@@ -93,14 +96,19 @@ impl Recovery {
         );
         let at_ms = boot_time_ms();
         self.parts.session.reports.fetch_add(1, Ordering::SeqCst);
-        let looked = spawn_blocking(move || {
+        let surveyed = spawn_blocking(move || {
             let attachments = self.parts.pods.attachments().clone();
             self.survey(&attachments).report(&attachments)
         });
         // After a panic, just return. The servers will request the report again.
-        let Ok(live) = looked.await else { return false };
-        let outcome = self.send_to_any_release(&live).await;
-        let sandboxes = live.iter().filter(|one| one.attachment.is_some()).count();
+        let Ok(live) = surveyed.await else {
+            return false;
+        };
+        let outcome = self.send_with_fallback(&live).await;
+        let sandboxes = live
+            .iter()
+            .filter(|sandbox| sandbox.attachment.is_some())
+            .count();
         // If the servers reject the report's content, count it as sent anyway. Otherwise the node
         // would repeat it forever, and never get a session.
         let is_final = outcome.is_ok()
@@ -112,26 +120,23 @@ impl Recovery {
             self.parts.session.ledger.forget();
         }
         match &outcome {
-            Ok(said) => info!(
+            Ok(response) => info!(
                 sandboxes,
-                waiting = said.waiting,
+                waiting = response.waiting,
                 "reported this node's pods to the servers, which were restored or have lost data"
             ),
             Err(error) => {
                 warn!(%error, "cannot report this node's pods to the servers, which were restored or have lost data; retrying")
             }
         }
-        outcome.is_ok_and(|said| said.waiting == 0)
+        outcome.is_ok_and(|response| response.waiting == 0)
     }
 
     /// Sends the report of running pods, with a fallback for servers older than 0.4.0.
     ///
     /// Those servers reject a report that includes sandboxes of which the agent has no record. We
     /// then send it again with only the recorded sandboxes, and the servers release all others.
-    async fn send_to_any_release(
-        &self,
-        live: &[LiveSandbox],
-    ) -> Result<ConfirmNodeResponse, Error> {
+    async fn send_with_fallback(&self, live: &[LiveSandbox]) -> Result<ConfirmNodeResponse, Error> {
         let outcome = self.send(live.to_vec()).await;
         if !matches!(&outcome, Err(Error::Refused(refusal)) if ["attachment", "attachment.cluster"].contains(&refusal.field.as_str()))
         {
@@ -143,8 +148,9 @@ impl Recovery {
             );
             return outcome;
         }
-        let is_recorded = |one: &&LiveSandbox| {
-            one.attachment
+        let is_recorded = |sandbox: &&LiveSandbox| {
+            sandbox
+                .attachment
                 .as_ref()
                 .is_some_and(|key| !key.cluster.is_empty())
         };
@@ -154,7 +160,7 @@ impl Recovery {
 
     /// Sends the report. Tries each of the node's possible identities until the servers accept one.
     async fn send(&self, live: Vec<LiveSandbox>) -> Result<ConfirmNodeResponse, Error> {
-        let client = self.parts.session.client.within(PATIENCE);
+        let client = self.parts.session.client.within(REPORT_TIMEOUT);
         let mut identities = self.parts.session.identity.identities.iter().peekable();
         loop {
             let request = NodeReportRequest {
@@ -163,7 +169,7 @@ impl Recovery {
                 boot_id: self.parts.session.identity.boot_id.clone(),
                 live: live.clone(),
                 endpoint: self.parts.cluster.for_renewal().0,
-                egress: Some(self.parts.egress_ips.settled().await),
+                egress: Some(self.parts.egress_claims.wait_for_applied().await),
             };
             match client.node_report(request).await {
                 Err(Error::Refused(refusal))

@@ -45,8 +45,8 @@ impl Survey {
                     .keys()
                     .any(|key| key.is_of(&link.owner))
         };
-        live.extend(self.links.iter().filter(is_lost).map(of_alias));
-        let named: BTreeSet<&String> = live.iter().flat_map(|one| &one.addresses).collect();
+        live.extend(self.links.iter().filter(is_lost).map(from_alias));
+        let named: BTreeSet<&String> = live.iter().flat_map(|sandbox| &sandbox.addresses).collect();
         let others = self
             .addresses
             .iter()
@@ -54,7 +54,7 @@ impl Survey {
             .filter(|address| is_routable(address));
         let addresses: Vec<String> = others
             .map(IpAddr::to_string)
-            .filter(|one| !named.contains(one))
+            .filter(|address| !named.contains(address))
             .collect();
         #[cfg(feature = "planted")]
         if crate::planted::SILENT_BESIDE_FOREIGN.get() && !addresses.is_empty() {
@@ -81,9 +81,9 @@ impl Survey {
                 .link
                 .as_ref()
                 .filter(|link| link.ended_at_ms.is_none());
-            let link = link.map(|link| of_link(&link.request));
+            let link = link.map(|link| from_link(&link.request));
             let known = match &record.allocation {
-                Some(allocation) => of_allocation(allocation, link.unwrap_or_default()),
+                Some(allocation) => from_allocation(allocation, link.unwrap_or_default()),
                 None => link?,
             };
             Some(LiveSandbox {
@@ -92,11 +92,13 @@ impl Survey {
                 ..known
             })
         });
-        described.filter(|one| !one.addresses.is_empty()).collect()
+        described
+            .filter(|sandbox| !sandbox.addresses.is_empty())
+            .collect()
     }
 }
 
-fn of_allocation(allocation: &Allocation, link: LiveSandbox) -> LiveSandbox {
+fn from_allocation(allocation: &Allocation, link: LiveSandbox) -> LiveSandbox {
     LiveSandbox {
         pod: allocation.pod.clone(),
         invoked_at_ms: allocation.invoked_at_ms,
@@ -117,7 +119,7 @@ fn of_allocation(allocation: &Allocation, link: LiveSandbox) -> LiveSandbox {
 /// Describes a sandbox from the record of its interface, which may be the only record left. That
 /// happens if the servers ran with empty data before they were restored. Their empty list then
 /// replaced the agent's list of allocations.
-fn of_link(link: &Request) -> LiveSandbox {
+fn from_link(link: &Request) -> LiveSandbox {
     LiveSandbox {
         pod: pod(&link.pod, &link.pod_uid),
         invoked_at_ms: link.invoked_at_ms,
@@ -126,14 +128,14 @@ fn of_link(link: &Request) -> LiveSandbox {
         subnets: link
             .addresses
             .iter()
-            .map(|one| one.address.trunc().to_string())
+            .map(|assigned| assigned.address.trunc().to_string())
             .collect(),
         generation: OLDEST,
         ..LiveSandbox::default()
     }
 }
 
-fn of_alias(link: &PodLink) -> LiveSandbox {
+fn from_alias(link: &PodLink) -> LiveSandbox {
     LiveSandbox {
         attachment: Some(AttachmentKey {
             cluster: String::new(),

@@ -37,11 +37,11 @@ impl EniConfig {
         } else {
             file(path)
         };
-        data.and_then(Self::of)
+        data.and_then(Self::from_data)
             .map_err(|reason| format!("{}: {reason}", path.display()))
     }
 
-    fn of(data: Map<String, Value>) -> Result<Self, String> {
+    fn from_data(data: Map<String, Value>) -> Result<Self, String> {
         if !data.contains_key(DAEMON) {
             return Err(format!(
                 "the key {DAEMON} is missing; the path must hold Terway's ConfigMap eni-config"

@@ -47,7 +47,7 @@ struct Fence {
     is_armed: bool,
 }
 
-fn is_there(interface: &str) -> bool {
+fn interface_exists(interface: &str) -> bool {
     if_nametoindex(interface).is_ok()
 }
 
@@ -66,7 +66,7 @@ impl Fences {
     /// Installs a closed fence in the sandbox, which blocks the addresses. They stay blocked until
     /// the servers confirm a session renewal that starts after this call.
     pub fn install(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
-        self.forgive(key, sandbox);
+        self.clear_silenced(key, sandbox);
         let is_same =
             |known: &Fence| known.sandbox == *sandbox && known.rules.addresses == addresses;
         if self.all.lock().get(key).is_some_and(is_same) {
@@ -83,7 +83,7 @@ impl Fences {
         if self.all.lock().contains_key(key) {
             return Ok(());
         }
-        let fence = match Fence::found(key, sandbox, addresses) {
+        let fence = match Fence::find_existing(key, sandbox, addresses) {
             Some(fence) => fence,
             None => Fence::install(key, sandbox, addresses)?,
         };
@@ -173,7 +173,7 @@ impl Fences {
     /// Removes all fence rules from the sandbox's interface, because its address does not need
     /// fencing, or no longer does.
     pub fn lift(&self, key: &Key, sandbox: &Sandbox) -> io::Result<()> {
-        self.forgive(key, sandbox);
+        self.clear_silenced(key, sandbox);
         self.all.lock().remove(key);
         let rules = Fence::new(key, sandbox, &[]).rules;
         inside(&sandbox.path, || rules.lift())?
@@ -246,7 +246,7 @@ impl Fences {
         }
     }
 
-    fn forgive(&self, key: &Key, sandbox: &Sandbox) {
+    fn clear_silenced(&self, key: &Key, sandbox: &Sandbox) {
         let others = |(known, interface): &(Sandbox, String)| {
             known != sandbox || *interface != key.interface
         };
@@ -275,7 +275,7 @@ impl Fence {
         Ok(fence)
     }
 
-    fn found(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> Option<Self> {
+    fn find_existing(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> Option<Self> {
         let mut fence = Self::new(key, sandbox, addresses);
         fence.open = inside(&sandbox.path, || fence.rules.adopt())
             .flatten()
@@ -286,7 +286,7 @@ impl Fence {
     fn install_again(&mut self) -> io::Result<()> {
         let rules = &mut self.rules;
         inside(&self.sandbox.path, || {
-            rules.sees_frames = is_there(&rules.interface);
+            rules.sees_frames = interface_exists(&rules.interface);
             // Kernels before 5.16 cannot filter outgoing raw frames, so retry without that rule.
             // IP, ARP and neighbour discovery are still blocked.
             rules.install().or_else(|_| {
@@ -314,7 +314,7 @@ impl Fence {
         let (rules, side) = (&mut self.rules, self.open.other());
         inside(&self.sandbox.path, || {
             if !rules.sees_frames
-                && is_there(&rules.interface)
+                && interface_exists(&rules.interface)
                 && let Err(reason) = rules.install_for_frames()
             {
                 debug!(%reason, "fencing cannot block frames from raw packet sockets");

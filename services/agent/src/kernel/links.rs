@@ -74,25 +74,26 @@ pub struct Summary {
 }
 
 impl Summary {
-    fn of(node: &Node) -> Self {
-        let statics = node.requests().filter(|one| one.is_static);
-        let is_forwarded =
-            |one: &&Request| matches!(one.mode, Mode::Routed | Mode::Overlay | Mode::Shared(_));
+    fn from_node(node: &Node) -> Self {
+        let statics = node.requests().filter(|request| request.is_static);
+        let is_forwarded = |request: &&Request| {
+            matches!(request.mode, Mode::Routed | Mode::Overlay | Mode::Shared(_))
+        };
         let forwarded = node
             .requests()
             .filter(is_forwarded)
-            .flat_map(|one| &one.addresses);
+            .flat_map(|request| &request.addresses);
         let by_uplink = node
             .attachments()
-            .filter(|one| matches!(one.request.mode, Mode::Routed | Mode::Overlay));
+            .filter(|attachment| matches!(attachment.request.mode, Mode::Routed | Mode::Overlay));
         Self {
             static_addresses: statics.clone().flat_map(Request::ips).collect(),
-            statics: statics.map(|one| one.owner.clone()).collect(),
-            subnets: forwarded.map(|one| one.address.trunc()).collect(),
-            masqueraded: node.masqueraded(),
+            statics: statics.map(|request| request.owner.clone()).collect(),
+            subnets: forwarded.map(|assigned| assigned.address.trunc()).collect(),
+            masqueraded: node.masqueraded_subnets(),
             own_sources: node.own_sources(),
-            has_overlay_pods: node.requests().any(|one| one.mode == Mode::Overlay),
-            mtu: by_uplink.map(|one| one.mtu).max(),
+            has_overlay_pods: node.requests().any(|request| request.mode == Mode::Overlay),
+            mtu: by_uplink.map(|attachment| attachment.mtu).max(),
             has_fast_path: node.has_fast_path(),
             needs_proof: node.needs_proof(),
             fast_path_problem: node.fast_path_problem(),
@@ -122,7 +123,7 @@ fn detach(node: &mut Node, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
 impl Links {
     pub fn new(node: Node, defaults: LinkOptions) -> Self {
         Self {
-            summary: watch::Sender::new(Summary::of(&node)),
+            summary: watch::Sender::new(Summary::from_node(&node)),
             upkeep_requests: watch::Sender::default(),
             arrivals: migration::Arrivals::default(),
             node: Arc::new(tokio::sync::Mutex::new(node)),
@@ -144,7 +145,7 @@ impl Links {
         let summary = self.summary.clone();
         let done = spawn_blocking(move || {
             let done = work(&mut node);
-            summary.send_replace(Summary::of(&node));
+            summary.send_replace(Summary::from_node(&node));
             done
         })
         .await;
@@ -161,7 +162,7 @@ impl Links {
     pub fn change<T>(&self, work: impl FnOnce(&mut Node) -> T) -> T {
         let mut node = self.node.blocking_lock();
         let done = work(&mut node);
-        self.summary.send_replace(Summary::of(&node));
+        self.summary.send_replace(Summary::from_node(&node));
         done
     }
 
@@ -185,7 +186,7 @@ impl Links {
         drop(summary.wait_for(|links| links.mtu.is_some()).await);
     }
 
-    pub fn keep_up_now(&self) {
+    pub fn request_repair(&self) {
         self.upkeep_requests.send_replace(());
     }
 
@@ -193,7 +194,9 @@ impl Links {
     /// did not create one.
     pub async fn find(&self, key: &Key) -> Option<Request> {
         let (node, owner) = (self.node.lock().await, key.owner());
-        node.requests().find(|one| one.owner == owner).cloned()
+        node.requests()
+            .find(|request| request.owner == owner)
+            .cloned()
     }
 
     /// Removes the interfaces that a DEL refers to, unless their ADD started after `invoked_at_ms`.
@@ -207,7 +210,7 @@ impl Links {
     }
 
     /// Removes the interfaces that a DEL refers to. This is the blocking form of `detach`.
-    pub fn detach_here(&self, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
+    pub fn detach_blocking(&self, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
         detach(&mut self.node.blocking_lock(), key, invoked_at_ms)
     }
 
@@ -216,7 +219,7 @@ impl Links {
         self.node
             .blocking_lock()
             .requests()
-            .map(|one| (one.owner.clone(), one.ips().collect()))
+            .map(|request| (request.owner.clone(), request.ips().collect()))
             .collect()
     }
 
@@ -229,7 +232,7 @@ impl Links {
 
     /// Records that the ENI that this pod needs has no interface in the kernel, so that the next
     /// renewal reports it.
-    pub fn miss(&self, request: &Request, mac: Mac) {
+    pub fn record_missing_eni(&self, request: &Request, mac: Mac) {
         let missing = Missing {
             mac,
             pod: request.pod.clone(),
@@ -249,7 +252,7 @@ impl Links {
     /// Returns the ENIs that pods need but the kernel does not show, to be sent with the next
     /// session renewal.
     pub fn missing_enis(&self) -> Vec<MissingEni> {
-        let told = |(eni, missing): (&String, &Missing)| MissingEni {
+        let to_message = |(eni, missing): (&String, &Missing)| MissingEni {
             eni: eni.clone(),
             pod: missing.pod.clone(),
         };
@@ -257,19 +260,21 @@ impl Links {
             .lock()
             .iter()
             .take(MISSING_MAX)
-            .map(told)
+            .map(to_message)
             .collect()
     }
 
-    pub fn look_for_enis(&self, node: &mut Node) -> Result<(), Error> {
-        let users: BTreeMap<&str, &Request> =
-            node.requests().map(|one| (one.eni.as_str(), one)).collect();
+    pub fn update_missing_enis(&self, node: &mut Node) -> Result<(), Error> {
+        let users: BTreeMap<&str, &Request> = node
+            .requests()
+            .map(|request| (request.eni.as_str(), request))
+            .collect();
         let users: Vec<Request> = users.into_values().cloned().collect();
         for user in users {
             if let Some(mac) = user.mode.eni()
                 && !node.has_eni(mac)?
             {
-                self.miss(&user, mac);
+                self.record_missing_eni(&user, mac);
             }
         }
         let known = self.missing.lock().clone();

@@ -24,13 +24,13 @@ use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, socket_
 
 use crate::pods::sandbox::ip;
 pub use listener::Listener;
-pub use packet::{Heard, Mac};
+pub use packet::{Mac, NeighbourMessage};
 
 /// How long to wait for the main plugin to put an address on the pod's interface, which normally
 /// takes a few milliseconds.
 const CONFIGURED_WITHIN: Duration = Duration::from_secs(10);
 /// How often to check whether an address has appeared on the interface.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How many times an address is announced. A single announcement can be lost, or arrive while a
 /// switch is still learning. RFC 5227 §2.3 sends two.
 const ANNOUNCEMENTS: u32 = 3;
@@ -110,9 +110,9 @@ pub fn who_has(addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr
 /// - its MAC belongs to this node,
 /// - it answers for this node's address,
 /// - it answers for one of the addresses in `nodes`.
-pub fn speaks_for_node(
+pub fn is_node_or_proxy(
     interface: Option<&str>,
-    heard: Heard,
+    heard: NeighbourMessage,
     nodes: &[IpAddr],
     wait: Duration,
 ) -> io::Result<bool> {
@@ -187,7 +187,7 @@ pub fn announce(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
         if Instant::now() >= until {
             return Ok(false);
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
     announce_now(interface, addresses).map(|()| true)
 }
@@ -370,8 +370,8 @@ impl Link {
             if self.late_reads.get() > LATE_READS_MAX || is_late && !self.has_frame() {
                 return Ok(None);
             }
-            let patience = TimeVal::microseconds(microseconds.max(1));
-            setsockopt(&self.socket, sockopt::ReceiveTimeout, &patience)?;
+            let timeout = TimeVal::microseconds(microseconds.max(1));
+            setsockopt(&self.socket, sockopt::ReceiveTimeout, &timeout)?;
             let mut frame = vec![0; FRAME_BYTES];
             match recvfrom::<LinkAddr>(self.socket.as_raw_fd(), &mut frame) {
                 Ok((length, from)) => {

@@ -109,7 +109,7 @@ impl Attachments {
         for (key, generation) in ended {
             if self
                 .get(key)
-                .is_some_and(|one| one.generation == *generation)
+                .is_some_and(|allocation| allocation.generation == *generation)
             {
                 self.remove(key);
             }
@@ -145,7 +145,10 @@ impl Attachments {
     /// container and interface only, as the servers do.
     pub fn matching(&self, key: &Key) -> Vec<Key> {
         let keys = self.iter().map(|(known, _)| known);
-        let keys: Vec<Key> = keys.filter(|known| key.may_be(known)).cloned().collect();
+        let keys: Vec<Key> = keys
+            .filter(|known| key.may_refer_to(known))
+            .cloned()
+            .collect();
         match keys.is_empty() || keys.contains(key) {
             true => vec![key.clone()],
             false => keys,
@@ -168,45 +171,53 @@ impl Attachments {
                 && key.network == collect.network
                 && !valid.contains(&(key.container_id.as_str(), key.interface.as_str()))
         };
-        self.binds(|key, one| is_stale(key) && one.invoked_at_ms <= collect.invoked_at_ms)
+        self.select_generations(|key, allocation| {
+            is_stale(key) && allocation.invoked_at_ms <= collect.invoked_at_ms
+        })
     }
 
     pub fn with_generations(&self, generations: &[u64]) -> Ended {
-        self.binds(|_, one| generations.contains(&one.generation))
+        self.select_generations(|_, allocation| generations.contains(&allocation.generation))
     }
 
     /// Returns the generation numbers of the allocations whose static address is blocked when the
     /// node's lease expires.
     pub fn fenced_generations(&self) -> Vec<u64> {
-        let fenced = self.iter().filter(|(_, one)| one.is_fenced());
-        fenced.map(|(_, one)| one.generation).collect()
+        let fenced = self.iter().filter(|(_, allocation)| allocation.is_fenced());
+        fenced
+            .map(|(_, allocation)| allocation.generation)
+            .collect()
     }
 
     /// Finds older allocations of these addresses on this node, which the allocation numbered
     /// `generation` has replaced. The servers must already have ended them. Only static addresses
     /// can have such allocations, because they can move to a new pod without a DEL.
     pub fn superseded_by(&self, addresses: &[IpAddr], generation: u64) -> Ended {
-        self.binds(|_, one| one.generation < generation && one.has_one_of(addresses))
+        self.select_generations(|_, allocation| {
+            allocation.generation < generation && allocation.has_one_of(addresses)
+        })
     }
 
     /// Returns true if this node has an allocation of any of these addresses that is newer than
     /// `generation`.
     pub fn is_superseded(&self, addresses: &[IpAddr], generation: u64) -> bool {
-        self.iter()
-            .any(|(_, one)| one.generation > generation && one.has_one_of(addresses))
+        self.iter().any(|(_, allocation)| {
+            allocation.generation > generation && allocation.has_one_of(addresses)
+        })
     }
 
     pub fn has_address(&self, address: IpAddr) -> bool {
-        self.iter().any(|(_, one)| one.addresses.contains(&address))
+        self.iter()
+            .any(|(_, allocation)| allocation.addresses.contains(&address))
     }
 
     pub fn statics(&self) -> Vec<(Key, Allocation)> {
-        self.copies(|one| !one.claim.is_empty())
+        self.select_allocations(|allocation| !allocation.claim.is_empty())
     }
 
     /// Returns copies of the allocations whose network namespace is known.
     pub fn with_sandbox(&self) -> Vec<(Key, Allocation)> {
-        self.copies(|one| one.sandbox.is_some())
+        self.select_allocations(|allocation| allocation.sandbox.is_some())
     }
 
     /// Starts tracking which attachments change. Call this before requesting the servers' list of
@@ -225,7 +236,7 @@ impl Attachments {
         let is_newer = |key: &Key, at_ms| changed.contains(key) || is_pending(key, at_ms);
         let mut unlisted: BTreeSet<Key> = self
             .iter()
-            .filter(|(key, one)| !is_newer(key, one.invoked_at_ms))
+            .filter(|(key, allocation)| !is_newer(key, allocation.invoked_at_ms))
             .map(|(key, _)| key.clone())
             .collect();
         for listed in list {
@@ -252,13 +263,13 @@ impl Attachments {
             listed.invoked_at_ms = listed.invoked_at_ms.max(known.invoked_at_ms);
         } else {
             let former = self.records.get(key).and_then(Record::sandbox);
-            listed.sandbox = former.filter(|one| self.is_inherited(one)).cloned();
+            listed.sandbox = former.filter(|sandbox| self.is_inherited(sandbox)).cloned();
         }
         self.edit(key, |record| record.allocate(listed));
     }
 
     /// Sets the network namespace of an allocation whose record had lost it.
-    pub fn place(&mut self, key: &Key, sandbox: Sandbox) {
+    pub fn set_sandbox(&mut self, key: &Key, sandbox: Sandbox) {
         self.edit(key, |record| {
             if let Some(allocation) = &mut record.allocation {
                 allocation.sandbox.get_or_insert(sandbox);
@@ -277,7 +288,9 @@ impl Attachments {
 
     /// Iterates over the records of the pod interfaces that Berth created.
     pub fn links(&self) -> impl Iterator<Item = &Link> {
-        self.records.values().filter_map(|one| one.link.as_ref())
+        self.records
+            .values()
+            .filter_map(|record| record.link.as_ref())
     }
 
     /// Sets or removes the interface record of an attachment, and returns the previous record.
@@ -304,7 +317,7 @@ impl Attachments {
         self.records.retain(|_, record| {
             record
                 .former_sandbox
-                .take_if(|one| !inherited.contains(one) && !exists(one));
+                .take_if(|sandbox| !inherited.contains(sandbox) && !exists(sandbox));
             !record.is_empty()
         });
     }
@@ -341,16 +354,25 @@ impl Attachments {
         }
     }
 
-    pub fn binds(&self, is_meant: impl Fn(&Key, &Allocation) -> bool) -> Ended {
-        let meant = self.iter().filter(|(key, one)| is_meant(key, one));
-        meant
-            .map(|(key, one)| (key.clone(), one.generation))
+    pub fn select_generations(&self, is_selected: impl Fn(&Key, &Allocation) -> bool) -> Ended {
+        let selected = self
+            .iter()
+            .filter(|(key, allocation)| is_selected(key, allocation));
+        selected
+            .map(|(key, allocation)| (key.clone(), allocation.generation))
             .collect()
     }
 
-    fn copies(&self, is_meant: impl Fn(&Allocation) -> bool) -> Vec<(Key, Allocation)> {
-        let meant = self.iter().filter(|(_, one)| is_meant(one));
-        meant.map(|(key, one)| (key.clone(), one.clone())).collect()
+    fn select_allocations(
+        &self,
+        is_selected: impl Fn(&Allocation) -> bool,
+    ) -> Vec<(Key, Allocation)> {
+        let selected = self
+            .iter()
+            .filter(|(_, allocation)| is_selected(allocation));
+        selected
+            .map(|(key, allocation)| (key.clone(), allocation.clone()))
+            .collect()
     }
 }
 

@@ -16,7 +16,7 @@ use crate::pods::Pods;
 use crate::pods::attachments::Attachments;
 use crate::pods::inventory::Inventory;
 use crate::pods::record::{Allocation, Key};
-use crate::pods::sandbox::Standing;
+use crate::pods::sandbox::InterfaceAddresses;
 
 /// How long a pod's actual addresses must differ from its allocated ones before that is reported.
 /// The delay hides harmless cases, such as a plugin that removes an address just before its DEL. It
@@ -59,15 +59,15 @@ struct Difference {
 impl Difference {
     /// Compares an allocation with the addresses found in its namespace, and returns `None` if they
     /// match. `given` has the addresses allocated to all sandboxes on the node.
-    fn of(
+    fn compare(
         key: &Key,
         allocation: &Allocation,
-        standing: &Standing,
+        standing: &InterfaceAddresses,
         given: &BTreeSet<IpAddr>,
     ) -> Option<Self> {
         let own = &allocation.addresses;
-        let stands = |address: &IpAddr| standing.iter().any(|(_, found)| found == address);
-        let missing = own.iter().filter(|address| !stands(address));
+        let is_present = |address: &IpAddr| standing.iter().any(|(_, found)| found == address);
+        let missing = own.iter().filter(|address| !is_present(address));
         // Ignore an extra IPv6 address unless it is allocated to another sandbox, because hosts
         // generate IPv6 addresses for themselves.
         let is_other = |address: &IpAddr| {
@@ -83,14 +83,14 @@ impl Difference {
             missing: missing.copied().collect(),
             others: others.take(OTHERS_MAX).collect(),
         };
-        let is_one = !difference.missing.is_empty() || !difference.others.is_empty();
-        is_one.then_some(difference)
+        let is_different = !difference.missing.is_empty() || !difference.others.is_empty();
+        is_different.then_some(difference)
     }
 
     /// Returns how long this mismatch must last before it is reported. Returns `None` if the
     /// mismatch is normal, because the pod has no kernel interface with that name. An example is a
     /// device that DPDK drives.
-    fn patience_ms(&self, was_set_up: bool, links: &[String]) -> Option<u64> {
+    fn report_delay_ms(&self, was_set_up: bool, links: &[String]) -> Option<u64> {
         if was_set_up || !self.others.is_empty() {
             return Some(LASTS_MS);
         }
@@ -99,7 +99,7 @@ impl Difference {
             .then_some(SET_UP_WITHIN_MS)
     }
 
-    fn is_of_held(&self, attachments: &Attachments) -> bool {
+    fn has_current_allocation(&self, attachments: &Attachments) -> bool {
         let held = attachments.get(&self.key);
         held.is_some_and(|held| held.generation == self.generation)
     }
@@ -124,17 +124,22 @@ impl State {
     fn replace(&mut self, found: Vec<(Difference, u64)>, now_ms: u64) -> bool {
         let before = std::mem::take(&mut self.due_ms);
         let mut lasting = Vec::new();
-        for (one, patience_ms) in found {
-            let earlier_ms = before.get(&one.key).copied().unwrap_or(u64::MAX);
-            let due_ms = earlier_ms.min(now_ms + patience_ms);
-            self.due_ms.insert(one.key.clone(), due_ms);
+        for (difference, delay_ms) in found {
+            let earlier_ms = before.get(&difference.key).copied().unwrap_or(u64::MAX);
+            let due_ms = earlier_ms.min(now_ms + delay_ms);
+            self.due_ms.insert(difference.key.clone(), due_ms);
             if now_ms >= due_ms {
-                lasting.push(one);
+                lasting.push(difference);
             }
         }
         // Sort by importance, because the report may not have room for all differences. Differences
         // with missing addresses come first, and among those the most recent.
-        lasting.sort_by_key(|one| (one.missing.is_empty(), Reverse(self.due_ms.get(&one.key))));
+        lasting.sort_by_key(|difference| {
+            (
+                difference.missing.is_empty(),
+                Reverse(self.due_ms.get(&difference.key)),
+            )
+        });
         std::mem::replace(&mut self.lasting, lasting) != self.lasting
     }
 }
@@ -153,25 +158,33 @@ impl Drift {
         // Skip attachments whose ADD is still running, because their addresses cannot be configured
         // yet.
         held.retain(|(key, _)| !pods.in_flight.has(key));
-        let given = BTreeSet::from_iter(held.iter().flat_map(|(_, one)| &one.addresses).copied());
+        let given = BTreeSet::from_iter(
+            held.iter()
+                .flat_map(|(_, allocation)| &allocation.addresses)
+                .copied(),
+        );
         let mut found = Vec::new();
-        for (key, mut one) in held {
-            let Some(contents) = one.sandbox.as_ref().and_then(|at| inventory.contents(at)) else {
+        for (key, mut allocation) in held {
+            let Some(contents) = allocation
+                .sandbox
+                .as_ref()
+                .and_then(|at| inventory.contents(at))
+            else {
                 continue;
             };
             if let Some(addresses) = links.get(&key.owner()) {
                 // Expect only the addresses that Berth configured on the interface. The allocation
                 // may have more, because the interface may use only one of its IP families.
-                one.addresses.clone_from(addresses);
-                one.was_set_up = true;
+                allocation.addresses.clone_from(addresses);
+                allocation.was_set_up = true;
             }
-            let difference = Difference::of(&key, &one, &contents.standing, &given);
-            if !one.was_set_up && difference.iter().all(|it| it.missing.is_empty()) {
-                pods.update(|attachments| attachments.note_set_up(&key, one.generation));
+            let difference = Difference::compare(&key, &allocation, &contents.standing, &given);
+            if !allocation.was_set_up && difference.iter().all(|it| it.missing.is_empty()) {
+                pods.update(|attachments| attachments.note_set_up(&key, allocation.generation));
             }
             if let Some(difference) = difference
                 && let Some(patience_ms) =
-                    difference.patience_ms(one.was_set_up, &contents.wiring.names)
+                    difference.report_delay_ms(allocation.was_set_up, &contents.wiring.names)
             {
                 found.push((difference, patience_ms));
             }
@@ -181,15 +194,15 @@ impl Drift {
 
     /// Returns the differences to report to the servers, for allocations that still exist, up to
     /// the size limit.
-    pub fn of_held(&self, attachments: &Attachments) -> Vec<AddressDifference> {
+    pub fn for_renewal(&self, attachments: &Attachments) -> Vec<AddressDifference> {
         let seen = self.0.lock();
         let held = seen
             .lasting
             .iter()
-            .filter(|one| one.is_of_held(attachments));
+            .filter(|difference| difference.has_current_allocation(attachments));
         let mut bytes = 0;
-        let fits = |one: &AddressDifference| {
-            bytes += one.encoded_len();
+        let fits = |difference: &AddressDifference| {
+            bytes += difference.encoded_len();
             bytes <= REPORT_BYTES_MAX
         };
         held.map(AddressDifference::from).take_while(fits).collect()
@@ -203,7 +216,7 @@ mod tests {
     use super::{Difference, Drift, LASTS_MS, SET_UP_WITHIN_MS};
     use crate::pods::attachments::Attachments;
     use crate::pods::record::{Allocation, Key};
-    use crate::pods::sandbox::Standing;
+    use crate::pods::sandbox::InterfaceAddresses;
 
     fn held(container: &str, addresses: &[&str]) -> (Key, Allocation) {
         let key = Key {
@@ -220,7 +233,10 @@ mod tests {
         (key, allocation)
     }
 
-    fn compare(held: &[(Key, Allocation)], standing: &[Option<Standing>]) -> Vec<Difference> {
+    fn compare(
+        held: &[(Key, Allocation)],
+        standing: &[Option<InterfaceAddresses>],
+    ) -> Vec<Difference> {
         let given = held
             .iter()
             .flat_map(|(_, one)| one.addresses.clone())
@@ -228,7 +244,7 @@ mod tests {
         let pairs = held.iter().zip(standing);
         pairs
             .filter_map(|((key, one), standing)| {
-                Difference::of(key, one, standing.as_ref()?, &given)
+                Difference::compare(key, one, standing.as_ref()?, &given)
             })
             .collect()
     }
@@ -238,7 +254,7 @@ mod tests {
         parsed.map(|parsed| parsed.expect("an address")).collect()
     }
 
-    fn standing(found: &[(&str, &str)]) -> Option<Standing> {
+    fn standing(found: &[(&str, &str)]) -> Option<InterfaceAddresses> {
         let one = |(interface, text): &(&str, &str)| {
             let address = all(&[*text]).remove(0);
             ((*interface).to_owned(), address)
@@ -294,10 +310,10 @@ mod tests {
     #[test]
     fn an_address_may_never_reach_the_kernel() {
         let found = compare(&[held("a", &["198.51.100.7"])], &[standing(&[])]).remove(0);
-        assert_eq!(found.patience_ms(false, &["lo".into()]), None);
-        assert_eq!(found.patience_ms(true, &["lo".into()]), Some(LASTS_MS));
+        assert_eq!(found.report_delay_ms(false, &["lo".into()]), None);
+        assert_eq!(found.report_delay_ms(true, &["lo".into()]), Some(LASTS_MS));
         assert_eq!(
-            found.patience_ms(false, &["eth0".into()]),
+            found.report_delay_ms(false, &["eth0".into()]),
             Some(SET_UP_WITHIN_MS)
         );
     }
@@ -310,7 +326,7 @@ mod tests {
         drift.0.lock().lasting = compare(&[(key.clone(), allocation.clone())], &[standing(&[])]);
         let mut attachments = Attachments::default();
         attachments.insert(key.clone(), allocation.clone());
-        let told = drift.of_held(&attachments);
+        let told = drift.for_renewal(&attachments);
         assert_eq!(told.len(), 1);
         assert_eq!(
             (told[0].generation, &*told[0].missing[0]),
@@ -321,6 +337,6 @@ mod tests {
             ..allocation
         };
         attachments.insert(key, later);
-        assert_eq!(drift.of_held(&attachments), []);
+        assert_eq!(drift.for_renewal(&attachments), []);
     }
 }

@@ -58,7 +58,7 @@ impl InFlight {
     /// Cancels the running ADDs for this container and interface, whatever network name they used.
     pub fn end(&self, key: &Key) {
         self.0.lock().running.retain(|_, (running, task)| {
-            let ends = key.may_be(running);
+            let ends = key.may_refer_to(running);
             if ends {
                 task.abort();
             }

@@ -84,9 +84,9 @@ impl Inventory {
         let foreign = self
             .entries
             .values()
-            .filter(|one| one.is_container && one.attachments.is_empty());
+            .filter(|entry| entry.is_container && entry.attachments.is_empty());
         let foreign: BTreeSet<(u64, u64)> = foreign
-            .map(|one| (one.read_ms, one.sandbox.inode))
+            .map(|entry| (entry.read_ms, entry.sandbox.inode))
             .collect();
         let in_turn: Vec<u64> = foreign
             .into_iter()
@@ -110,7 +110,7 @@ impl Inventory {
     fn list(&mut self, mut records: Records, now_ms: u64) -> io::Result<()> {
         // Search again if a namespace's path has disappeared. The process through which we found it
         // may have exited while others still use the namespace.
-        let is_lost = |one: &Entry| !one.is_container && !one.sandbox.is_at_its_path();
+        let is_lost = |entry: &Entry| !entry.is_container && !entry.sandbox.is_at_its_path();
         if now_ms >= self.search_at_ms || self.entries.values().any(is_lost) {
             (self.others, self.search_at_ms) = (namespaces::all()?, now_ms + READ_EVERY_MS);
         }
@@ -137,10 +137,10 @@ impl Inventory {
         let containers = recorded
             .into_iter()
             .chain(mounted.into_iter().flatten())
-            .map(|one| (one, true));
+            .map(|sandbox| (sandbox, true));
         let mut before = std::mem::take(&mut self.entries);
         for (sandbox, is_container) in
-            containers.chain(self.others.iter().map(|one| (one.clone(), false)))
+            containers.chain(self.others.iter().map(|other| (other.clone(), false)))
         {
             if self.entries.contains_key(&sandbox.inode)
                 || !is_container && !sandbox.is_at_its_path()
@@ -153,7 +153,7 @@ impl Inventory {
                 .collect();
             let known = before
                 .remove(&sandbox.inode)
-                .filter(|one| one.sandbox == sandbox && one.attachments == attachments);
+                .filter(|entry| entry.sandbox == sandbox && entry.attachments == attachments);
             let entry = known.unwrap_or(Entry {
                 sandbox,
                 is_container,
@@ -172,7 +172,7 @@ impl Inventory {
         let entry = self
             .entries
             .get(&sandbox.inode)
-            .filter(|one| one.contents.id != 0 && one.sandbox == *sandbox)?;
+            .filter(|entry| entry.contents.id != 0 && entry.sandbox == *sandbox)?;
         (sandbox.inode != self.own_inode).then_some(&entry.contents)
     }
 
@@ -193,7 +193,7 @@ impl Inventory {
                 all.extend(entry.addresses());
             }
         }
-        all.sort_by_key(|one| one.kind() != Kind::Unspecified);
+        all.sort_by_key(|seen| seen.kind() != Kind::Unspecified);
         all
     }
 }
@@ -248,7 +248,7 @@ impl Entry {
     fn unassigned(&self, counts: impl Fn(&str) -> bool) -> impl Iterator<Item = &(String, IpAddr)> {
         let mut known: BTreeSet<IpAddr> = self
             .allocations()
-            .flat_map(|one| one.addresses.clone())
+            .flat_map(|allocation| allocation.addresses.clone())
             .collect();
         let all = self.contents.standing.iter();
         all.filter(move |(interface, address)| {
@@ -259,7 +259,7 @@ impl Entry {
     fn addresses(&self) -> Vec<SeenAddress> {
         let user = match self
             .allocations()
-            .filter_map(|one| one.pod.as_ref())
+            .filter_map(|allocation| allocation.pod.as_ref())
             .find(|pod| !pod.name.is_empty())
         {
             Some(pod) => format!("pod {}/{}", pod.namespace, pod.name),

@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use berth_datapath::{Fence, Namespace, Wiring};
 
-use super::sandbox::{Sandbox, Standing, standing};
+use super::sandbox::{InterfaceAddresses, Sandbox, interface_addresses};
 
 /// The folders in which container runtimes mount their sandboxes' network namespaces.
 const FOLDERS: [&str; 2] = ["/run/netns", "/run/docker/netns"];
@@ -20,7 +20,7 @@ pub struct Contents {
     /// Identifies the namespace across machines. It is a hash of the inode number and the
     /// interfaces' MACs, because other machines use the same inode numbers.
     pub id: u64,
-    pub standing: Standing,
+    pub standing: InterfaceAddresses,
     pub wiring: Wiring,
     /// The interfaces whose traffic is filtered by Berth's fencing rules. Only the interfaces that
     /// the caller listed are checked.
@@ -84,7 +84,7 @@ pub fn read(
             .filter(|interface| Fence::exists(interface).unwrap_or(false));
         Ok(Contents {
             id: id.finish(),
-            standing: standing()?,
+            standing: interface_addresses()?,
             wiring,
             fenced: fenced.cloned().collect(),
         })

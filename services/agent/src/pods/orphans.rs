@@ -16,7 +16,7 @@ use crate::pods::record::Key;
 
 /// The shortest container ID that is searched for in cgroup paths. Real IDs have 64 digits, and a
 /// short one could match by accident.
-const CONTAINER_ID_LEAST: usize = 32;
+const CONTAINER_ID_MIN_BYTES: usize = 32;
 
 /// The allocations that the servers listed in the last session renewal as suspected orphans,
 /// because their pods no longer exist.
@@ -31,8 +31,8 @@ struct Suspect {
 
 impl Orphans {
     /// Replaces the list of suspected orphans. Returns true if it has a new entry.
-    pub fn listed(&self, list: &[NodeAllocation]) -> bool {
-        let one = |listed: &NodeAllocation| {
+    pub fn replace(&self, list: &[NodeAllocation]) -> bool {
+        let to_entry = |listed: &NodeAllocation| {
             let addresses = listed.addresses.iter().filter_map(|text| text.parse().ok());
             let suspect = Suspect {
                 generation: listed.generation,
@@ -40,7 +40,7 @@ impl Orphans {
             };
             Some((Key::from(listed.attachment.as_ref()?), suspect))
         };
-        let now: BTreeMap<Key, Suspect> = list.iter().filter_map(one).collect();
+        let now: BTreeMap<Key, Suspect> = list.iter().filter_map(to_entry).collect();
         let mut all = self.0.lock();
         let is_news = now
             .iter()
@@ -68,7 +68,7 @@ impl Orphans {
             }
         };
         let containers = orphans.keys().map(|key| key.container_id.as_str());
-        let alive = alive(&containers.collect());
+        let alive = running_containers(&containers.collect());
         let is_gone = |(key, suspect): &(Key, Suspect)| {
             let stands = suspect.addresses.iter().any(|at| standing.contains(at));
             !stands && !alive.contains(&key.container_id)
@@ -84,10 +84,10 @@ impl Orphans {
 
 /// Returns the containers that still have a running process. Runtimes put the container's ID into
 /// the process's cgroup path.
-fn alive(containers: &BTreeSet<&str>) -> BTreeSet<String> {
+fn running_containers(containers: &BTreeSet<&str>) -> BTreeSet<String> {
     let long = containers
         .iter()
-        .filter(|id| id.len() >= CONTAINER_ID_LEAST);
+        .filter(|id| id.len() >= CONTAINER_ID_MIN_BYTES);
     let mut left: BTreeSet<&str> = long.copied().collect();
     let mut alive = BTreeSet::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -122,8 +122,8 @@ mod tests {
     fn what_stands_is_not_gone() {
         let orphans = Orphans::default();
         let list = [listed("here", "127.0.0.1"), listed("gone", "192.0.2.77")];
-        assert!(orphans.listed(&list));
-        assert!(!orphans.listed(&list), "it is known");
+        assert!(orphans.replace(&list));
+        assert!(!orphans.replace(&list), "it is known");
         if namespaces::all_addresses().is_err() {
             assert_eq!(orphans.gone(|_| false), [], "nothing is said blindly");
             return;

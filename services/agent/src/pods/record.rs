@@ -82,7 +82,7 @@ pub fn is_on_link(fencing: &str) -> bool {
 }
 
 pub fn assigned(response: &AllocateResponse) -> Vec<IpAddr> {
-    addresses(response.addresses.iter().map(|one| &one.address))
+    addresses(response.addresses.iter().map(|assigned| &assigned.address))
 }
 
 /// Parses addresses from a server's response or a state file, and skips any that are invalid.
@@ -95,7 +95,7 @@ impl Key {
     /// Returns true if a DEL with this key may refer to the attachment `other`. The network's name
     /// is ignored, because it may have changed since the ADD. An empty interface name matches all
     /// of the sandbox's interfaces.
-    pub fn may_be(&self, other: &Self) -> bool {
+    pub fn may_refer_to(&self, other: &Self) -> bool {
         self.container_id == other.container_id
             && (self.interface.is_empty() || self.interface == other.interface)
     }
@@ -187,7 +187,10 @@ impl Record {
 
 impl Allocation {
     pub fn new(response: &AllocateResponse, pod: Option<PodIdentity>, invoked_at_ms: u64) -> Self {
-        let eni = response.addresses.first().map(|one| one.eni.clone());
+        let eni = response
+            .addresses
+            .first()
+            .map(|assigned| assigned.eni.clone());
         Self {
             generation: response.generation,
             addresses: assigned(response),

@@ -16,7 +16,7 @@ use nix::sys::socket::SockaddrStorage;
 const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;
 
 /// The addresses configured in a network namespace, each paired with its interface's name.
-pub type Standing = BTreeSet<(String, IpAddr)>;
+pub type InterfaceAddresses = BTreeSet<(String, IpAddr)>;
 
 /// Identifies a pod's network namespace by its path and its inode, because paths are reused. This
 /// message is stored on disk.
@@ -37,9 +37,9 @@ pub fn inside<T: Send>(path: &str, work: impl FnOnce() -> T + Send) -> io::Resul
 }
 
 /// Returns the addresses configured in the calling thread's network namespace.
-pub fn standing() -> io::Result<Standing> {
-    let one = |found: InterfaceAddress| Some((found.interface_name, ip(found.address?)?));
-    Ok(getifaddrs()?.filter_map(one).collect())
+pub fn interface_addresses() -> io::Result<InterfaceAddresses> {
+    let to_pair = |found: InterfaceAddress| Some((found.interface_name, ip(found.address?)?));
+    Ok(getifaddrs()?.filter_map(to_pair).collect())
 }
 
 pub fn ip(storage: SockaddrStorage) -> Option<IpAddr> {
@@ -77,8 +77,8 @@ impl Sandbox {
         if self.is_at_its_path() {
             return Ok(false);
         }
-        match inhabited(self.inode)? {
-            Some(path) => Ok(!stands(&path, addresses)?),
+        match path_through_process(self.inode)? {
+            Some(path) => Ok(!has_any_address(&path, addresses)?),
             None => Ok(true),
         }
     }
@@ -86,7 +86,7 @@ impl Sandbox {
     /// Returns true if none of these addresses is configured in the namespace any more.
     pub fn has_lost(&self, addresses: &[IpAddr]) -> io::Result<bool> {
         match self.is_at_its_path() {
-            true => Ok(!stands(&self.path, addresses)?),
+            true => Ok(!has_any_address(&self.path, addresses)?),
             false => self.is_gone(addresses),
         }
     }
@@ -94,15 +94,15 @@ impl Sandbox {
 
 /// Returns true if the namespace at `path` has any of these addresses. With an empty list, nothing
 /// can be ruled out, so it also returns true.
-fn stands(path: &str, addresses: &[IpAddr]) -> io::Result<bool> {
-    let found = inside(path, standing)??;
+fn has_any_address(path: &str, addresses: &[IpAddr]) -> io::Result<bool> {
+    let found = inside(path, interface_addresses)??;
     let is_there = |address: &IpAddr| found.iter().any(|(_, found)| found == address);
     Ok(addresses.is_empty() || addresses.iter().any(is_there))
 }
 
 /// Returns a /proc path to the network namespace with this inode number, or `None` if no process
 /// uses that namespace.
-fn inhabited(inode: u64) -> io::Result<Option<String>> {
+fn path_through_process(inode: u64) -> io::Result<Option<String>> {
     let name = format!("net:[{inode}]");
     for process in fs::read_dir("/proc")? {
         // Skip a process that has exited since it was listed.
@@ -119,7 +119,7 @@ fn inhabited(inode: u64) -> io::Result<Option<String>> {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
-    use super::{Sandbox, standing};
+    use super::{Sandbox, interface_addresses};
 
     /// Promise: a namespace that lost its path is not gone while a process lives in it with the pod's address, and one that nobody is in
     /// is, also when another pod has got its number. A path that now leads to another namespace is not it.
@@ -164,6 +164,6 @@ mod tests {
     #[test]
     fn the_loopback_is_seen() {
         let loopback = ("lo".to_owned(), IpAddr::from(Ipv4Addr::LOCALHOST));
-        assert!(standing().expect("a look").contains(&loopback));
+        assert!(interface_addresses().expect("a look").contains(&loopback));
     }
 }

@@ -78,7 +78,7 @@ impl BootFile {
     /// The write is not synced, so a machine crash may leave an older time in the file. That is
     /// acceptable: the servers accept an older time once enough time has passed, as it has after a
     /// crash.
-    pub fn note(&self, sent_at_ms: u64) -> u64 {
+    pub fn record_renewal(&self, sent_at_ms: u64) -> u64 {
         let line = format!("{} {sent_at_ms:020} {:020}\n", self.boot_id, self.number);
         match self.file.write_all_at(line.as_bytes(), 0) {
             Ok(()) => sent_at_ms,
@@ -111,8 +111,8 @@ mod tests {
         let path = folder.path().join("boot");
         let first = BootFile::open(&path, "boot-1").expect("it opens");
         assert!(first.former().boot_id.is_empty() && !first.is_copy());
-        assert_eq!(first.note(1_000_000), 1_000_000);
-        assert_eq!(first.note(70), 70);
+        assert_eq!(first.record_renewal(1_000_000), 1_000_000);
+        assert_eq!(first.record_renewal(70), 70);
         let next = BootFile::open(&path, "boot-2").expect("it opens again");
         let former = next.former();
         assert_eq!(

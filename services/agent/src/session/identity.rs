@@ -25,7 +25,7 @@ impl Identity {
     pub fn of_this_node(arguments: &Arguments) -> io::Result<Self> {
         let host = rustix::system::uname();
         let host = host.nodename().to_string_lossy();
-        let node = said(arguments.node.as_deref()).unwrap_or_else(|| host.into_owned());
+        let node = non_empty(arguments.node.as_deref()).unwrap_or_else(|| host.into_owned());
         let mut identity = Self {
             // Normalize the name as Kubernetes does: lower case, and without the trailing dot of a
             // fully qualified hostname.
@@ -35,7 +35,7 @@ impl Identity {
             boot_id: clock::boot_id()?,
             secondary_only: arguments.secondary_only,
         };
-        if let Some(given) = said(arguments.identity.as_deref()) {
+        if let Some(given) = non_empty(arguments.identity.as_deref()) {
             identity.identities.push(given.clone());
             identity.machine = given;
             return Ok(identity);
@@ -45,13 +45,13 @@ impl Identity {
         identity.identities.extend(machine::raw_id());
         // A node that was registered without an identity uses its name as its identity.
         identity.identities.push(identity.node.clone());
-        identity.machine = machine::lasting_id();
+        identity.machine = machine::persistent_id();
         Ok(identity)
     }
 }
 
 /// Trims an option's value, and treats an empty one as unset. A service's environment file may set
 /// a variable to nothing.
-fn said(text: Option<&str>) -> Option<String> {
+fn non_empty(text: Option<&str>) -> Option<String> {
     Some(text?.trim().to_owned()).filter(|text| !text.is_empty())
 }

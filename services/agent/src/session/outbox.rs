@@ -95,15 +95,18 @@ impl Pending {
     }
 
     /// Returns the static addresses that must be gone from the sandbox before the release is sent.
-    pub fn held(&self) -> Vec<IpAddr> {
+    pub fn static_addresses(&self) -> Vec<IpAddr> {
         addresses(&self.addresses)
     }
 }
 
 impl OfflineAdd {
     pub fn addresses(&self) -> Vec<String> {
-        let assigned = self.response.iter().flat_map(|one| &one.addresses);
-        assigned.map(|one| one.address.clone()).collect()
+        let assigned = self
+            .response
+            .iter()
+            .flat_map(|response| &response.addresses);
+        assigned.map(|assigned| assigned.address.clone()).collect()
     }
 }
 
@@ -185,7 +188,7 @@ impl Outbox {
     ///
     /// `invoked_at_ms` is the start time of the attachment's ADD. A queued DEL that started before
     /// that ADD does not count.
-    pub fn concern(&self, key: &Key, invoked_at_ms: u64) -> bool {
+    pub fn affects(&self, key: &Key, invoked_at_ms: u64) -> bool {
         let concerns = |waiting: &Pending| {
             let release = waiting.release.as_ref();
             let is_earlier = release.is_some_and(|release| release.invoked_at_ms < invoked_at_ms);
@@ -202,7 +205,7 @@ impl Outbox {
             if let Some(release) = pending
                 .release
                 .as_ref()
-                .filter(|one| one.boot_id == boot_id)
+                .filter(|release| release.boot_id == boot_id)
             {
                 attachments.release(&key, release.invoked_at_ms);
             }
@@ -232,21 +235,24 @@ impl Outbox {
     /// Returns the addresses of all queued ADDs, including those whose sandbox has ended since.
     pub fn addresses(&self) -> Vec<String> {
         let inner = self.inner.lock();
-        let adds = inner.waiting.iter().filter_map(|one| one.given.as_ref());
+        let adds = inner
+            .waiting
+            .iter()
+            .filter_map(|pending| pending.given.as_ref());
         adds.flat_map(OfflineAdd::addresses).collect()
     }
 
     /// Waits until the queue has at least one request.
-    pub async fn some(&self) {
+    pub async fn wait_until_not_empty(&self) {
         // The wait cannot fail, because the sender lives as long as `self`.
         let _ = self.count.subscribe().wait_for(|count| *count > 0).await;
     }
 
-    /// Waits until the queue is empty, for at most `patience`. Returns true if it is empty.
-    pub async fn none_within(&self, patience: Duration) -> bool {
+    /// Waits until the queue is empty, for at most `limit`. Returns true if it is empty.
+    pub async fn wait_until_empty(&self, limit: Duration) -> bool {
         let mut count = self.count.subscribe();
         let empty = count.wait_for(|count| *count == 0);
-        tokio::time::timeout(patience, empty).await.is_ok()
+        tokio::time::timeout(limit, empty).await.is_ok()
     }
 }
 

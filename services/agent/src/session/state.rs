@@ -31,7 +31,7 @@ pub struct Grant {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    standing: Standing,
+    phase: Phase,
     /// The time at which the session must next be opened or renewed, if no caller requests that
     /// earlier.
     due_ms: u64,
@@ -44,23 +44,23 @@ pub struct State {
     /// The revision of the last list of allocations from the servers, if we still owe them a
     /// confirmation for it. We confirm the list once every static address in it has its fencing
     /// rules.
-    unsaid: Option<u64>,
+    unconfirmed_revision: Option<u64>,
     /// If set, the agent must open the session again, although it is still valid. The value is sent
     /// with that request:
     /// - A revision confirms that all addresses in the servers' list at that revision have their
     ///   fencing rules.
     /// - 0 asks for a newer list.
-    again: Option<u64>,
+    reopen_with: Option<u64>,
     /// The reason why the last attempt to open or renew the session failed, or `None` if it
     /// succeeded.
-    trouble: Option<String>,
+    last_error: Option<String>,
     /// True if the last attempt to open or renew the session got no response.
-    is_alone: bool,
+    is_leader_unreachable: bool,
     has_opened: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Standing {
+enum Phase {
     #[default]
     None,
     Open {
@@ -69,12 +69,12 @@ enum Standing {
         confirmed_ms: u64,
     },
     /// The servers run a release that does not support sessions.
-    Unknown,
+    Unsupported,
 }
 
 /// The results of a confirmed renewal that determine the session's next step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct News {
+pub struct RenewalOutcome {
     /// True if the fencing mode of a vSwitch (subnet) has changed. The agent must then open the
     /// session again, to get a new list of allocations.
     pub open_again: bool,
@@ -104,7 +104,7 @@ pub enum Step {
 
 /// Whether the agent may currently call the servers on behalf of its node, and on what basis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
+pub enum Authority {
     /// The agent has a valid session with this epoch.
     Session(u64),
     /// The servers do not support sessions. The agent then makes the same calls that the CNI plugin
@@ -131,13 +131,13 @@ impl State {
         if now_ms < due_ms {
             return Step::Wait(due_ms - now_ms);
         }
-        match self.standing {
-            Standing::Open { grant, .. }
-                if self.again.is_none() && self.right(now_ms) != Right::None =>
+        match self.phase {
+            Phase::Open { grant, .. }
+                if self.reopen_with.is_none() && self.authority(now_ms) != Authority::None =>
             {
                 Step::Renew(grant)
             }
-            _ => Step::Open(self.again.unwrap_or(0)),
+            _ => Step::Open(self.reopen_with.unwrap_or(0)),
         }
     }
 
@@ -149,27 +149,27 @@ impl State {
 
     /// Returns whether the session is valid at `now_ms`, and if so, its epoch. It expires on time
     /// even if this process was frozen in the meantime.
-    pub fn right(&self, now_ms: u64) -> Right {
-        match self.standing {
-            Standing::Open {
+    pub fn authority(&self, now_ms: u64) -> Authority {
+        match self.phase {
+            Phase::Open {
                 grant,
                 confirmed_ms,
-            } if now_ms < confirmed_ms + grant.ttl_ms => Right::Session(grant.epoch),
-            Standing::Unknown => Right::Shim,
-            _ => Right::None,
+            } if now_ms < confirmed_ms + grant.ttl_ms => Authority::Session(grant.epoch),
+            Phase::Unsupported => Authority::Shim,
+            _ => Authority::None,
         }
     }
 
     /// Returns the reason why the last attempt to open or renew the session failed, or `None` if it
     /// succeeded.
-    pub fn trouble(&self) -> Option<&str> {
-        self.trouble.as_deref()
+    pub fn last_error(&self) -> Option<&str> {
+        self.last_error.as_deref()
     }
 
     /// Returns true if the last attempt to open or renew the session got no response. A refusal
     /// counts as a response.
-    pub fn is_alone(&self) -> bool {
-        self.is_alone
+    pub fn is_leader_unreachable(&self) -> bool {
+        self.is_leader_unreachable
     }
 
     /// Returns true if a session has been opened since the agent started.
@@ -184,30 +184,30 @@ impl State {
     /// Schedules a renewal immediately, because such addresses stay blocked until a renewal is
     /// confirmed.
     pub fn opened(&mut self, grant: Grant, sent_ms: u64, revision: u64, has_fenced: bool) {
-        let has_news = match self.again {
-            Some(said) => said == 0,
+        let has_news = match self.reopen_with {
+            Some(confirmed_revision) => confirmed_revision == 0,
             None => has_fenced,
         };
-        self.unsaid = has_news.then_some(revision);
-        self.again = None;
+        self.unconfirmed_revision = has_news.then_some(revision);
+        self.reopen_with = None;
         self.has_opened = true;
         self.scheduled_ms = 0;
-        self.standing = Standing::Open {
+        self.phase = Phase::Open {
             grant,
             confirmed_ms: sent_ms,
         };
         self.next(0, 0);
-        self.trouble = None;
-        self.is_alone = false;
+        self.last_error = None;
+        self.is_leader_unreachable = false;
     }
 
     /// Records that the servers confirmed the renewal that was sent at `sent_ms`, and schedules the
     /// next step.
-    pub fn renewed(&mut self, sent_ms: u64, news: News) {
-        let Standing::Open {
+    pub fn renewed(&mut self, sent_ms: u64, news: RenewalOutcome) {
+        let Phase::Open {
             grant,
             confirmed_ms,
-        } = &mut self.standing
+        } = &mut self.phase
         else {
             return;
         };
@@ -215,42 +215,42 @@ impl State {
         if !news.is_extra {
             self.scheduled_ms = sent_ms + grant.renew_every_ms();
         }
-        let all_said = self.unsaid.is_none();
-        self.again = match news.all_fenced {
-            true => self.unsaid.take(),
+        let is_list_confirmed = self.unconfirmed_revision.is_none();
+        self.reopen_with = match news.all_fenced {
+            true => self.unconfirmed_revision.take(),
             false => None,
         };
-        let has_word = self.again.is_some();
-        if news.open_again && !has_word {
-            self.again = Some(0);
+        let has_confirmation = self.reopen_with.is_some();
+        if news.open_again && !has_confirmation {
+            self.reopen_with = Some(0);
         }
         // Take the next step immediately if there is something to send. The exception is a request
         // for a new list of allocations. If we have not confirmed the previous list yet, that
         // request waits for the regular time.
-        let at_once = has_word || news.open_again && all_said || news.has_reply;
+        let at_once = has_confirmation || news.open_again && is_list_confirmed || news.has_reply;
         self.next(if at_once { 0 } else { self.scheduled_ms }, 0);
-        self.trouble = None;
-        self.is_alone = false;
+        self.last_error = None;
+        self.is_leader_unreachable = false;
     }
 
     /// Records that no server responded, and schedules a retry. The session stays valid until it
     /// expires.
     pub fn unanswered(&mut self, why: String, now_ms: u64) {
         self.next(now_ms + RETRY_MS, now_ms + RETRY_MS);
-        self.trouble = Some(why);
-        self.is_alone = true;
+        self.last_error = Some(why);
+        self.is_leader_unreachable = true;
     }
 
     /// Records that the servers have ended the session with this epoch. Does nothing if a different
     /// session has been opened since.
     pub fn ended(&mut self, epoch: u64, why: String, now_ms: u64) {
-        match self.standing {
-            Standing::Open { grant, .. } if grant.epoch == epoch => self.standing = Standing::None,
+        match self.phase {
+            Phase::Open { grant, .. } if grant.epoch == epoch => self.phase = Phase::None,
             _ => return,
         }
         self.next(now_ms + RETRY_MS, now_ms + RETRY_MS);
-        self.trouble = Some(why);
-        self.is_alone = false;
+        self.last_error = Some(why);
+        self.is_leader_unreachable = false;
     }
 
     /// Records that the servers refused to open a session.
@@ -258,26 +258,26 @@ impl State {
     /// Also drops any pending confirmation of a list of allocations. The servers may not know that
     /// list's revision, so the next attempt must not name it again.
     pub fn refused(&mut self, why: String, now_ms: u64) {
-        (self.again, self.unsaid) = (None, None);
-        self.standing = Standing::None;
+        (self.reopen_with, self.unconfirmed_revision) = (None, None);
+        self.phase = Phase::None;
         self.next(now_ms + REFUSED_RETRY_MS, now_ms + REFUSED_RETRY_MS);
-        self.trouble = Some(why);
-        self.is_alone = false;
+        self.last_error = Some(why);
+        self.is_leader_unreachable = false;
     }
 
     /// Makes the next attempt due immediately, because the cause of the last refusal has been
     /// resolved.
-    pub fn hurry(&mut self) {
+    pub fn retry_now(&mut self) {
         self.next(0, 0);
     }
 
     /// Records that the servers do not support sessions yet. Sessions become available only after
     /// all servers have been upgraded.
-    pub fn unknown(&mut self, now_ms: u64) {
-        self.standing = Standing::Unknown;
+    pub fn unsupported(&mut self, now_ms: u64) {
+        self.phase = Phase::Unsupported;
         self.next(now_ms + UNKNOWN_RETRY_MS, now_ms + RETRY_MS);
-        self.trouble = None;
-        self.is_alone = false;
+        self.last_error = None;
+        self.is_leader_unreachable = false;
     }
 
     fn next(&mut self, due_ms: u64, earliest_ms: u64) {

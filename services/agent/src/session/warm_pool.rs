@@ -62,7 +62,7 @@ pub struct Offer<'a> {
 }
 
 pub fn texts(set: &LentSet) -> Vec<String> {
-    let text = |one: &AssignedAddress| one.address.clone();
+    let text = |assigned: &AssignedAddress| assigned.address.clone();
     set.addresses.iter().map(text).collect()
 }
 
@@ -96,16 +96,19 @@ impl WarmPool {
 
     /// Applies the servers' list of warm addresses, and saves it. Returns true if some addresses
     /// should be given back soon. Blocks on the disk.
-    pub fn listed(&self, list: List, is_used: impl Fn(&str) -> bool) -> bool {
+    pub fn apply_list(&self, list: List, is_used: impl Fn(&str) -> bool) -> bool {
         let mut journal = self.journal.lock();
         let is_reset = list.lending.is_none();
-        let (is_new, returns) = self.inventory.lock().listed(list, boot_time_ms(), is_used);
+        let (is_new, returns) = self
+            .inventory
+            .lock()
+            .apply_list(list, boot_time_ms(), is_used);
         self.resets.fetch_add(is_reset.into(), Ordering::SeqCst);
         if is_new && let Err(reason) = self.save(&mut journal) {
             warn!(%reason, "cannot save the list of warm addresses; check the disk that holds --state-dir");
             // Give no address back for now, because an address must be removed from the file before
             // it is returned.
-            self.inventory.lock().keep_all();
+            self.inventory.lock().cancel_return();
             return false;
         }
         returns
@@ -162,7 +165,7 @@ impl WarmPool {
     }
 
     /// Saves the current pool to its file. Blocks on the disk.
-    pub fn write_down(&self) -> io::Result<()> {
+    pub fn flush(&self) -> io::Result<()> {
         let mut journal = self.journal.lock();
         self.save(&mut journal)
     }
@@ -192,8 +195,11 @@ impl WarmPool {
 
     /// Returns the reason why this ADD needs the leader, or `None` if the agent may serve it with a
     /// warm address.
-    pub fn why_not(&self, request: &berth_proto::v1::AllocateRequest) -> Option<String> {
-        terms::why_not(self.inventory.lock().terms(), request)
+    pub fn why_leader_is_needed(
+        &self,
+        request: &berth_proto::v1::AllocateRequest,
+    ) -> Option<String> {
+        terms::why_leader_is_needed(self.inventory.lock().terms(), request)
     }
 
     fn save(&self, journal: &mut Journal) -> io::Result<()> {
@@ -232,7 +238,10 @@ impl Offer<'_> {
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
         if !self.is_settled {
-            self.lent.inventory.lock().rest(&self.set, boot_time_ms());
+            self.lent
+                .inventory
+                .lock()
+                .quarantine(&self.set, boot_time_ms());
         }
     }
 }

@@ -48,7 +48,7 @@ pub struct Found {
 
 /// Finds Terway's running pods. Reads files synchronously, so call it on a blocking thread.
 pub fn find(root: &Path) -> io::Result<Found> {
-    let mut places = places()?;
+    let mut places = sandboxes_by_address()?;
     let veths = match has_ebpf(&root.join(CAPABILITIES))? {
         true => BTreeMap::new(),
         false => terway_veths().map_err(io::Error::other)?,
@@ -97,11 +97,11 @@ fn has_ebpf(capabilities: &Path) -> io::Result<bool> {
 }
 
 /// Maps each address in this node's containers to its network namespace.
-fn places() -> io::Result<BTreeMap<IpAddr, Sandbox>> {
+fn sandboxes_by_address() -> io::Result<BTreeMap<IpAddr, Sandbox>> {
     let (node, mut places) = (Namespace::current()?, BTreeMap::new());
     for sandbox in namespaces::all()?
         .into_iter()
-        .filter(|one| one.inode != node.inode)
+        .filter(|sandbox| sandbox.inode != node.inode)
     {
         let contents = namespaces::read(&sandbox, &node, &[])?.unwrap_or_default();
         if contents.wiring.leads_to_node || !contents.wiring.leads_elsewhere {
@@ -131,7 +131,7 @@ impl Pod {
         };
         let ips = cached["result"]["ips"].as_array()?.iter();
         let mut addresses: Vec<IpAddr> = ips
-            .filter_map(|one| one["address"].as_str()?.split('/').next()?.parse().ok())
+            .filter_map(|ip| ip["address"].as_str()?.split('/').next()?.parse().ok())
             .collect();
         addresses.sort();
         let found = places.get(addresses.first()?)?;

@@ -15,7 +15,7 @@ use crate::clock::boot_time_ms;
 
 /// How long a stream may be silent before it is reopened. The servers send something at least every
 /// 15 s, and the connection's pings detect a frozen server sooner.
-const SILENT_AT_MOST: Duration = Duration::from_secs(35);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(35);
 /// The maximum number of queued updates that are read at once, and so applied to the kernel
 /// together.
 const UPDATES_AT_ONCE: usize = 256;
@@ -68,7 +68,7 @@ impl<T: Message + Default> Batch<T> {
     /// Decodes the updates one at a time, so that a large snapshot is never fully decoded in
     /// memory.
     pub fn decode(self) -> impl Iterator<Item = T> {
-        self.0.into_iter().map(|one| one.update.decode())
+        self.0.into_iter().map(|received| received.update.decode())
     }
 }
 
@@ -95,7 +95,7 @@ impl<H: Handler> Updates<H> {
     /// Returns the next complete batch, or the reason why the stream ended.
     pub async fn next(&mut self) -> Result<Batch<H::Update>, String> {
         loop {
-            let next = timeout(SILENT_AT_MOST, self.stream.next()).await;
+            let next = timeout(SILENCE_TIMEOUT, self.stream.next()).await;
             let next = next.map_err(|_| "timed out waiting for updates from the server")?;
             self.arrivals.record(boot_time_ms());
             for received in next.ok_or("the server closed the stream")? {
@@ -105,7 +105,7 @@ impl<H: Handler> Updates<H> {
                 self.pending
                     .extend((!received.update.is_empty()).then_some(received));
             }
-            if let Some(last) = self.pending.iter().rposition(|one| one.is_synced) {
+            if let Some(last) = self.pending.iter().rposition(|received| received.is_synced) {
                 return Ok(Batch(self.pending.drain(..=last).collect()));
             }
         }

@@ -23,13 +23,13 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 /// The longest pause after all endpoints have failed. It is short, so that a caller does not keep
 /// sleeping after a leader election has finished. Frequent retries are fine, because asking for the
 /// leader is cheap.
-const BACKOFF_MOST: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
 /// The maximum number of leader hints to follow in a row. More than that means that the servers are
 /// pointing at each other in a loop.
 const HOPS_MAX: u32 = 4;
 
 pub(super) struct Plan {
-    routes: Vec<Standing>,
+    routes: Vec<RouteState>,
     /// The endpoints that have not been tried yet in this pass, in order.
     ahead: VecDeque<usize>,
     passes: u32,
@@ -41,7 +41,7 @@ pub(super) struct Plan {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum RouteState {
     /// No connection attempt or request is in progress on this endpoint.
     Idle,
     Dialling,
@@ -56,7 +56,7 @@ impl Plan {
     /// that order.
     pub(super) fn new(routes: usize, repeatable: bool, now: Instant) -> Self {
         Self {
-            routes: vec![Standing::Idle; routes],
+            routes: vec![RouteState::Idle; routes],
             ahead: (0..routes).collect(),
             passes: 0,
             hops: 0,
@@ -68,7 +68,7 @@ impl Plan {
 
     /// Adds an endpoint, without scheduling an attempt on it.
     pub(super) fn add_route(&mut self) {
-        self.routes.push(Standing::Idle);
+        self.routes.push(RouteState::Idle);
     }
 
     /// Returns the time at which `start` should next be called, if any.
@@ -83,8 +83,8 @@ impl Plan {
             self.ahead.extend(0..self.routes.len());
         }
         while let Some(at) = self.ahead.pop_front() {
-            if self.routes[at] == Standing::Idle {
-                self.routes[at] = Standing::Dialling;
+            if self.routes[at] == RouteState::Idle {
+                self.routes[at] = RouteState::Dialling;
                 self.next_start = Some(now + CONNECT_HEDGE);
                 return Some(at);
             }
@@ -100,12 +100,12 @@ impl Plan {
     /// - another server got the request less than `ANSWER_HEDGE` ago and has not responded, or
     /// - another server is still handling a request that must not be sent twice.
     pub(super) fn may_send(&mut self, at: usize, enough: bool, now: Instant) -> bool {
-        self.routes[at] = Standing::Idle;
+        self.routes[at] = RouteState::Idle;
         if !enough {
             self.next_start = None;
             return false;
         }
-        if self.routes.contains(&Standing::Asked) {
+        if self.routes.contains(&RouteState::Asked) {
             let hedge = self.asked_at.filter(|_| self.repeatable);
             let hedge = hedge.map(|asked_at| asked_at + ANSWER_HEDGE);
             if hedge.is_none_or(|hedge| now < hedge) {
@@ -114,7 +114,7 @@ impl Plan {
                 return false;
             }
         }
-        self.routes[at] = Standing::Asked;
+        self.routes[at] = RouteState::Asked;
         self.asked_at = Some(now);
         self.next_start = self.repeatable.then_some(now + ANSWER_HEDGE);
         true
@@ -123,34 +123,34 @@ impl Plan {
     /// Records that the endpoint could not be reached, lost its connection, or knows of no leader,
     /// and schedules the next attempt.
     pub(super) fn failed(&mut self, at: usize, now: Instant) {
-        self.routes[at] = Standing::Idle;
+        self.routes[at] = RouteState::Idle;
         let another = self
             .ahead
             .iter()
-            .any(|next| self.routes[*next] == Standing::Idle);
+            .any(|next| self.routes[*next] == RouteState::Idle);
         self.next_start = Some(if another { now } else { self.pass_ended(now) });
     }
 
     /// Records that the endpoint `at` named `to` as the leader, and schedules the next attempt.
     pub(super) fn hinted(&mut self, at: usize, to: usize, now: Instant) {
-        self.routes[at] = Standing::Idle;
+        self.routes[at] = RouteState::Idle;
         self.next_start = Some(match self.routes[to] {
-            Standing::Asked => now + ANSWER_HEDGE,
-            Standing::Dialling => now + CONNECT_HEDGE,
-            Standing::Idle if self.hops < HOPS_MAX => {
+            RouteState::Asked => now + ANSWER_HEDGE,
+            RouteState::Dialling => now + CONNECT_HEDGE,
+            RouteState::Idle if self.hops < HOPS_MAX => {
                 self.hops += 1;
                 self.ahead.retain(|next| *next != to);
                 self.ahead.push_front(to);
                 now
             }
-            Standing::Idle => self.pass_ended(now),
+            RouteState::Idle => self.pass_ended(now),
         });
     }
 
     /// Records that the endpoint cannot serve the request right now. Schedules a retry on the same
     /// endpoint, after about `wait` if the server gave one.
-    pub(super) fn told_to_wait(&mut self, at: usize, wait: Option<Duration>, now: Instant) {
-        self.routes[at] = Standing::Idle;
+    pub(super) fn retry_later(&mut self, at: usize, wait: Option<Duration>, now: Instant) {
+        self.routes[at] = RouteState::Idle;
         let backed_off = self.pass_ended(now);
         self.ahead.push_front(at);
         self.next_start = Some(match wait {
@@ -160,18 +160,18 @@ impl Plan {
     }
 
     /// Returns true once every endpoint has been tried and none could be connected to.
-    pub(super) fn nobody_listens(&self) -> bool {
-        let idle = self.routes.iter().all(|route| *route == Standing::Idle);
+    pub(super) fn is_unreachable(&self) -> bool {
+        let idle = self.routes.iter().all(|route| *route == RouteState::Idle);
         self.passes > 0 && idle && self.asked_at.is_none()
     }
 
     /// Describes the attempt that is in progress on this endpoint, for an error message. Returns
     /// `None` if there is none.
-    pub(super) fn standing(&self, at: usize) -> Option<&'static str> {
+    pub(super) fn describe_pending(&self, at: usize) -> Option<&'static str> {
         match self.routes[at] {
-            Standing::Idle => None,
-            Standing::Dialling => Some("did not accept the connection"),
-            Standing::Asked => Some("did not answer"),
+            RouteState::Idle => None,
+            RouteState::Dialling => Some("did not accept the connection"),
+            RouteState::Asked => Some("did not answer"),
         }
     }
 
@@ -182,7 +182,7 @@ impl Plan {
         self.passes += 1;
         self.hops = 0;
         self.ahead.clear();
-        now + jittered(doubled.min(BACKOFF_MOST))
+        now + jittered(doubled.min(BACKOFF_MAX))
     }
 }
 

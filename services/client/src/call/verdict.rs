@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 use crate::Error;
 use crate::details::refusal;
-use crate::trust::{chain, distrust};
+use crate::trust::{chain, explain_tls_failure};
 
 pub(super) enum Verdict {
     /// The error is the call's result, and retrying would not help.
@@ -35,14 +35,14 @@ pub(super) enum Verdict {
 
 /// Classifies the gRPC status of a failed attempt. `own` is the path of our certificate, for error
 /// messages.
-pub(super) fn judge(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
+pub(super) fn classify(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
     match refusal(&status) {
-        Some(refusal) => of_refusal(refusal),
-        None => of_status(endpoint, own, status),
+        Some(refusal) => classify_refusal(refusal),
+        None => classify_status(endpoint, own, status),
     }
 }
 
-fn of_refusal(refusal: Refusal) -> Verdict {
+fn classify_refusal(refusal: Refusal) -> Verdict {
     match refusal.code() {
         RefusalCode::NotLeader => {
             let leader = refusal.leader_endpoint.clone();
@@ -63,7 +63,7 @@ fn of_refusal(refusal: Refusal) -> Verdict {
     }
 }
 
-fn of_status(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
+fn classify_status(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
     // tonic reports an expired request timeout with this text, both in the client and in the
     // server.
     let timed_out = status.message().contains("Timeout expired");
@@ -72,13 +72,16 @@ fn of_status(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
     }
     let from_beneath = status.source().is_some();
     if from_beneath || matches!(status.code(), Code::Unavailable | Code::Cancelled) {
-        if let Some(reason) = status.source().and_then(|source| distrust(source, own)) {
+        if let Some(reason) = status
+            .source()
+            .and_then(|source| explain_tls_failure(source, own))
+        {
             return Verdict::Distrust(reason);
         }
         // Prefer the underlying error's message, which is shorter and more specific than that of
         // the status.
-        let said = status.source().map(chain);
-        return Verdict::Broken(said.unwrap_or_else(|| status.message().to_owned()));
+        let cause = status.source().map(chain);
+        return Verdict::Broken(cause.unwrap_or_else(|| status.message().to_owned()));
     }
     Verdict::Final(Error::Protocol {
         endpoint: endpoint.to_owned(),

@@ -16,7 +16,7 @@ use super::{FactsSource, LeaderClock};
 /// A full list of Kubernetes objects (facts). They are stored in encoded form to save memory,
 /// because a large cluster has a hundred thousand.
 #[derive(Debug, Default)]
-pub struct Facts(BTreeMap<Key, Sent>);
+pub struct Facts(BTreeMap<Key, EncodedFact>);
 
 /// The settings for reporting a cluster's NetworkPolicies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ const SERVICE_KIND: &str = "+";
 const POLICY_KIND: &str = "0";
 
 /// An encoded [`FactsReport`], without its version number.
-pub(super) type Sent = Arc<[u8]>;
+pub(super) type EncodedFact = Arc<[u8]>;
 
 #[derive(Debug)]
 pub(super) struct List {
@@ -65,7 +65,7 @@ struct ListState {
     facts: Facts,
     /// The changes that the current stream has not sent yet. None are collected while there is no
     /// stream.
-    fresh: Vec<Report>,
+    unsent: Vec<Report>,
     streaming: bool,
     confirmed_at: Option<Instant>,
     nodes_missing_for: Duration,
@@ -77,7 +77,7 @@ struct ListState {
 
 /// Records how much of the list one stream has sent, and with which settings.
 #[derive(Debug)]
-pub(super) struct Told {
+pub(super) struct StreamPosition {
     epoch: u64,
     /// The number of the last change that the stream has sent.
     pub(super) changes: u64,
@@ -115,14 +115,14 @@ impl Extend<Report> for Facts {
         for fact in facts {
             match key(&fact) {
                 Some((key, true)) => drop(self.0.remove(&key)),
-                Some((key, false)) => drop(self.0.insert(key, sent(&fact))),
+                Some((key, false)) => drop(self.0.insert(key, encode(&fact))),
                 None => {}
             }
         }
     }
 }
 
-fn sent(fact: &Report) -> Sent {
+fn encode(fact: &Report) -> EncodedFact {
     let mut bytes = Vec::with_capacity(fact.encoded_len());
     fact.encode(&mut bytes);
     bytes.into()
@@ -151,7 +151,7 @@ impl LeftOut {
 
 // === impl Told ===
 
-impl Told {
+impl StreamPosition {
     fn has_policies(&self) -> bool {
         self.reporting.policies.is_complete && self.left_out != LeftOut::ServicesAndPolicies
     }
@@ -188,7 +188,7 @@ impl List {
         }
         state.changes += 1;
         if state.streaming {
-            state.fresh.push(fact.clone());
+            state.unsent.push(fact.clone());
         }
         state.facts.extend([fact]);
         drop(state);
@@ -235,12 +235,15 @@ impl List {
 
     /// Starts a new stream, with a higher epoch than any before. Returns its first message, the
     /// full list of facts, and its position.
-    pub(super) fn begin(&self, source: &FactsSource) -> (FactsBegin, Vec<Sent>, Told) {
+    pub(super) fn begin(
+        &self,
+        source: &FactsSource,
+    ) -> (FactsBegin, Vec<EncodedFact>, StreamPosition) {
         let mut state = self.state();
         state.epoch = source.epoch_min().max(state.epoch + 1);
-        state.fresh.clear();
+        state.unsent.clear();
         state.streaming = true;
-        let told = Told {
+        let position = StreamPosition {
             epoch: state.epoch,
             changes: state.changes,
             reporting: state.reporting,
@@ -250,31 +253,31 @@ impl List {
             cluster: source.cluster.clone(),
             source: source.source.clone(),
             epoch: state.epoch,
-            reports_network_policies: told.has_policies(),
+            reports_network_policies: position.has_policies(),
             network_policy_mode: state.reporting.policies.mode.into(),
-            reports_services: told.has_services(),
+            reports_services: position.has_services(),
             age_ms: state.confirmed_at.map(|at| at.elapsed().as_millis() as u64),
         };
         let facts = { state.facts.0.iter() }
-            .filter(|(key, _)| told.has_policies() || !key.0.starts_with(POLICY_KIND))
-            .filter(|(key, _)| told.has_services() || !key.0.starts_with(SERVICE_KIND))
+            .filter(|(key, _)| position.has_policies() || !key.0.starts_with(POLICY_KIND))
+            .filter(|(key, _)| position.has_services() || !key.0.starts_with(SERVICE_KIND))
             .map(|(_, sent)| Arc::clone(sent))
             .collect();
-        (begin, facts, told)
+        (begin, facts, position)
     }
 
     /// Returns the changes since the stream's last call, in order. Returns `None` if the stream's
     /// epoch or settings are outdated, so that a new stream is needed.
-    pub(super) fn since(&self, told: &mut Told) -> Option<Vec<Report>> {
+    pub(super) fn since(&self, position: &mut StreamPosition) -> Option<Vec<Report>> {
         let mut state = self.state();
-        if told.epoch != state.epoch || told.reporting != state.reporting {
+        if position.epoch != state.epoch || position.reporting != state.reporting {
             return None;
         }
-        told.changes = state.changes;
-        let mut fresh = std::mem::take(&mut state.fresh);
+        position.changes = state.changes;
+        let mut fresh = std::mem::take(&mut state.unsent);
         fresh.retain(|fact| match fact {
-            Report::NetworkPolicy(_) => told.has_policies(),
-            Report::Service(_) | Report::EndpointSlice(_) => told.has_services(),
+            Report::NetworkPolicy(_) => position.has_policies(),
+            Report::Service(_) | Report::EndpointSlice(_) => position.has_services(),
             _ => true,
         });
         Some(fresh)
@@ -293,7 +296,7 @@ impl List {
             _ => LeftOut::ServicesAndPolicies,
         };
         state.streaming = false;
-        state.fresh.clear();
+        state.unsent.clear();
         state.left_out
     }
 

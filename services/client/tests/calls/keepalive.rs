@@ -14,7 +14,7 @@ async fn gone_after(answers: bool) -> Option<u64> {
     tokio::spawn(client);
     tokio::select! {
         _ = server.accept(), if answers => panic!("nobody calls"),
-        () = heard.gone(pings, seconds(5), seconds(3)) => Some(begun.elapsed().as_secs()),
+        () = heard.wait_until_dead(pings, seconds(5), seconds(3)) => Some(begun.elapsed().as_secs()),
         () = sleep(seconds(60)) => None,
     }
 }

@@ -141,7 +141,7 @@ impl Client {
         Ok(Self { inner })
     }
 
-    async fn carried_out(&self, order: &Order) -> Result<Reply, Error> {
+    async fn perform(&self, order: &Order) -> Result<Reply, Error> {
         let request = encode(&order.call, &self.inner.region)?;
         match &self.inner.resource_group {
             Some(group) => group.call(self, order, request).await,
@@ -155,7 +155,7 @@ impl Client {
         let answer = self.send(&signed, &*order.still_wanted).await?;
         let reply = decode(order.call.action(), &answer);
         if matches!(&reply, Err(error) if error.cause == Cause::Credentials) {
-            self.inner.credentials.refused(&key.id).await;
+            self.inner.credentials.discard_rejected_key(&key.id).await;
         }
         reply
     }
@@ -167,7 +167,7 @@ impl Client {
     ) -> Result<Answer, Error> {
         let action = signed.request.action;
         let endpoint = self.inner.endpoints.of(signed.request.product);
-        let request = self.written(signed, endpoint)?;
+        let request = self.build_http_request(signed, endpoint)?;
         let answer = self.exchange(endpoint, request, still_wanted).await;
         answer.map_err(|failure| match failure {
             Failure::NotSent(why) => Error::of(action, Cause::NotSent, why),
@@ -175,7 +175,11 @@ impl Client {
         })
     }
 
-    fn written(&self, signed: &Signed<'_>, endpoint: &Endpoint) -> Result<Outgoing, Error> {
+    fn build_http_request(
+        &self,
+        signed: &Signed<'_>,
+        endpoint: &Endpoint,
+    ) -> Result<Outgoing, Error> {
         let Signed { request, key } = signed;
         let query = request.parameters.query();
         let date = humantime::format_rfc3339_seconds(self.now()).to_string();
@@ -233,7 +237,7 @@ impl Client {
 impl Cloud for Client {
     fn call(&self, order: Order) -> BoxFuture<'static, Result<Reply, Error>> {
         let client = self.clone();
-        async move { client.carried_out(&order).await }.boxed()
+        async move { client.perform(&order).await }.boxed()
     }
 
     fn resource_group(&self) -> Option<&ResourceGroupId> {

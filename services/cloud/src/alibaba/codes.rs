@@ -16,7 +16,7 @@ use crate::error::Cause;
 /// Returns the cause for an error response with this HTTP status and error code. `code` is empty if
 /// the response had none.
 pub fn cause(status: u16, code: &str) -> Cause {
-    known(code).unwrap_or(match status {
+    look_up_code(code).unwrap_or(match status {
         429 | 503 => Cause::Throttled,
         500.. => Cause::Internal,
         _ => Cause::Other,
@@ -24,7 +24,7 @@ pub fn cause(status: u16, code: &str) -> Cause {
 }
 
 /// Looks up an error code, first in the table of exact codes and then by prefix.
-fn known(code: &str) -> Option<Cause> {
+fn look_up_code(code: &str) -> Option<Cause> {
     let exact = table::CODES.iter().find(|(known, _)| *known == code);
     let family = || {
         let mut families = table::FAMILIES.iter();

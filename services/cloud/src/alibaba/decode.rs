@@ -44,15 +44,19 @@ pub fn decode(action: Action, answer: &Answer) -> Result<Reply, Error> {
     let name = action.name();
     let looks_like_json = answer.body.trim_ascii_start().starts_with(b"{");
     if !looks_like_json || !matches!(answer.status, 200..=299 | 400..) {
-        return Err(Error::of(name, Cause::NotTheCloud, stranger(answer)));
+        return Err(Error::of(
+            name,
+            Cause::NotTheCloud,
+            describe_non_api_response(answer),
+        ));
     }
     if answer.status >= 400 {
         return Err(refusal(name, answer));
     }
-    succeeded(action, &answer.body).map_err(|why| Error::of(name, Cause::Unknown, why))?
+    decode_success(action, &answer.body).map_err(|why| Error::of(name, Cause::Unknown, why))?
 }
 
-fn stranger(answer: &Answer) -> String {
+fn describe_non_api_response(answer: &Answer) -> String {
     format!(
         "the cloud endpoint returned HTTP status {} with a body of {} bytes that is not the API's JSON",
         answer.status,
@@ -94,7 +98,7 @@ fn shortened(mut text: String) -> String {
 
 /// Decodes the body of a successful response. The outer error means that the body cannot be parsed.
 /// The inner error means that it was parsed, but shows that the call failed.
-fn succeeded(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unreadable> {
+fn decode_success(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unreadable> {
     let (call, body) = match action {
         Action::AttachNetworkInterface
         | Action::DetachNetworkInterface
@@ -111,7 +115,7 @@ fn succeeded(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unread
             Some(created) => created,
             None => return Ok(Err(nothing_created(action.name()))),
         },
-        Action::DescribeNetworkInterfaceAttribute => eni::one(document(body)?)?,
+        Action::DescribeNetworkInterfaceAttribute => eni::single(document(body)?)?,
         Action::DescribeNetworkInterfaces => eni::page(document(body)?)?,
         Action::AssignPrivateIpAddresses => eni::assigned4(document(body)?)?,
         Action::AssignIpv6Addresses => eni::assigned6(document(body)?)?,

@@ -39,7 +39,7 @@ type Refusal = String;
 pub fn encode(call: &Call, region: &RegionId) -> Result<Request, Error> {
     let action = call.action();
     let parameters =
-        written(call, region).map_err(|why| Error::of(action.name(), Cause::Invalid, why))?;
+        parameters_of(call, region).map_err(|why| Error::of(action.name(), Cause::Invalid, why))?;
     Ok(Request {
         product: Product::of(action),
         action: action.name(),
@@ -47,13 +47,13 @@ pub fn encode(call: &Call, region: &RegionId) -> Result<Request, Error> {
     })
 }
 
-fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
+fn parameters_of(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
     let mut parameters = match call {
         Call::CreateNetworkInterface(create) => change::create(create)?,
         Call::AttachNetworkInterface(attachment) | Call::DetachNetworkInterface(attachment) => {
             change::attachment(attachment)
         }
-        Call::DeleteNetworkInterface { eni } => change::one(eni),
+        Call::DeleteNetworkInterface { eni } => change::eni_parameters(eni),
         Call::AssignPrivateIpAddresses {
             eni,
             addresses,
@@ -78,7 +78,7 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
         Call::TagResources { eni, tags } => change::tag(eni, tags)?,
         Call::UntagResources { eni, keys } => change::untag(eni, keys)?,
         Call::DescribeNetworkInterfaces(describe) => look::enis(describe)?,
-        Call::DescribeNetworkInterfaceAttribute { eni } => change::one(eni),
+        Call::DescribeNetworkInterfaceAttribute { eni } => change::eni_parameters(eni),
         // Return early, because this is the only action without a `RegionId` parameter. It applies
         // to the endpoint's region.
         Call::DescribeInstanceTypes { types, page } => {
@@ -101,7 +101,7 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
 }
 
 /// Checks that a list has at least one and at most `most` entries.
-fn some(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
+fn non_empty_and_at_most(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
     match count {
         0 => Err(format!(
             "at least one {what} is required; if your pool or PodNetworking lists none, add one, otherwise report this as a \

@@ -17,7 +17,7 @@ const RECOVERY_MS: u64 = 120_000;
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
     /// The normal refill rate, in calls per minute. It is the action's limit minus the burst size.
-    whole: u64,
+    full_rate: u64,
     /// The current refill rate, in thousandths of a call per minute.
     rate: u64,
     burst: u64,
@@ -34,7 +34,7 @@ impl Bucket {
         let burst = (limit / BURST_PART).max(1);
         let whole = u64::from((limit - burst.min(limit)).max(1));
         Self {
-            whole,
+            full_rate: whole,
             rate: whole * 1_000,
             burst: u64::from(burst) * CALL,
             tokens: u64::from(burst) * CALL,
@@ -59,7 +59,7 @@ impl Bucket {
         self.filled_at_ms = Some(now_ms.max(self.filled_at_ms.unwrap_or(now_ms)));
         let added = (self.rate * since_ms / 1_000).min(self.burst);
         self.tokens = (self.tokens + added).min(self.burst);
-        let whole = self.whole * 1_000;
+        let whole = self.full_rate * 1_000;
         let regained = whole.saturating_mul(since_ms) / RECOVERY_MS;
         self.rate = self.rate.saturating_add(regained).min(whole);
     }

@@ -1,7 +1,7 @@
 //! Restricts calls while the cloud API is failing. The level changes automatically with the
 //! outcomes of recent calls, and cannot be set manually.
 
-use super::{Heard, Lane};
+use super::{CallOutcome, Lane};
 use crate::call::Action;
 use std::collections::VecDeque;
 
@@ -37,7 +37,7 @@ pub(super) struct Levels {
     now: Level,
     since_ms: u64,
     /// The recent calls in the window, each with its time and whether it failed.
-    heard: VecDeque<(u64, bool)>,
+    outcomes: VecDeque<(u64, bool)>,
     answers_in_a_row: u32,
 }
 
@@ -66,9 +66,9 @@ impl Levels {
         self.now
     }
 
-    pub fn pass(&mut self, now_ms: u64) {
+    pub fn drop_old_outcomes(&mut self, now_ms: u64) {
         let since_ms = now_ms.saturating_sub(WINDOW_MS);
-        self.heard.retain(|(at_ms, _)| *at_ms >= since_ms);
+        self.outcomes.retain(|(at_ms, _)| *at_ms >= since_ms);
         // Return to normal if no call has failed for a whole window.
         if self.now == Level::Careful && self.since_ms < since_ms && self.failures() == 0 {
             self.now = Level::Normal;
@@ -76,10 +76,15 @@ impl Levels {
         }
     }
 
-    pub fn heard(&mut self, action: Action, heard: Heard, now_ms: u64) -> Option<(Level, String)> {
-        self.pass(now_ms);
-        let failed = heard != Heard::Answered;
-        self.heard.push_back((now_ms, failed));
+    pub fn record_outcome(
+        &mut self,
+        action: Action,
+        heard: CallOutcome,
+        now_ms: u64,
+    ) -> Option<(Level, String)> {
+        self.drop_old_outcomes(now_ms);
+        let failed = heard != CallOutcome::Answered;
+        self.outcomes.push_back((now_ms, failed));
         self.answers_in_a_row = if failed { 0 } else { self.answers_in_a_row + 1 };
         let next = self.next();
         if next == self.now {
@@ -88,7 +93,7 @@ impl Levels {
         // When the level improves, discard the old outcomes, so that the next change depends only
         // on calls made at the new level.
         if next < self.now {
-            self.heard.clear();
+            self.outcomes.clear();
         }
         self.now = next;
         self.since_ms = now_ms;
@@ -96,11 +101,11 @@ impl Levels {
     }
 
     fn failures(&self) -> usize {
-        self.heard.iter().filter(|(_, failed)| *failed).count()
+        self.outcomes.iter().filter(|(_, failed)| *failed).count()
     }
 
     fn next(&self) -> Level {
-        let count = self.heard.len();
+        let count = self.outcomes.len();
         let share = self.failures() * 100 / count.max(1);
         match self.now {
             Level::CachedOnly if self.answers_in_a_row >= ANSWERS_IN_A_ROW => Level::Careful,
@@ -116,7 +121,7 @@ impl Levels {
         format!(
             "{} of {} calls failed or were throttled in the last {} s, most recently {}",
             self.failures(),
-            self.heard.len(),
+            self.outcomes.len(),
             WINDOW_MS / 1_000,
             action.name()
         )

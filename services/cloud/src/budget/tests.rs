@@ -112,9 +112,9 @@ fn what_is_hastened_goes_first() {
     let mut budget = budget(6);
     (0..4).for_each(|number| budget.ask(ask(number, Lane::Refill, 1)));
     assert_eq!(numbers(budget.grant(0)), [0], "the burst");
-    budget.hasten(Ticket(3), Lane::WaitingPod);
-    budget.hasten(Ticket(3), Lane::Reclaim);
-    budget.hasten(Ticket(0), Lane::WaitingPod);
+    budget.raise_priority(Ticket(3), Lane::WaitingPod);
+    budget.raise_priority(Ticket(3), Lane::Reclaim);
+    budget.raise_priority(Ticket(0), Lane::WaitingPod);
     let waiting = BTreeMap::from([(Lane::WaitingPod, 1), (Lane::Refill, 2)]);
     assert_eq!(budget.waiting(), waiting);
     let later = (1..4).flat_map(|minute| numbers(budget.grant(minute * 60_000)));
@@ -127,10 +127,10 @@ fn static_addresses_move_while_the_cloud_fails() {
     let mut budget = budget(6_000);
     for at_ms in 0..12 {
         let heard = match at_ms % 2 {
-            0 => Heard::Answered,
-            _ => Heard::Failed,
+            0 => CallOutcome::Answered,
+            _ => CallOutcome::Failed,
         };
-        budget.heard(ASSIGN, heard, 0, at_ms);
+        budget.record_outcome(ASSIGN, heard, 0, at_ms);
     }
     assert_eq!(budget.level(), Level::Careful);
     budget.ask(ask(1, Lane::Reclaim, 1));
@@ -165,15 +165,15 @@ fn against_a_cloud(takes: u64, hears: bool) -> (u64, u64) {
                 true => {
                     tokens -= 60_000;
                     answered += 1;
-                    Heard::Answered
+                    CallOutcome::Answered
                 }
                 false => {
                     throttled += 1;
-                    Heard::Throttled
+                    CallOutcome::Throttled
                 }
             };
             if hears {
-                budget.heard(ASSIGN, heard, number * 7_919, now_ms);
+                budget.record_outcome(ASSIGN, heard, number * 7_919, now_ms);
             }
         }
     }
@@ -205,10 +205,10 @@ fn levels_come_and_go_by_themselves() {
     let mut budget = budget(6_000);
     let mut said = Vec::new();
     for at_ms in 0..6 {
-        budget.heard(ASSIGN, Heard::Answered, 0, at_ms);
+        budget.record_outcome(ASSIGN, CallOutcome::Answered, 0, at_ms);
     }
     for at_ms in 6..80 {
-        said.extend(budget.heard(ASSIGN, Heard::Failed, 0, at_ms));
+        said.extend(budget.record_outcome(ASSIGN, CallOutcome::Failed, 0, at_ms));
     }
     let levels: Vec<Level> = said.iter().map(|(level, _)| *level).collect();
     assert_eq!(levels, [Level::Careful, Level::CachedOnly]);
@@ -219,7 +219,7 @@ fn levels_come_and_go_by_themselves() {
     let due_ms = budget.next_due_ms(101).expect("they wait");
     assert_eq!(numbers(budget.grant(due_ms)), [1], "the next one");
     for at_ms in 0..3 {
-        budget.heard(ASSIGN, Heard::Answered, 0, due_ms + at_ms);
+        budget.record_outcome(ASSIGN, CallOutcome::Answered, 0, due_ms + at_ms);
     }
     assert_eq!(budget.level(), Level::Careful);
     assert_eq!(

@@ -1,7 +1,7 @@
 //! Handles the result of a cloud job's API call.
 
 use super::refusal::{self, Meaning};
-use super::{Conductor, Moment, Stage, Why};
+use super::{Conductor, Moment, QueryReason, Stage};
 use crate::error::{Cause as CloudCause, Error};
 use crate::reply::{Body, Reply};
 use berth_domain::command::Report;
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 impl Conductor {
     /// Handles the result of the call that [`super::Next::Call`] requested.
-    pub fn answered(&mut self, answer: Result<Reply, Error>, moment: Moment) {
+    pub fn on_call_result(&mut self, answer: Result<Reply, Error>, moment: Moment) {
         if self.stage != Stage::Calling {
             return;
         }
@@ -21,11 +21,11 @@ impl Conductor {
                 self.trouble = None;
                 self.may_have_been_made = true;
                 if matches!(self.job.step, Step::UnassignIpv4 | Step::UnassignIpv6) {
-                    self.taken_off.extend(self.of_step());
+                    self.confirmed_unassigned.extend(self.step_addresses());
                 }
-                self.stage = match self.heard(&reply.body) {
+                self.stage = match self.report_from_response(&reply.body) {
                     Some(report) => Stage::ToReport(report),
-                    None => Stage::ToLook(Why::BeforeACall),
+                    None => Stage::ToLook(QueryReason::BeforeACall),
                 };
             }
             Err(error) => self.failed(error, moment),
@@ -34,14 +34,14 @@ impl Conductor {
 
     /// Builds the progress report from the call's response. Returns `None` if the response is
     /// inconclusive, so that the cloud must be queried.
-    fn heard(&self, body: &Body) -> Option<Report> {
-        let (step, asked) = (self.job.step, self.of_step());
+    fn report_from_response(&self, body: &Body) -> Option<Report> {
+        let (step, asked) = (self.job.step, self.step_addresses());
         let ours = |there: Vec<IpAddr>| there.into_iter().filter(|at| asked.contains(at)).collect();
         match (step, body) {
             (Step::Create, Body::Created(eni)) => {
                 // If some requested addresses are missing, the cloud may not have listed them yet.
                 // Return `None` so that we query the ENI.
-                self.created(eni).filter(|_| self.is_whole(eni))
+                self.created(eni).filter(|_| self.has_all_addresses(eni))
             }
             (Step::AssignIpv4, Body::Assigned4(there)) => Some(Report::Assigned {
                 addresses: ours(there.iter().copied().map(IpAddr::V4).collect()),
@@ -65,7 +65,7 @@ impl Conductor {
         };
         self.trouble = Some(error);
         match meaning {
-            Meaning::Passing => self.rest(moment),
+            Meaning::Transient => self.back_off(moment),
             Meaning::Unknown => {
                 self.may_have_been_made = true;
                 self.stage = Stage::ToReport(Report::Unknown);
@@ -75,9 +75,9 @@ impl Conductor {
                 // rejection. Otherwise the effect of that call would go unnoticed. The query is
                 // cheap: it is just a list call.
                 self.stage = match cause {
-                    Cause::AddressTaken => Stage::ToLook(Why::WhoHasThem),
-                    Cause::WrongState => Stage::ToLook(Why::Refused(cause)),
-                    _ if self.may_have_been_made => Stage::ToLook(Why::Refused(cause)),
+                    Cause::AddressTaken => Stage::ToLook(QueryReason::WhoHasThem),
+                    Cause::WrongState => Stage::ToLook(QueryReason::Refused(cause)),
+                    _ if self.may_have_been_made => Stage::ToLook(QueryReason::Refused(cause)),
                     _ => Stage::ToReport(refusal::report(cause, Vec::new())),
                 };
             }

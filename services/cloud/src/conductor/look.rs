@@ -1,6 +1,6 @@
 //! Chooses the query that checks a cloud job's progress, and interprets its result.
 
-use super::{Conductor, Why};
+use super::{Conductor, QueryReason};
 use crate::call::DescribeNetworkInterfaces;
 use crate::eni::{Eni, EniStatus, Tags};
 use crate::id::{CloudVSwitchId, EniId, InstanceId};
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 /// A query for ENIs, whose result must include all pages. The caller may combine several queries
 /// into one API call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Look {
+pub enum EniQuery {
     Eni(EniId),
     /// Lists the ENIs with these tags, to find the one that a job has created.
     Tagged(Tags),
@@ -39,7 +39,7 @@ pub(super) enum Shown {
 
 // === impl Look ===
 
-impl Look {
+impl EniQuery {
     /// Returns the filter for this query's list call. The result for a vSwitch may have several
     /// pages.
     pub fn filter(&self) -> DescribeNetworkInterfaces {
@@ -63,21 +63,21 @@ impl Look {
 // === impl Conductor ===
 
 impl Conductor {
-    pub(super) fn look(&self, why: Why) -> Look {
+    pub(super) fn query_for(&self, why: QueryReason) -> EniQuery {
         match (why, self.job.step) {
-            (Why::WhoHasThem, _) => Look::VSwitch(self.setting.vswitch.clone()),
+            (QueryReason::WhoHasThem, _) => EniQuery::VSwitch(self.setting.vswitch.clone()),
             // Search only by the tags that identify the job. The other tags may have been changed
             // since an earlier leader created the ENI.
-            (_, Step::Create) if self.job.nonce > 0 => Look::Tagged(self.tags_of_job()),
-            (_, Step::Create) => Look::Tagged(self.tags()),
-            _ => Look::Eni(self.cloud_eni()),
+            (_, Step::Create) if self.job.nonce > 0 => EniQuery::Tagged(self.tags_of_job()),
+            (_, Step::Create) => EniQuery::Tagged(self.tags()),
+            _ => EniQuery::Eni(self.cloud_eni()),
         }
     }
 
     /// Returns the job's own ENI from a query's result, if it is listed.
     pub(super) fn own<'a>(&self, enis: &'a [Eni]) -> Option<&'a Eni> {
         match self.job.step {
-            Step::Create => enis.iter().find(|eni| self.has_made(eni)),
+            Step::Create => enis.iter().find(|eni| self.has_created(eni)),
             _ => {
                 let id = self.cloud_eni();
                 enis.iter().find(|eni| eni.id == id)
@@ -85,7 +85,7 @@ impl Conductor {
         }
     }
 
-    pub(super) fn shown(&self, own: Option<&Eni>) -> Shown {
+    pub(super) fn progress_shown_by(&self, own: Option<&Eni>) -> Shown {
         let Some(own) = own else {
             return match self.job.step {
                 Step::Create => Shown::Not,
@@ -94,13 +94,13 @@ impl Conductor {
         };
         match self.job.step {
             Step::Create => match self.created(own) {
-                Some(report) if self.is_whole(own) => Shown::Done(report),
+                Some(report) if self.has_all_addresses(own) => Shown::Done(report),
                 Some(report) => Shown::Part(report),
                 None => Shown::UnderWay,
             },
             Step::Attach | Step::AwaitAttached => self.attached(own),
-            Step::AssignIpv4 | Step::AssignIpv6 => match self.on_it(own) {
-                there if there.len() == self.of_step().len() => {
+            Step::AssignIpv4 | Step::AssignIpv6 => match self.step_addresses_on(own) {
+                there if there.len() == self.step_addresses().len() => {
                     Shown::Done(Report::Assigned { addresses: there })
                 }
                 _ => Shown::Not,
@@ -130,7 +130,7 @@ impl Conductor {
     }
 
     /// Returns true if all of the job's addresses are on the ENI.
-    pub(super) fn is_whole(&self, eni: &Eni) -> bool {
+    pub(super) fn has_all_addresses(&self, eni: &Eni) -> bool {
         self.job.addresses.iter().all(|at| has(eni, *at))
     }
 
@@ -153,7 +153,7 @@ impl Conductor {
 
     fn unassigned(&self, eni: &Eni) -> Shown {
         let any = |addresses: &[IpAddr]| addresses.iter().any(|at| has(eni, *at));
-        match (any(&self.job.addresses), any(&self.of_step())) {
+        match (any(&self.job.addresses), any(&self.step_addresses())) {
             (false, _) => Shown::Gone,
             // An earlier call has already unassigned the addresses of this step's IP family, but
             // those of the other family remain. Report this step as done. The job's final query
@@ -164,8 +164,8 @@ impl Conductor {
     }
 
     /// Returns the addresses of the current step that are on the ENI.
-    pub(super) fn on_it(&self, eni: &Eni) -> Vec<IpAddr> {
-        let asked = self.of_step().into_iter();
+    pub(super) fn step_addresses_on(&self, eni: &Eni) -> Vec<IpAddr> {
+        let asked = self.step_addresses().into_iter();
         asked.filter(|at| has(eni, *at)).collect()
     }
 }

@@ -42,7 +42,7 @@ impl Conductor {
     }
 
     /// Returns true if the ENI's tags show that this job created it.
-    pub fn has_made(&self, eni: &Eni) -> bool {
+    pub fn has_created(&self, eni: &Eni) -> bool {
         let has = |(key, value): (&String, &String)| eni.tags.get(key) == Some(value);
         self.tags_of_job().iter().all(has)
     }

@@ -12,7 +12,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 impl Conductor {
     /// Returns the API call for the current step. Any leader builds the same call for the same step
     /// and attempt.
-    pub(super) fn order(&self) -> Call {
+    pub(super) fn call_for_step(&self) -> Call {
         let eni = self.cloud_eni();
         match self.job.step {
             Step::Create => self.create(),
@@ -75,7 +75,7 @@ impl Conductor {
             primary,
             secondary: secondary.collect(),
             ipv6: self.ipv6(),
-            delete_on_release: !self.setting.outlives,
+            delete_on_release: !self.setting.outlives_instance,
             description: match self.eni.node {
                 row::NO_NODE => format!(
                     "made by Berth, ENI {}; holds static addresses of pods, do not delete",
@@ -146,7 +146,7 @@ impl Conductor {
 
     /// Returns the job's addresses that the current step applies to. Assign and unassign steps
     /// handle one IP family at a time.
-    pub(super) fn of_step(&self) -> Vec<IpAddr> {
+    pub(super) fn step_addresses(&self) -> Vec<IpAddr> {
         let addresses = self.job.addresses.iter().copied();
         match self.job.step {
             Step::AssignIpv4 | Step::UnassignIpv4 => addresses.filter(IpAddr::is_ipv4).collect(),

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// The call had no effect, but nothing was wrong with the call itself. It is retried later.
-    Passing,
+    Transient,
     /// It is unknown whether the call took effect.
     Unknown,
     /// The call had no effect, and would be rejected again if it were repeated.
@@ -25,7 +25,7 @@ pub(super) fn meaning(cause: Cause) -> Meaning {
         | Cause::Conflict
         | Cause::Forbidden
         | Cause::Credentials
-        | Cause::Clock => Meaning::Passing,
+        | Cause::Clock => Meaning::Transient,
         Cause::Unknown | Cause::Internal | Cause::NotTheCloud => Meaning::Unknown,
         Cause::AddressTaken => Meaning::Refused(row::Cause::AddressTaken),
         Cause::VSwitchFull | Cause::AddressQuota => Meaning::Refused(row::Cause::VSwitchFull),

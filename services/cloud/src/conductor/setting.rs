@@ -27,7 +27,7 @@ pub struct Setting {
     pub trunk: Option<EniId>,
     /// True if a new ENI must not be deleted together with its instance, because it has or may get
     /// a claim's address.
-    pub outlives: bool,
+    pub outlives_instance: bool,
     /// True if the ENI's row in the ledger is older than the last recovery, and so may be out of
     /// date. The ENI is then queried before every call that detaches it, deletes it, or unassigns
     /// its addresses.

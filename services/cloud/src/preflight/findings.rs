@@ -1,6 +1,6 @@
 //! Derives problems and advice from the results of preflight's queries.
 
-use super::{Finding, Question, Seen, lacking, permission};
+use super::{Finding, Question, Seen, missing_permission_message, permission};
 use crate::call::Action;
 use crate::error::Cause;
 use std::collections::BTreeSet;
@@ -12,24 +12,24 @@ const ZONES: usize = 3;
 
 pub(super) fn findings(seen: &Seen, question: &Question) -> Vec<Finding> {
     let mut findings = Vec::new();
-    rights(seen, &mut findings);
-    absent(seen, question, &mut findings);
-    places(seen, &mut findings);
-    machines(seen, &mut findings);
+    check_permissions(seen, &mut findings);
+    check_existence(seen, question, &mut findings);
+    check_vswitches(seen, &mut findings);
+    check_instances(seen, &mut findings);
     group_types(seen, question, &mut findings);
     quota(seen, &mut findings);
     findings.sort_by_key(|finding| !finding.is_missing);
     findings
 }
 
-fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
+fn check_permissions(seen: &Seen, findings: &mut Vec<Finding>) {
     for (action, ended) in &seen.rights {
         if let Err(error) = ended {
             // Count the error as a missing permission only if this very action was denied. The
             // error could also come from the earlier call that assumes a role to get credentials.
             let is_denied = error.cause == Cause::Forbidden && error.action == action.name();
             let permission = permission(*action);
-            findings.push(match without_account_right(*action) {
+            findings.push(match loss_without_account_permission(*action) {
                 // Treat this as advice only, because older RAM policies lack this permission, and
                 // Berth works without it.
                 _ if *action == Action::ListVSwitchCidrReservations => advice(format!(
@@ -39,7 +39,7 @@ fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
                 Some(loss) if seen.resource_group.is_some() => advice(format!(
                     "the credentials lack {permission}, so {loss}; allow it for the whole account"
                 )),
-                _ => missing(lacking(&format!("{permission} ({})", error.code))),
+                _ => missing(missing_permission_message(&format!("{permission} ({})", error.code))),
             });
         }
     }
@@ -48,7 +48,7 @@ fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
 /// Some actions need a permission for the whole account, not just for a resource group. For such an
 /// action, this describes what Berth cannot do without the permission. Returns `None` for other
 /// actions.
-fn without_account_right(action: Action) -> Option<&'static str> {
+fn loss_without_account_permission(action: Action) -> Option<&'static str> {
     match action {
         Action::DescribeAccountAttributes => Some("the account's ENI quota is not checked"),
         Action::DescribeInstanceTypes => {
@@ -60,24 +60,32 @@ fn without_account_right(action: Action) -> Option<&'static str> {
 
 /// Reports the requested resources that do not exist. A kind of resource is checked only if its
 /// query succeeded.
-fn absent(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
+fn check_existence(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
     let could = |action: Action| {
         let mut rights = seen.rights.iter();
         rights.any(|(made, ended)| *made == action && ended.is_ok())
     };
     if could(Action::DescribeInstances) {
-        let there: BTreeSet<_> = seen.instances.iter().map(|one| one.id.as_str()).collect();
+        let there: BTreeSet<_> = seen
+            .instances
+            .iter()
+            .map(|instance| instance.id.as_str())
+            .collect();
         unseen("instance", &question.instances, &there, findings);
     }
     if could(Action::DescribeVSwitches) {
-        let there: BTreeSet<_> = seen.vswitches.iter().map(|one| one.id.as_str()).collect();
+        let there: BTreeSet<_> = seen
+            .vswitches
+            .iter()
+            .map(|vswitch| vswitch.id.as_str())
+            .collect();
         unseen("vSwitch", &question.vswitches, &there, findings);
     }
     if could(Action::DescribeSecurityGroups) {
         let there: BTreeSet<_> = seen
             .security_groups
             .iter()
-            .map(|one| one.id.as_str())
+            .map(|group| group.id.as_str())
             .collect();
         unseen(
             "security group",
@@ -103,9 +111,17 @@ fn unseen<T: Display>(
 
 /// Reports problems with the vSwitches: mismatched VPCs, too few zones, reserved blocks, and a lack
 /// of free addresses.
-fn places(seen: &Seen, findings: &mut Vec<Finding>) {
-    let vpcs: BTreeSet<_> = seen.vswitches.iter().map(|one| one.vpc.as_str()).collect();
-    let zones: BTreeSet<_> = seen.vswitches.iter().map(|one| one.zone.as_str()).collect();
+fn check_vswitches(seen: &Seen, findings: &mut Vec<Finding>) {
+    let vpcs: BTreeSet<_> = seen
+        .vswitches
+        .iter()
+        .map(|vswitch| vswitch.vpc.as_str())
+        .collect();
+    let zones: BTreeSet<_> = seen
+        .vswitches
+        .iter()
+        .map(|vswitch| vswitch.zone.as_str())
+        .collect();
     if vpcs.len() > 1 {
         let names: Vec<&str> = vpcs.iter().copied().collect();
         let names = names.join(", ");
@@ -137,7 +153,11 @@ fn places(seen: &Seen, findings: &mut Vec<Finding>) {
             "vSwitch {vswitch} reserves {block}, which Berth avoids; delete the reservation if pods need these addresses"
         )));
     }
-    for vswitch in seen.vswitches.iter().filter(|one| one.available == 0) {
+    for vswitch in seen
+        .vswitches
+        .iter()
+        .filter(|vswitch| vswitch.available == 0)
+    {
         findings.push(advice(format!(
             "vSwitch {} has no address left; free some of its addresses, or add another vSwitch in its zone",
             vswitch.id
@@ -149,7 +169,7 @@ fn group_types(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
     let cidrs = seen
         .vswitches
         .iter()
-        .flat_map(|one| std::iter::once(&one.cidr).chain(&one.ipv6_cidr));
+        .flat_map(|vswitch| std::iter::once(&vswitch.cidr).chain(&vswitch.ipv6_cidr));
     let cidrs = cidrs.cloned().collect::<Vec<_>>().join(", ");
     for group in seen
         .security_groups
@@ -171,12 +191,16 @@ fn group_types(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
 
 /// Reports instances whose pods could not get addresses. Either there is no vSwitch in the
 /// instance's VPC or zone, or its type supports no secondary ENIs.
-fn machines(seen: &Seen, findings: &mut Vec<Finding>) {
-    let zones: BTreeSet<_> = seen.vswitches.iter().map(|one| one.zone.as_str()).collect();
+fn check_instances(seen: &Seen, findings: &mut Vec<Finding>) {
+    let zones: BTreeSet<_> = seen
+        .vswitches
+        .iter()
+        .map(|vswitch| vswitch.zone.as_str())
+        .collect();
     for instance in &seen.instances {
         if let Some(vpc) = &instance.vpc
             && !zones.is_empty()
-            && seen.vswitches.iter().all(|one| one.vpc != *vpc)
+            && seen.vswitches.iter().all(|vswitch| vswitch.vpc != *vpc)
         {
             findings.push(missing(format!("instance {} is in VPC {vpc}, which has none of the vSwitches; use a vSwitch of that VPC", instance.id)));
         }

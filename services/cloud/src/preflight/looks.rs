@@ -17,34 +17,34 @@ const IDS_PER_CALL: usize = 100;
 /// next page cannot cause an endless loop.
 const PAGES: usize = 200;
 
-struct Looks<'a> {
+struct Inspector<'a> {
     cloud: &'a dyn Cloud,
     seen: Seen,
 }
 
-pub(super) async fn look(cloud: &dyn Cloud, question: &Question) -> Seen {
+pub(super) async fn inspect(cloud: &dyn Cloud, question: &Question) -> Seen {
     let seen = Seen {
         resource_group: cloud.resource_group().cloned(),
         ..Seen::default()
     };
-    let mut looks = Looks { cloud, seen };
-    looks.instances(question).await;
-    looks.types().await;
-    looks.vswitches(question).await;
-    looks.reservations().await;
-    looks.security_groups(question).await;
-    looks.enis().await;
-    looks.quota().await;
-    looks.seen
+    let mut inspector = Inspector { cloud, seen };
+    inspector.instances(question).await;
+    inspector.types().await;
+    inspector.vswitches(question).await;
+    inspector.reservations().await;
+    inspector.security_groups(question).await;
+    inspector.enis().await;
+    inspector.quota().await;
+    inspector.seen
 }
 
 // === impl Looks ===
 
-impl Looks<'_> {
+impl Inspector<'_> {
     async fn instances(&mut self, question: &Question) {
         for instances in question.instances.chunks(IDS_PER_CALL) {
             let instances = instances.to_vec();
-            let body = self.asked(Call::DescribeInstances { instances }).await;
+            let body = self.query(Call::DescribeInstances { instances }).await;
             if let Some(Body::Instances(instances)) = body {
                 self.seen.instances.extend(instances);
             }
@@ -53,7 +53,9 @@ impl Looks<'_> {
 
     async fn types(&mut self) {
         let names = self.seen.instances.iter();
-        let names: BTreeSet<_> = names.map(|one| one.instance_type.clone()).collect();
+        let names: BTreeSet<_> = names
+            .map(|instance| instance.instance_type.clone())
+            .collect();
         let names: Vec<_> = names.into_iter().collect();
         for types in names.chunks(TYPES_PER_CALL) {
             let types = types.to_vec();
@@ -128,7 +130,7 @@ impl Looks<'_> {
             .seen
             .instances
             .iter()
-            .flat_map(|one| &one.security_groups);
+            .flat_map(|instance| &instance.security_groups);
         let groups = Vec::from_iter(BTreeSet::from_iter(
             own.chain(&question.security_groups).cloned(),
         ));
@@ -150,7 +152,7 @@ impl Looks<'_> {
     /// Counts the ENIs in all VPCs that were found. It also describes a single ENI, to test the
     /// permission for that action.
     async fn enis(&mut self) {
-        let mut one: Option<EniId> = None;
+        let mut sample: Option<EniId> = None;
         for vpc in self.vpcs() {
             let call = |page| {
                 Call::DescribeNetworkInterfaces(DescribeNetworkInterfaces {
@@ -177,20 +179,20 @@ impl Looks<'_> {
                     .any(|instance| Some(&instance.id) == on)
             };
             let any = found.first().filter(|_| self.seen.resource_group.is_none());
-            one = one.or(found
+            sample = sample.or(found
                 .iter()
                 .find(is_on_instance)
                 .or(any)
                 .map(|eni| eni.id.clone()));
         }
-        if let Some(eni) = one {
+        if let Some(eni) = sample {
             let call = Call::DescribeNetworkInterfaceAttribute { eni };
-            self.asked(call).await;
+            self.query(call).await;
         }
     }
 
     async fn quota(&mut self) {
-        let body = self.asked(Call::DescribeAccountAttributes).await;
+        let body = self.query(Call::DescribeAccountAttributes).await;
         if let Some(Body::EniQuota(quota)) = body {
             self.seen.eni_quota = Some(quota);
         }
@@ -217,7 +219,7 @@ impl Looks<'_> {
         let mut items = Vec::new();
         let mut next = None;
         for _ in 0..PAGES {
-            let Some(found) = self.asked(call(next)).await.and_then(&page) else {
+            let Some(found) = self.query(call(next)).await.and_then(&page) else {
                 break;
             };
             items.extend(found.items);
@@ -231,9 +233,9 @@ impl Looks<'_> {
 
     /// Makes one read-only call, and records its result in `Seen::rights`. Any error is recorded,
     /// even a throttling error that says nothing about permissions.
-    async fn asked(&mut self, call: Call) -> Option<Body> {
+    async fn query(&mut self, call: Call) -> Option<Body> {
         let action = call.action();
-        let answered = match action.only_looks() {
+        let answered = match action.is_read_only() {
             true => self.cloud.call(Order::always(call)).await,
             false => Err(Error::of(
                 action.name(),

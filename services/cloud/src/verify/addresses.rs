@@ -46,10 +46,10 @@ fn check_answer(answer: Body, asked: &[IpAddr]) -> Checked {
 
 pub async fn named(trial: &Trial<'_>, family: Family) -> Checked {
     let addresses = fitting(trial, family, room(trial, family).min(ADDRESSES_PER_CALL))?;
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     check_answer(trial.call(assign(&eni, &addresses)).await?, &addresses)?;
     trial
-        .shows(&eni, "the assigned addresses", &|eni| {
+        .wait_until_eni(&eni, "the assigned addresses", &|eni| {
             has_only(eni, &addresses)
         })
         .await
@@ -66,13 +66,13 @@ pub async fn fill(trial: &Trial<'_>) -> Checked {
         addresses.len() > ADDRESSES_PER_CALL,
         "the instance type has too few addresses per ENI",
     )?;
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     check_answer(trial.call(assign(&eni, &addresses)).await?, &addresses)
 }
 
 pub async fn token(trial: &Trial<'_>, family: Family) -> Checked {
     let address = fitting(trial, family, 1)?;
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     let call = assign(&eni, &address);
     trial.call(call.clone()).await?;
     check_answer(trial.send(call).await??, &address)
@@ -82,12 +82,12 @@ pub async fn taken(trial: &Trial<'_>, family: Family) -> Checked {
     let both = fitting(trial, family, 2)?;
     let (free, held) = both.split_at(1);
     let holder = trial.create(trial.spec(held)?).await?.id;
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     trial
-        .refused(assign(&eni, &both), Cause::AddressTaken)
+        .expect_refusal(assign(&eni, &both), Cause::AddressTaken)
         .await?;
     trial
-        .refused(
+        .expect_refusal(
             Call::CreateNetworkInterface(trial.spec(held)?),
             Cause::AddressTaken,
         )
@@ -107,9 +107,9 @@ pub async fn absent(trial: &Trial<'_>, family: Family) -> Checked {
     let both = fitting(trial, family, 2)?;
     let (own, anothers) = both.split_at(1);
     let holder = trial.create(trial.spec(anothers)?).await?.id;
-    let eni = trial.attached(own).await?.id;
+    let eni = trial.create_attached(own).await?.id;
     trial
-        .refused(unassign(&eni, &both), Cause::AddressNotThere)
+        .expect_refusal(unassign(&eni, &both), Cause::AddressNotThere)
         .await?;
     // Check that the rejected call removed nothing. Unassign each address from the ENI that should
     // still have it. If the rejected call did remove an address, one of these calls fails.
@@ -119,11 +119,11 @@ pub async fn absent(trial: &Trial<'_>, family: Family) -> Checked {
 
 pub async fn moves(trial: &Trial<'_>, family: Family) -> Checked {
     let address = fitting(trial, family, 1)?;
-    let from = trial.attached(&address).await?.id;
+    let from = trial.create_attached(&address).await?.id;
     let to = trial.create(trial.spec(&[])?).await?.id;
     trial.call(unassign(&from, &address)).await?;
     trial
-        .shows(&from, "the ENI without the address", &|eni| {
+        .wait_until_eni(&from, "the ENI without the address", &|eni| {
             has_only(eni, &[])
         })
         .await?;
@@ -160,12 +160,12 @@ pub async fn reserved(trial: &Trial<'_>, family: Family) -> Checked {
 pub async fn limit(trial: &Trial<'_>, family: Family) -> Checked {
     let addresses = fitting(trial, family, room(trial, family))?;
     let one_more = trial.free(family, 1)?;
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     for batch in addresses.chunks(ADDRESSES_PER_CALL) {
         check_answer(trial.call(assign(&eni, batch)).await?, batch)?;
     }
     trial
-        .refused(assign(&eni, &one_more), Cause::EniAddressLimit)
+        .expect_refusal(assign(&eni, &one_more), Cause::EniAddressLimit)
         .await
 }
 
@@ -177,19 +177,19 @@ pub async fn detached(trial: &Trial<'_>, family: Family) -> Checked {
     check_answer(trial.call(assign(&eni, &addresses)).await?, &addresses)?;
     let is_full = |eni: &Eni| has_only(eni, &addresses);
     trial
-        .shows(&eni, "the assigned addresses", &is_full)
+        .wait_until_eni(&eni, "the assigned addresses", &is_full)
         .await?;
     trial.call(unassign(&eni, &addresses[1..])).await?;
     let has_one = |eni: &Eni| has_only(eni, &addresses[..1]);
     trial
-        .shows(&eni, "just the address that stays", &has_one)
+        .wait_until_eni(&eni, "just the address that stays", &has_one)
         .await?;
     Ok(())
 }
 
 pub async fn full_detach(trial: &Trial<'_>, family: Family) -> Checked {
     let addresses = fitting(trial, family, room(trial, family))?;
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     survive_detach(trial, &eni, &addresses).await
 }
 
@@ -203,7 +203,7 @@ pub async fn survive_detach(trial: &Trial<'_>, eni: &EniId, addresses: &[IpAddr]
     trial.call(unassign(eni, &addresses[..1])).await?;
     let has_the_rest = |eni: &Eni| has_only(eni, &addresses[1..]);
     trial
-        .shows(eni, "the other addresses", &has_the_rest)
+        .wait_until_eni(eni, "the other addresses", &has_the_rest)
         .await
         .map(drop)
 }

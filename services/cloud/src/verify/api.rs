@@ -2,7 +2,7 @@
 //! list.
 
 use crate::call::{Call, DescribeNetworkInterfaces};
-use crate::conductor::Look;
+use crate::conductor::EniQuery;
 use crate::eni::{Eni, EniKind};
 use crate::error::{Cause, Error};
 use crate::id::{EniId, VpcId};
@@ -38,8 +38,9 @@ impl Api<'_> {
     /// may have taken effect. Whether such a retry is safe is one of the things that the
     /// verification tests.
     pub(super) async fn call(self, call: Call) -> Result<Body, Error> {
-        let may_repeat =
-            |cause: Cause| cause.may_pass() && (cause.is_certain() || call.action().only_looks());
+        let may_repeat = |cause: Cause| {
+            cause.is_transient() && (cause.is_certain() || call.action().is_read_only())
+        };
         let mut pauses = RETRY_PAUSES_MS.into_iter();
         loop {
             match (
@@ -79,7 +80,7 @@ impl Api<'_> {
     }
 
     pub(super) async fn find(self, id: &EniId) -> Result<Option<Eni>, Error> {
-        let listed = self.list(Look::Eni(id.clone()).filter()).await?;
+        let listed = self.list(EniQuery::Eni(id.clone()).filter()).await?;
         Ok(listed.into_iter().find(|eni| eni.id == *id))
     }
 

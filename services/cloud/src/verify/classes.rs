@@ -13,7 +13,7 @@ pub async fn own_vswitch(trial: &Trial<'_>) -> Checked {
         *vswitch != trial.plan.primary.vswitch,
         "it needs another vSwitch than the instance's; name one with --vswitch",
     )?;
-    let eni = trial.attached(&[]).await?;
+    let eni = trial.create_attached(&[]).await?;
     ensure(
         eni.vswitch == *vswitch,
         format!("the ENI is in {}", eni.vswitch),

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 /// Deletes all test ENIs. This includes ENIs whose IDs are unknown, because the response to the
 /// create call was lost. Returns a message for each ENI that could not be deleted.
-pub(super) async fn all(trial: &Trial<'_>) -> Vec<String> {
+pub(super) async fn delete_all(trial: &Trial<'_>) -> Vec<String> {
     if trial.has_lost_create.get() {
         trial.api.timer.sleep(SETTLE_MS).await;
     }
@@ -24,14 +24,14 @@ pub(super) async fn all(trial: &Trial<'_>) -> Vec<String> {
             .extend(test_enis(&enis, &trial.plan.instance.id)),
         Err(error) => left.push(format!("the search for test ENIs failed: {error}")),
     }
-    left.extend(known(trial).await);
+    left.extend(delete_known(trial).await);
     left
 }
 
 /// Deletes the test ENIs whose IDs are known, and returns a message for each one that could not be
 /// deleted. It goes through the ENIs repeatedly, because a trunk ENI cannot be removed until its
 /// member is gone.
-pub(super) async fn known(trial: &Trial<'_>) -> Vec<String> {
+pub(super) async fn delete_known(trial: &Trial<'_>) -> Vec<String> {
     let deadline_ms = trial.api.timer.now_ms() + PATIENCE_MS;
     let mut deleted = BTreeSet::new();
     loop {

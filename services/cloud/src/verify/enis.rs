@@ -6,7 +6,7 @@ use super::trial::{Checked, Trial, UNKNOWN, ensure, require, unknown_eni};
 use crate::call::{
     ADDRESSES_PER_CALL, Call, CreateNetworkInterface, DescribeNetworkInterfaces as Filter,
 };
-use crate::conductor::{Look, PATIENCE_MS, SETTLE_MS};
+use crate::conductor::{EniQuery, PATIENCE_MS, SETTLE_MS};
 use crate::eni::{Eni, EniStatus, Tags};
 use crate::error::Cause;
 use crate::id::{EniId, InstanceId, SecurityGroupId};
@@ -23,7 +23,7 @@ pub fn has_groups(eni: &Eni, groups: &[SecurityGroupId]) -> bool {
 
 pub async fn finds(trial: &Trial<'_>, filter: Filter, id: &EniId, what: &str) -> Checked {
     trial
-        .lists(filter, SETTLE_MS, what, &|enis| {
+        .wait_until_list(filter, SETTLE_MS, what, &|enis| {
             enis.iter().any(|eni| eni.id == *id)
         })
         .await
@@ -45,7 +45,7 @@ pub async fn unknown_ids(trial: &Trial<'_>) -> Checked {
         "the list did not show just the known instance",
     )?;
     trial
-        .refused(
+        .expect_refusal(
             Call::DeleteNetworkInterface { eni: unknown_eni() },
             Cause::NoSuchEni,
         )
@@ -53,7 +53,7 @@ pub async fn unknown_ids(trial: &Trial<'_>) -> Checked {
     let mut spec = trial.spec(&[])?;
     spec.security_groups = Vec::from_iter(SecurityGroupId::new(format!("sg-{UNKNOWN}")));
     trial
-        .refused(
+        .expect_refusal(
             Call::CreateNetworkInterface(spec),
             Cause::NoSuchSecurityGroup,
         )
@@ -91,7 +91,7 @@ pub async fn create(trial: &Trial<'_>) -> Checked {
         "it has other security groups",
     )?;
     trial
-        .shows(&eni.id, "the named addresses", &|eni| {
+        .wait_until_eni(&eni.id, "the named addresses", &|eni| {
             eni.primary == spec.primary && has_only(eni, &addresses)
         })
         .await
@@ -116,7 +116,7 @@ pub async fn token_mismatch(trial: &Trial<'_>) -> Checked {
     };
     trial.create(spec).await?;
     trial
-        .refused(Call::CreateNetworkInterface(other), Cause::TokenReused)
+        .expect_refusal(Call::CreateNetworkInterface(other), Cause::TokenReused)
         .await
 }
 
@@ -128,8 +128,8 @@ pub async fn search(trial: &Trial<'_>) -> Checked {
     let id = trial.create(spec.clone()).await?.id;
     let is_alone = |enis: &[Eni]| matches!(enis, [eni] if eni.id == id && spec.tags.iter().all(|(key, value)| eni.tags.get(key) == Some(value)));
     trial
-        .lists(
-            Look::Tagged(spec.tags.clone()).filter(),
+        .wait_until_list(
+            EniQuery::Tagged(spec.tags.clone()).filter(),
             SETTLE_MS,
             "just the ENI with both tags",
             &is_alone,
@@ -137,7 +137,7 @@ pub async fn search(trial: &Trial<'_>) -> Checked {
         .await?;
     finds(
         trial,
-        Look::VSwitch(spec.vswitch).filter(),
+        EniQuery::VSwitch(spec.vswitch).filter(),
         &id,
         "the ENI by its vSwitch",
     )
@@ -158,7 +158,7 @@ pub async fn retag(trial: &Trial<'_>) -> Checked {
         tags.extend(spec.tags.clone());
         finds(
             trial,
-            Look::Tagged(tags).filter(),
+            EniQuery::Tagged(tags).filter(),
             &id,
             "the ENI by its old and its new tag",
         )
@@ -174,7 +174,7 @@ pub async fn retag(trial: &Trial<'_>) -> Checked {
         !eni.tags.contains_key(SECOND_TAG) && spec.tags.keys().all(|key| eni.tags.contains_key(key))
     };
     trial
-        .shows(&id, "the ENI with only its old tag", &is_back)
+        .wait_until_eni(&id, "the ENI with only its old tag", &is_back)
         .await
         .map(drop)
 }
@@ -185,7 +185,7 @@ pub async fn regroup(trial: &Trial<'_>) -> Checked {
         groups.len() > 1,
         "it needs two security groups; name them with --security-group",
     )?;
-    let id = trial.attached(&[]).await?.id;
+    let id = trial.create_attached(&[]).await?.id;
     for wanted in [&groups[..1], &groups[1..]] {
         trial
             .call(Call::ModifyNetworkInterfaceAttribute {
@@ -195,7 +195,7 @@ pub async fn regroup(trial: &Trial<'_>) -> Checked {
             })
             .await?;
         trial
-            .shows(&id, "just the new groups", &|eni| has_groups(eni, wanted))
+            .wait_until_eni(&id, "just the new groups", &|eni| has_groups(eni, wanted))
             .await?;
     }
     Ok(())
@@ -223,13 +223,13 @@ pub async fn delete_on_release(trial: &Trial<'_>) -> Checked {
         eni.delete_on_release == Some(true) && has_groups(eni, &trial.plan.security_groups)
     };
     trial
-        .shows(&id, "the new setting with the old groups", &is_changed)
+        .wait_until_eni(&id, "the new setting with the old groups", &is_changed)
         .await
         .map(drop)
 }
 
 pub async fn attach(trial: &Trial<'_>) -> Checked {
-    let (eni, instance) = (trial.attached(&[]).await?, &trial.plan.instance.id);
+    let (eni, instance) = (trial.create_attached(&[]).await?, &trial.plan.instance.id);
     ensure(
         eni.attachment.is_some_and(|on| on.instance == *instance),
         "the ENI does not name its instance",
@@ -263,7 +263,7 @@ pub async fn attach_all(trial: &Trial<'_>) -> Checked {
         }
     }
     for eni in &enis {
-        trial.reaches(eni, EniStatus::InUse).await?;
+        trial.wait_for_status(eni, EniStatus::InUse).await?;
     }
     Ok(())
 }
@@ -284,13 +284,13 @@ pub async fn resource_group(trial: &Trial<'_>) -> Checked {
 }
 
 pub async fn reattach(trial: &Trial<'_>) -> Checked {
-    let one = |family| {
+    let spare_address = |family| {
         trial
             .free(family, super::addresses::room(trial, family).min(1))
             .unwrap_or_default()
     };
-    let addresses = [one(Family::V4), one(Family::V6)].concat();
-    let before = trial.attached(&addresses).await?;
+    let addresses = [spare_address(Family::V4), spare_address(Family::V6)].concat();
+    let before = trial.create_attached(&addresses).await?;
     trial.detach(&before.id, None).await?;
     let after = trial.attach(&before.id, None).await?;
     ensure(after.mac == before.mac, "its MAC changed")?;
@@ -301,28 +301,28 @@ pub async fn reattach(trial: &Trial<'_>) -> Checked {
 }
 
 pub async fn wrong_state(trial: &Trial<'_>) -> Checked {
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     let attachment = trial.attachment(&eni, None);
     trial
-        .refused(
+        .expect_refusal(
             Call::AttachNetworkInterface(attachment.clone()),
             Cause::WrongState,
         )
         .await?;
     trial
-        .refused(
+        .expect_refusal(
             Call::DeleteNetworkInterface { eni: eni.clone() },
             Cause::WrongState,
         )
         .await?;
     trial.detach(&eni, None).await?;
     trial
-        .refused(Call::DetachNetworkInterface(attachment), Cause::WrongState)
+        .expect_refusal(Call::DetachNetworkInterface(attachment), Cause::WrongState)
         .await
 }
 
 pub async fn repeated_detach(trial: &Trial<'_>) -> Checked {
-    let eni = trial.attached(&[]).await?.id;
+    let eni = trial.create_attached(&[]).await?.id;
     let detach = Call::DetachNetworkInterface(trial.attachment(&eni, None));
     trial.call(detach.clone()).await?;
     // Send the second detach without retries. Retries would go on until the first detach has
@@ -337,7 +337,10 @@ pub async fn repeated_detach(trial: &Trial<'_>) -> Checked {
         ensure(error.cause != Cause::Conflict, error.to_string())?;
         return Err(error.into());
     }
-    trial.reaches(&eni, EniStatus::Available).await.map(drop)
+    trial
+        .wait_for_status(&eni, EniStatus::Available)
+        .await
+        .map(drop)
 }
 
 pub async fn limit(trial: &Trial<'_>) -> Checked {
@@ -345,11 +348,11 @@ pub async fn limit(trial: &Trial<'_>) -> Checked {
     // Skip this check if the vSwitch has too few free addresses for all the ENIs.
     trial.free(Family::V4, slots as usize)?;
     for _ in 1..slots {
-        trial.attached(&[]).await?;
+        trial.create_attached(&[]).await?;
     }
     let one_more = trial.create(trial.spec(&[])?).await?.id;
     trial
-        .refused(
+        .expect_refusal(
             Call::AttachNetworkInterface(trial.attachment(&one_more, None)),
             Cause::InstanceEniLimit,
         )
@@ -357,7 +360,7 @@ pub async fn limit(trial: &Trial<'_>) -> Checked {
 }
 
 pub async fn delete(trial: &Trial<'_>) -> Checked {
-    let heir = trial.create(trial.spec(&[])?).await?.id;
+    let other_eni = trial.create(trial.spec(&[])?).await?.id;
     let eni = trial.create(trial.spec(&[])?).await?;
     trial
         .call(Call::DeleteNetworkInterface {
@@ -365,14 +368,16 @@ pub async fn delete(trial: &Trial<'_>) -> Checked {
         })
         .await?;
     trial
-        .lists(
-            Look::Eni(eni.id.clone()).filter(),
+        .wait_until_list(
+            EniQuery::Eni(eni.id.clone()).filter(),
             PATIENCE_MS,
             "that the ENI is gone",
             &|enis| enis.is_empty(),
         )
         .await?;
     trial.enis.borrow_mut().remove(&eni.id);
-    trial.send(assign(&heir, &[eni.primary.into()])).await??;
+    trial
+        .send(assign(&other_eni, &[eni.primary.into()]))
+        .await??;
     Ok(())
 }

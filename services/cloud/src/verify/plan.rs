@@ -68,7 +68,7 @@ impl Plan {
             vswitches: Vec::from_iter(target.vswitch.clone()),
             security_groups: target.security_groups,
         };
-        let seen = preflight::look(api.cloud, &question).await;
+        let seen = preflight::inspect(api.cloud, &question).await;
         if let Some(finding) = seen
             .findings(&question)
             .into_iter()
@@ -90,12 +90,12 @@ impl Plan {
         let instance = seen
             .instances
             .into_iter()
-            .find(|one| one.id == *id)
+            .find(|instance| instance.id == *id)
             .ok_or_else(|| unseen("state"))?;
         let limits = seen
             .types
             .into_iter()
-            .find(|one| one.name == instance.instance_type)
+            .find(|limits| limits.name == instance.instance_type)
             .ok_or_else(|| Refusal(format!("the cloud does not show the type of {id}; allow ecs:DescribeInstanceTypes for the whole account, or use another instance")))?;
         let attached = api
             .list(DescribeNetworkInterfaces {
@@ -112,7 +112,7 @@ impl Plan {
         let vswitch = seen
             .vswitches
             .into_iter()
-            .find(|one| one.id == *wanted)
+            .find(|vswitch| vswitch.id == *wanted)
             .ok_or_else(|| unseen("vSwitch"))?;
         let groups = if question.security_groups.is_empty() {
             &primary.security_groups

@@ -5,7 +5,7 @@ use super::api::{Api, POLL_MS};
 use super::family::{Family, assign, ipv4, ipv6, token, unassign};
 use super::plan::{Plan, TAG, description};
 use crate::call::{Attachment, Call, CreateNetworkInterface, DescribeNetworkInterfaces};
-use crate::conductor::{Look, PATIENCE_MS, SETTLE_MS};
+use crate::conductor::{EniQuery, PATIENCE_MS, SETTLE_MS};
 use crate::eni::{Eni, EniKind, EniStatus, Tags};
 use crate::error::{Cause, Error};
 use crate::id::EniId;
@@ -140,9 +140,9 @@ impl<'a> Trial<'a> {
         }
         match missing.is_empty() {
             true => Ok(()),
-            false => Err(Problem::Failed(crate::preflight::lacking(
-                &missing.join(", "),
-            ))),
+            false => Err(Problem::Failed(
+                crate::preflight::missing_permission_message(&missing.join(", ")),
+            )),
         }
     }
 
@@ -252,7 +252,7 @@ impl<'a> Trial<'a> {
 
     /// Sends a call that the cloud must reject, and checks that Berth maps the error code to
     /// `cause`.
-    pub async fn refused(&self, call: Call, cause: Cause) -> Checked {
+    pub async fn expect_refusal(&self, call: Call, cause: Cause) -> Checked {
         let action = call.action().name();
         let answer = match self.send(call).await? {
             Ok(_) => "succeeded".to_owned(),
@@ -277,14 +277,14 @@ impl<'a> Trial<'a> {
         let Body::Created(eni) = self.call(Call::CreateNetworkInterface(spec)).await? else {
             return Err(Problem::Differs("the answer has no ENI".to_owned()));
         };
-        self.shows(&eni.id, "the new ENI", &|eni| {
+        self.wait_until_eni(&eni.id, "the new ENI", &|eni| {
             eni.status == EniStatus::Available
         })
         .await
     }
 
     /// Creates an ENI with these addresses, and attaches it to the spare instance.
-    pub async fn attached(&self, addresses: &[IpAddr]) -> Checked<Eni> {
+    pub async fn create_attached(&self, addresses: &[IpAddr]) -> Checked<Eni> {
         let eni = self.create(self.spec(addresses)?).await?;
         self.attach(&eni.id, None).await
     }
@@ -292,16 +292,16 @@ impl<'a> Trial<'a> {
     pub async fn attach(&self, eni: &EniId, trunk: Option<&EniId>) -> Checked<Eni> {
         self.call(Call::AttachNetworkInterface(self.attachment(eni, trunk)))
             .await?;
-        self.reaches(eni, EniStatus::InUse).await
+        self.wait_for_status(eni, EniStatus::InUse).await
     }
 
     pub async fn detach(&self, eni: &EniId, trunk: Option<&EniId>) -> Checked<Eni> {
         self.call(Call::DetachNetworkInterface(self.attachment(eni, trunk)))
             .await?;
-        self.reaches(eni, EniStatus::Available).await
+        self.wait_for_status(eni, EniStatus::Available).await
     }
 
-    pub async fn reaches(&self, id: &EniId, status: EniStatus) -> Checked<Eni> {
+    pub async fn wait_for_status(&self, id: &EniId, status: EniStatus) -> Checked<Eni> {
         let what = format!("{id} as {}", status.name());
         self.watch(id, PATIENCE_MS, &what, &|eni| eni.status == status)
             .await
@@ -309,7 +309,7 @@ impl<'a> Trial<'a> {
 
     /// Waits until a list shows the ENI in a state that satisfies `holds`. The timeout is
     /// `SETTLE_MS`, because Berth's cloud jobs assume that lists never lag by more than that.
-    pub async fn shows(
+    pub async fn wait_until_eni(
         &self,
         id: &EniId,
         what: &str,
@@ -327,14 +327,14 @@ impl<'a> Trial<'a> {
     ) -> Checked<Eni> {
         let is_it = |enis: &[Eni]| matches!(enis, [eni] if eni.id == *id && holds(eni));
         Ok(self
-            .lists(Look::Eni(id.clone()).filter(), limit_ms, what, &is_it)
+            .wait_until_list(EniQuery::Eni(id.clone()).filter(), limit_ms, what, &is_it)
             .await?
             .remove(0))
     }
 
     /// Polls the list of ENIs until it satisfies `holds`, and fails the check if that takes longer
     /// than `limit_ms`.
-    pub async fn lists(
+    pub async fn wait_until_list(
         &self,
         filter: DescribeNetworkInterfaces,
         limit_ms: u64,

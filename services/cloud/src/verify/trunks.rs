@@ -6,7 +6,7 @@ use super::enis::finds;
 use super::family::Family;
 use super::trial::{Checked, Problem, Trial, require};
 use crate::call::{Call, CreateNetworkInterface, DescribeNetworkInterfaces as Filter};
-use crate::conductor::Look;
+use crate::conductor::EniQuery;
 use crate::eni::{Eni, EniKind, EniStatus};
 use crate::error::{Cause, Error};
 use crate::id::EniId;
@@ -41,14 +41,16 @@ async fn trunk_with_member(trial: &Trial<'_>) -> Checked<(EniId, Eni)> {
     else {
         return Err(Problem::Differs("the answer has no ENI".to_owned()));
     };
-    trial.reaches(&trunk.id, EniStatus::Available).await?;
+    trial
+        .wait_for_status(&trunk.id, EniStatus::Available)
+        .await?;
     trial
         .send(Call::AttachNetworkInterface(
             trial.attachment(&trunk.id, None),
         ))
         .await?
         .map_err(without_trunks)?;
-    trial.reaches(&trunk.id, EniStatus::InUse).await?;
+    trial.wait_for_status(&trunk.id, EniStatus::InUse).await?;
     let member = trial.create(trial.spec(&[])?).await?.id;
     let member = trial.attach(&member, Some(&trunk.id)).await?;
     Ok((trunk.id, member))
@@ -62,14 +64,14 @@ pub async fn trunk(trial: &Trial<'_>) -> Checked {
             .is_some_and(|on| on.trunk.as_ref() == Some(&trunk) && on.vlan.is_some())
     };
     trial
-        .shows(
+        .wait_until_eni(
             &member.id,
             "the member's instance, trunk and VLAN",
             &is_member,
         )
         .await?;
     trial
-        .refused(
+        .expect_refusal(
             Call::DetachNetworkInterface(trial.attachment(&trunk, None)),
             Cause::WrongState,
         )
@@ -85,7 +87,7 @@ pub async fn detach(trial: &Trial<'_>) -> Checked {
 
 pub async fn members_listed(trial: &Trial<'_>) -> Checked {
     let (_, member) = trunk_with_member(trial).await?;
-    let by_tags = Look::Tagged(member.tags).filter();
+    let by_tags = EniQuery::Tagged(member.tags).filter();
     finds(
         trial,
         Filter {
@@ -105,7 +107,7 @@ pub async fn members_listed(trial: &Trial<'_>) -> Checked {
     .await?;
     finds(
         trial,
-        Look::VSwitch(member.vswitch).filter(),
+        EniQuery::VSwitch(member.vswitch).filter(),
         &member.id,
         "the member by its vSwitch without Type=Member",
     )

@@ -36,8 +36,8 @@ pub struct Record {
 }
 
 /// Returns the attachments of `network` that are recorded in libcni's cache. Leaves out the
-/// attachments whose ADD was forwarded by the Berth network named `own`.
-pub fn attachments(network: &str, own: Option<&str>) -> Vec<ValidAttachment> {
+/// attachments whose ADD was forwarded by the Berth network named `berth_network`.
+pub fn attachments(network: &str, berth_network: Option<&str>) -> Vec<ValidAttachment> {
     let attachment = |json: Value| {
         Some(ValidAttachment {
             container_id: json["containerId"].as_str()?.to_owned(),
@@ -46,7 +46,9 @@ pub fn attachments(network: &str, own: Option<&str>) -> Vec<ValidAttachment> {
     };
     files(|name| name.starts_with(network))
         .filter_map(|file| read_json(&file))
-        .filter(|json| json["networkName"] == network && json[DELEGATED_BY].as_str() != own)
+        .filter(|json| {
+            json["networkName"] == network && json[DELEGATED_BY].as_str() != berth_network
+        })
         .filter_map(attachment)
         .collect()
 }
@@ -69,7 +71,7 @@ fn read_json(file: &Path) -> Option<Value> {
 
 /// Returns the suffix of the attachment's cache file name. The full name is the network's name
 /// followed by this suffix.
-fn ending(environment: &Environment) -> String {
+fn file_suffix(environment: &Environment) -> String {
     format!("-{}-{}", environment.container_id, environment.interface)
 }
 
@@ -83,8 +85,8 @@ impl Record {
         // If Berth's network and the other network have the same name, add ".beside" to the file
         // name. Otherwise the runtime would overwrite this record when it writes the record for
         // Berth's network.
-        let apart = if input["name"] == name { ".beside" } else { "" };
-        let file = folder().join(format!("{name}{apart}{}", ending(environment)));
+        let infix = if input["name"] == name { ".beside" } else { "" };
+        let file = folder().join(format!("{name}{infix}{}", file_suffix(environment)));
         let pairs = environment.arguments.split(';');
         let json = json!({
             "kind": "cniCacheV1",
@@ -105,7 +107,7 @@ impl Record {
     /// Finds the record for this container and interface, if another pod network served the
     /// interface. Returns `None` if Berth served it, or if there is no record.
     pub fn find(environment: &Environment) -> Option<Self> {
-        let ending = ending(environment);
+        let ending = file_suffix(environment);
         files(|name| name.ends_with(&ending))
             .filter_map(Self::read)
             .filter(|record| {

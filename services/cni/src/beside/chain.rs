@@ -32,7 +32,7 @@ impl Chain {
         let listed = head["cniVersions"].as_array().into_iter().flatten();
         let versions = listed.chain([&head["cniVersion"]]);
         if let Some(newest) = versions
-            .filter_map(|one| SpecVersion::parse(one.as_str()?))
+            .filter_map(|version| SpecVersion::parse(version.as_str()?))
             .max()
         {
             head["cniVersion"] = newest.as_str().into();
@@ -59,7 +59,7 @@ impl Chain {
     /// Returns true if running this chain may call Berth again. Always true for Multus: it may
     /// delegate to a network defined in the Kubernetes API, and we cannot see that definition.
     pub fn leads_to_berth(&self) -> bool {
-        self.main_type().starts_with("multus") || self.plugins.iter().any(names_berth)
+        self.main_type().starts_with("multus") || self.plugins.iter().any(mentions_berth)
     }
 
     /// Returns true if a boolean option of the conflist is enabled. Like libcni, this also accepts
@@ -106,7 +106,8 @@ impl Chain {
         result: &Value,
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
-        let keys = json!({"prevResult": self.speaks(SpecVersion::V0_4_0).then_some(result)});
+        let keys =
+            json!({"prevResult": self.supports_version(SpecVersion::V0_4_0).then_some(result)});
         let mut outcome = Ok(());
         for config in self.plugins.iter().rev() {
             let input = self.input(config, capability_args, &keys);
@@ -119,7 +120,7 @@ impl Chain {
     }
 
     pub fn check(&self, capability_args: &Value, result: &Value) -> Result<(), Error> {
-        if self.speaks(SpecVersion::V0_4_0) && !self.is_set("disableCheck") {
+        if self.supports_version(SpecVersion::V0_4_0) && !self.is_set("disableCheck") {
             for config in &self.plugins {
                 plugin::run(
                     &self.input(config, capability_args, &json!({"prevResult": result})),
@@ -134,7 +135,7 @@ impl Chain {
     /// added to each plugin's input.
     pub fn collect(&self, keys: &Value) -> Result<(), Error> {
         let mut outcome = Ok(());
-        if self.speaks(SpecVersion::V1_1_0) && !self.is_set("disableGC") {
+        if self.supports_version(SpecVersion::V1_1_0) && !self.is_set("disableGC") {
             for config in &self.plugins {
                 outcome = outcome
                     .and(plugin::run(&self.input(config, &Value::Null, keys), None).map(drop));
@@ -144,7 +145,7 @@ impl Chain {
     }
 
     pub fn status(&self) -> Result<(), Error> {
-        if self.speaks(SpecVersion::V1_1_0) {
+        if self.supports_version(SpecVersion::V1_1_0) {
             for config in &self.plugins {
                 plugin::run(&self.input(config, &Value::Null, &Value::Null), None)?;
             }
@@ -152,7 +153,7 @@ impl Chain {
         Ok(())
     }
 
-    fn speaks(&self, since: SpecVersion) -> bool {
+    fn supports_version(&self, since: SpecVersion) -> bool {
         SpecVersion::read(&self.head).is_ok_and(|version| version >= since)
     }
 
@@ -177,10 +178,12 @@ impl Chain {
     }
 }
 
-fn names_berth(value: &Value) -> bool {
+fn mentions_berth(value: &Value) -> bool {
     match value {
-        Value::Object(object) => Config::is_main_plugin(value) || object.values().any(names_berth),
-        Value::Array(items) => items.iter().any(names_berth),
+        Value::Object(object) => {
+            Config::is_main_plugin(value) || object.values().any(mentions_berth)
+        }
+        Value::Array(items) => items.iter().any(mentions_berth),
         _ => false,
     }
 }

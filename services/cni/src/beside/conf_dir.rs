@@ -63,20 +63,20 @@ fn drop_uninstalled(chain: &mut Chain, file: &Path) {
     chain.plugins.retain(|config| {
         let name = plugin::type_of(config);
         let is_needed = name == main || config["capabilities"].is_object() || INDISPENSABLE.contains(&name);
-        let stays = is_needed || plugin::find(config).is_ok();
-        if !stays {
+        let should_keep = is_needed || plugin::find(config).is_ok();
+        if !should_keep {
             note(&format!(
                 "berth-cni: skipping the plugin {name}, because its program is gone; remove its entry from {}",
                 file.display()
             ));
         }
-        stays
+        should_keep
     });
 }
 
 /// Returns the file that configures the non-Berth network with this name, or `None` if no such file
 /// exists any more.
-pub fn file_of(network: &str, beside: Option<&Beside>) -> Option<PathBuf> {
+pub fn find_config_file(network: &str, beside: Option<&Beside>) -> Option<PathBuf> {
     let mut files = configurations(folder(beside)).into_iter();
     files.find(|file| {
         read(file).is_some_and(|chain| chain.name() == network && !chain.leads_to_berth())

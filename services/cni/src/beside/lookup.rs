@@ -21,7 +21,7 @@ use crate::config::{Config, Server};
 const SOCKET: &str = "annotations.sock";
 /// The timeout for looking up a pod's annotations. It is short because the lookup also delays pods
 /// that do not use Berth.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the pod's annotations that are relevant to Berth, or the reason why the lookup failed.
 pub fn annotations(input: &Value, pod: PodIdentity) -> Result<PodAnnotations, String> {
@@ -30,7 +30,7 @@ pub fn annotations(input: &Value, pod: PodIdentity) -> Result<PodAnnotations, St
         return Err("the CNI configuration names no agent".into());
     };
     let socket = Path::new(&agent).with_file_name(SOCKET);
-    let question = PolicyPod {
+    let request = PolicyPod {
         namespace: pod.namespace,
         name: pod.name,
         uid: pod.uid,
@@ -38,10 +38,10 @@ pub fn annotations(input: &Value, pod: PodIdentity) -> Result<PodAnnotations, St
     // Run the request on a separate thread, because socket timeouts do not apply to `connect`.
     let (sender, receiver) = mpsc::channel();
     thread::Builder::new()
-        .spawn(move || drop(sender.send(exchange(&socket, &question))))
+        .spawn(move || drop(sender.send(exchange(&socket, &request))))
         .map_err(|error| error.to_string())?;
     let answer = receiver
-        .recv_timeout(fail_open_limit(ANSWER_WITHIN))
+        .recv_timeout(fail_open_limit(LOOKUP_TIMEOUT))
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .map_err(|error| format!("{SOCKET}: {error}"))?;
     let fact = answer.pod.ok_or(answer.error)?;

@@ -43,7 +43,7 @@ pub fn find(input: &Value) -> Result<PathBuf, Error> {
 /// keeps the plugin's own code and details.
 pub fn run(input: &Value, timeout: Option<Duration>) -> Result<Vec<u8>, Error> {
     let output = spawn(&find(input)?)
-        .and_then(|child| talk(child, input.to_string(), timeout))
+        .and_then(|child| communicate(child, input.to_string(), timeout))
         .map_err(|error| {
             failure(
                 input,
@@ -55,7 +55,7 @@ pub fn run(input: &Value, timeout: Option<Duration>) -> Result<Vec<u8>, Error> {
     if output.status.success() {
         return Ok(output.stdout);
     }
-    let said: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let plugin_error: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let printed = [output.stdout, output.stderr].concat();
     let printed = format!(
         "{}: {}",
@@ -63,9 +63,11 @@ pub fn run(input: &Value, timeout: Option<Duration>) -> Result<Vec<u8>, Error> {
         String::from_utf8_lossy(&printed).trim()
     );
     Err(Error {
-        foreign_code: said["code"].as_u64().and_then(|code| code.try_into().ok()),
-        details: said.get("details").cloned(),
-        ..failure(input, said["msg"].as_str().unwrap_or(&printed))
+        foreign_code: plugin_error["code"]
+            .as_u64()
+            .and_then(|code| code.try_into().ok()),
+        details: plugin_error.get("details").cloned(),
+        ..failure(input, plugin_error["msg"].as_str().unwrap_or(&printed))
     })
 }
 
@@ -94,7 +96,7 @@ fn spawn(program: &Path) -> io::Result<Child> {
 
 /// Writes `input` to the child's stdin and collects its output. Kills the child if it exceeds the
 /// timeout.
-fn talk(mut child: Child, input: String, timeout: Option<Duration>) -> io::Result<Output> {
+fn communicate(mut child: Child, input: String, timeout: Option<Duration>) -> io::Result<Output> {
     let pid = Pid::from_child(&child);
     let wait = move || {
         if let Some(mut stdin) = child.stdin.take() {

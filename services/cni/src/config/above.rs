@@ -16,7 +16,7 @@ const BRIDGE: &str = "cni0";
 /// Describes how the main CNI plugin connects its pods. The main plugin is the one that creates the
 /// interface, and calls berth-cni to get an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Above {
+pub struct MainPluginInfo {
     routes_subnets: bool,
     is_gateway: bool,
     /// The name of the host interface that the pods are attached to, such as the bridge or the
@@ -26,7 +26,7 @@ pub struct Above {
 
 // === impl Above ===
 
-impl Above {
+impl MainPluginInfo {
     /// Reads the main plugin's settings from the top level of the configuration. Returns `None` for
     /// an unrecognized plugin type.
     pub fn read(top: &Section<'_>) -> Option<Self> {
@@ -81,8 +81,8 @@ mod tests {
 
     use super::*;
 
-    fn read(config: &Value) -> Option<Above> {
-        Above::read(&Section::new("", config).expect("an object"))
+    fn read(config: &Value) -> Option<MainPluginInfo> {
+        MainPluginInfo::read(&Section::new("", config).expect("an object"))
     }
 
     /// Promise: a bridge serves one subnet, the one that it has an address of; ptp any; of others nothing is said.

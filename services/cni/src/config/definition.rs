@@ -18,7 +18,7 @@ use crate::error::Error;
 
 /// The supported Whereabouts and `host-local` keys, in addition to those that describe a single
 /// range.
-const HONOURED: [&str; 7] = [
+const SUPPORTED_KEYS: [&str; 7] = [
     "ipRanges",
     "ranges",
     "dns",
@@ -30,7 +30,7 @@ const HONOURED: [&str; 7] = [
 
 /// The Whereabouts and `host-local` keys that Berth does not support, with the advice to show for
 /// each.
-const REFUSED: [(&[&str], &str); 6] = [
+const UNSUPPORTED_KEYS: [(&[&str], &str); 6] = [
     (
         &["dataDir"],
         "Berth does not store allocations on the node; import the existing ones with `berthctl import host-local`, and remove the key",
@@ -91,14 +91,16 @@ impl Definition {
             ..NetworkDefinition::default()
         };
         let refused = &mut wire.refused_keys;
-        wire.subnets = noted(subnets::read(section), refused);
-        wire.network_name = noted(section.text("network_name"), refused).unwrap_or_default();
-        wire.peer_annotations = noted(section.truth("peer_annotations"), refused) == Some(true);
-        let dns = noted(dns::read(section), refused);
-        if noted(section.truth("enable_overlapping_ranges"), refused) == Some(false) {
+        wire.subnets = unwrap_or_record(subnets::read(section), refused);
+        wire.network_name =
+            unwrap_or_record(section.text("network_name"), refused).unwrap_or_default();
+        wire.peer_annotations =
+            unwrap_or_record(section.boolean("peer_annotations"), refused) == Some(true);
+        let dns = unwrap_or_record(dns::read(section), refused);
+        if unwrap_or_record(section.boolean("enable_overlapping_ranges"), refused) == Some(false) {
             refused.push("ipam.enable_overlapping_ranges is false, but Berth never assigns an address twice; remove the key".to_owned());
         }
-        note_other_keys(section, &mut wire);
+        record_other_keys(section, &mut wire);
         Self {
             wire: (wire != NetworkDefinition::default()).then_some(wire),
             dns,
@@ -108,19 +110,28 @@ impl Definition {
 
 /// Returns the parsed value. On an error, appends the message to `refused` and returns the default
 /// value.
-fn noted<T: Default>(read: Result<T, Error>, refused: &mut Vec<String>) -> T {
+fn unwrap_or_record<T: Default>(read: Result<T, Error>, refused: &mut Vec<String>) -> T {
     read.unwrap_or_else(|error| {
         refused.push(error.message);
         T::default()
     })
 }
 
-fn note_other_keys(section: &Section<'_>, wire: &mut NetworkDefinition) {
-    let known = || HONOURED.iter().chain(&subnets::KEYS).chain(&ipam::KEYS);
-    let is_other = |key: &&str| section.value(key).is_some() && !known().any(|one| one == key);
+fn record_other_keys(section: &Section<'_>, wire: &mut NetworkDefinition) {
+    let known = || {
+        SUPPORTED_KEYS
+            .iter()
+            .chain(&subnets::KEYS)
+            .chain(&ipam::KEYS)
+    };
+    let is_other =
+        |key: &&str| section.value(key).is_some() && !known().any(|known_key| known_key == key);
     for key in section.keys().filter(is_other) {
         let path = section.path_of(key);
-        if let Some((_, advice)) = REFUSED.iter().find(|(keys, _)| keys.contains(&key)) {
+        if let Some((_, advice)) = UNSUPPORTED_KEYS
+            .iter()
+            .find(|(keys, _)| keys.contains(&key))
+        {
             wire.refused_keys
                 .push(format!("{path} is not supported: {advice}"));
         } else if let Some(meant) = known().find(|known| spelling::looks_like(key, known)) {

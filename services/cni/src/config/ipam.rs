@@ -113,7 +113,7 @@ impl Ipam {
             deadline: deadline(section)?,
             cluster: name(section, "cluster", cluster, NAME_BYTES_MAX)?,
             routes: Route::read_all(section)?,
-            status_fails_when_full: section.truth("status_fails_when_full")?.unwrap_or(false),
+            status_fails_when_full: section.boolean("status_fails_when_full")?.unwrap_or(false),
             definition: Definition::read(section, is_minimal),
         })
     }
@@ -146,12 +146,12 @@ impl Server {
                  {EXAMPLE}",
                 super::AGENT_SOCKET
             ))),
-            (None, Some(socket)) => Self::of_socket("ipam.socket", &socket),
-            (Some(endpoints), None) => Self::of_endpoints(section, endpoints),
+            (None, Some(socket)) => Self::from_socket("ipam.socket", &socket),
+            (Some(endpoints), None) => Self::from_endpoints(section, endpoints),
         }
     }
 
-    fn of_socket(key: &str, path: &str) -> Result<Self, Error> {
+    fn from_socket(key: &str, path: &str) -> Result<Self, Error> {
         if path.starts_with('/') {
             return Ok(Self::Socket(path.to_owned()));
         }
@@ -160,7 +160,7 @@ impl Server {
         )))
     }
 
-    fn of_endpoints(section: &Section<'_>, endpoints: Vec<String>) -> Result<Self, Error> {
+    fn from_endpoints(section: &Section<'_>, endpoints: Vec<String>) -> Result<Self, Error> {
         let count = endpoints.len();
         if count == 0 || count > ENDPOINTS_MAX {
             let message =
@@ -172,7 +172,7 @@ impl Server {
         if let [only] = endpoints.as_slice()
             && let Some(path) = only.strip_prefix("unix://")
         {
-            return Self::of_socket("ipam.endpoints[0]", path);
+            return Self::from_socket("ipam.endpoints[0]", path);
         }
         for (at, endpoint) in endpoints.iter().enumerate() {
             if endpoint.starts_with("unix://") {
@@ -242,8 +242,8 @@ pub(super) fn name(
 
 pub(super) fn node(section: &Section<'_>) -> Result<String, Error> {
     // Normalize the name as Kubernetes does: lower case, and no trailing dot.
-    let said = name(section, "node", &host(), NODE_BYTES_MAX)?;
-    Ok(said.trim_end_matches('.').to_lowercase())
+    let configured = name(section, "node", &host(), NODE_BYTES_MAX)?;
+    Ok(configured.trim_end_matches('.').to_lowercase())
 }
 
 /// Returns this machine's hostname in lower case, which is the kubelet's default node name.

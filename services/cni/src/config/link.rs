@@ -62,7 +62,7 @@ pub fn read(top: &Section<'_>, ipam: &Ipam) -> Result<LinkOptions, Error> {
             .map(Route::to_wire)
             .collect::<Result<_, _>>()?,
         ip_stack: one_of(top, "ip_stack", &STACKS)?,
-        masquerade: top.truth("ipMasq")?.unwrap_or(false),
+        masquerade: top.boolean("ipMasq")?.unwrap_or(false),
         vlan_only: false,
         port_mappings: port_mappings(top)?,
     })
@@ -149,11 +149,11 @@ fn check_ipam(top: &Section<'_>, ipam: &Ipam) -> Result<(), Error> {
 }
 
 fn one_of(top: &Section<'_>, key: &str, known: &[&str]) -> Result<String, Error> {
-    let said = top.text(key)?.unwrap_or_default().trim().to_lowercase();
-    match said.is_empty() || known.contains(&said.as_str()) {
-        true => Ok(said),
+    let value = top.text(key)?.unwrap_or_default().trim().to_lowercase();
+    match value.is_empty() || known.contains(&value.as_str()) {
+        true => Ok(value),
         false => Err(Error::config(format!(
-            "{key} is {said:?}; it must be one of {}",
+            "{key} is {value:?}; it must be one of {}",
             known.join(", ")
         ))),
     }

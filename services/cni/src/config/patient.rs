@@ -21,7 +21,7 @@ impl Config {
     /// Parses the configuration like [`Config::read`], but falls back to the usable parts if it is
     /// invalid. Even if the network's name is lost, the servers can find the sandbox by its ID.
     /// Fails only if we cannot tell which agent or server to contact.
-    pub fn read_patiently(input: &Value) -> Result<Self, Error> {
+    pub fn read_leniently(input: &Value) -> Result<Self, Error> {
         Self::read(input).or_else(|error| {
             let config =
                 Self::guess(input, Path::new(AGENT_SOCKET)).ok_or_else(|| error.clone())?;
@@ -44,7 +44,7 @@ impl Config {
         let network = top.and_then(|top| network_name(&top).ok());
         let section = Section::new("ipam", ipam).ok()?;
         let deadline = find(ipam, "deadline_ms").and_then(Value::as_u64);
-        let deadline = deadline.filter(|said| DEADLINE_MS.contains(said));
+        let deadline = deadline.filter(|deadline_ms| DEADLINE_MS.contains(deadline_ms));
         Some(Self {
             version: SpecVersion::read(input).unwrap_or(SpecVersion::V1_1_0),
             network: network
@@ -86,9 +86,9 @@ fn server(object: &Value) -> Option<Server> {
     let texts: Vec<&str> = ["socket", "endpoints"]
         .iter()
         .filter_map(|key| find(object, key))
-        .flat_map(|said| match said {
+        .flat_map(|value| match value {
             Value::Array(items) => items.iter().filter_map(Value::as_str).collect(),
-            said => said.as_str().into_iter().collect::<Vec<_>>(),
+            value => value.as_str().into_iter().collect::<Vec<_>>(),
         })
         .map(str::trim)
         .collect();
@@ -118,9 +118,9 @@ fn endpoint(text: &str, has_tls: bool) -> Option<String> {
         Some(_) => None,
         None => {
             let (host, port) = text.rsplit_once(':')?;
-            let is_one = !host.is_empty() && port.parse::<u16>().is_ok();
+            let is_host_and_port = !host.is_empty() && port.parse::<u16>().is_ok();
             let scheme = if has_tls { "https" } else { "http" };
-            is_one.then(|| format!("{scheme}://{text}"))
+            is_host_and_port.then(|| format!("{scheme}://{text}"))
         }
     }
 }
@@ -194,7 +194,7 @@ mod tests {
             "name": "pods",
             "ipam": { "endpoint": ["http://127.0.0.1:7400"], "cluster": "east", "node": "worker-1" },
         });
-        let config = Config::read_patiently(&input).expect("somebody is named");
+        let config = Config::read_leniently(&input).expect("somebody is named");
         assert_eq!(config.network, "pods");
         let ipam = config.ipam;
         assert_eq!(

@@ -78,14 +78,14 @@ impl Route {
                 })?),
             };
         let mut numbers = Vec::new();
-        for (key, most) in NUMBERS {
+        for (key, max) in NUMBERS {
             match section.number(key)? {
                 None => {}
-                Some(number) if number <= most => numbers.push((key, number)),
+                Some(number) if number <= max => numbers.push((key, number)),
                 Some(number) => {
                     let key = section.path_of(key);
                     return Err(Error::config(format!(
-                        "{key} is {number}; it must be between 0 and {most}"
+                        "{key} is {number}; it must be between 0 and {max}"
                     )));
                 }
             }

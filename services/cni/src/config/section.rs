@@ -7,7 +7,7 @@ use crate::error::Error;
 
 /// The largest float that is accepted as an integer. Above 2^53, an `f64` cannot represent every
 /// integer exactly.
-const MOST: f64 = 9_007_199_254_740_992.0;
+const EXACT_FLOAT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// A JSON object of the configuration, together with its key path, such as "ipam.tls".
 pub struct Section<'a> {
@@ -69,7 +69,7 @@ impl<'a> Section<'a> {
         match self.value(key) {
             None => Ok(None),
             Some(Value::String(text)) => Ok(Some(text.clone())),
-            Some(other) => Err(self.wrong(key, other, "a string")),
+            Some(other) => Err(self.type_error(key, other, "a string")),
         }
     }
 
@@ -79,12 +79,12 @@ impl<'a> Section<'a> {
             return Ok(None);
         };
         let Value::Array(items) = value else {
-            return Err(self.wrong(key, value, "a list of strings"));
+            return Err(self.type_error(key, value, "a list of strings"));
         };
         let mut texts = Vec::new();
         for (at, item) in items.iter().enumerate() {
             let Value::String(text) = item else {
-                return Err(self.wrong(&format!("{key}[{at}]"), item, "a string"));
+                return Err(self.type_error(&format!("{key}[{at}]"), item, "a string"));
             };
             texts.push(text.clone());
         }
@@ -98,28 +98,29 @@ impl<'a> Section<'a> {
         };
         // Also accept a float without a fractional part, because some programs write 30000 as
         // 30000.0.
-        let whole = |number: &f64| number.fract() == 0.0 && (0.0..=MOST).contains(number);
+        let whole =
+            |number: &f64| number.fract() == 0.0 && (0.0..=EXACT_FLOAT_MAX).contains(number);
         let number =
             { value.as_u64() }.or_else(|| value.as_f64().filter(whole).map(|number| number as u64));
         number
             .map(Some)
-            .ok_or_else(|| self.wrong(key, value, "a whole number"))
+            .ok_or_else(|| self.type_error(key, value, "a whole number"))
     }
 
     /// Returns the boolean under a key. Fails if the value has another type.
-    pub fn truth(&self, key: &str) -> Result<Option<bool>, Error> {
+    pub fn boolean(&self, key: &str) -> Result<Option<bool>, Error> {
         let Some(value) = self.value(key) else {
             return Ok(None);
         };
         let truth = value.as_bool();
         truth
             .map(Some)
-            .ok_or_else(|| self.wrong(key, value, "true or false"))
+            .ok_or_else(|| self.type_error(key, value, "true or false"))
     }
 
-    fn wrong(&self, key: &str, value: &Value, wanted: &str) -> Error {
+    fn type_error(&self, key: &str, value: &Value, expected: &str) -> Error {
         Error::config(format!(
-            "{} is {}; it must be {wanted}",
+            "{} is {}; it must be {expected}",
             self.path_of(key),
             kind(value)
         ))

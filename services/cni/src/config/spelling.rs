@@ -5,14 +5,14 @@ use crate::error::Error;
 
 /// The minimum key length at which one typo is tolerated. Shorter keys are too similar to unrelated
 /// words: "mode" is not a misspelling of "node".
-const ONE_SLIP_FROM_BYTES: usize = 6;
+const ONE_TYPO_MIN_BYTES: usize = 6;
 /// The minimum key length at which a key with two typos still counts as a misspelling.
-const TWO_SLIPS_FROM_BYTES: usize = 9;
+const TWO_TYPOS_MIN_BYTES: usize = 9;
 
-/// Fails on the first key that is not in `ours`, but looks like a misspelling of a key in it.
-pub fn check(section: &Section<'_>, ours: &[&str]) -> Result<(), Error> {
-    for key in section.keys().filter(|key| !ours.contains(key)) {
-        if let Some(meant) = ours.iter().find(|known| looks_like(key, known)) {
+/// Fails on the first key that is not in `known_keys`, but looks like a misspelling of a key in it.
+pub fn check(section: &Section<'_>, known_keys: &[&str]) -> Result<(), Error> {
+    for key in section.keys().filter(|key| !known_keys.contains(key)) {
+        if let Some(meant) = known_keys.iter().find(|known| looks_like(key, known)) {
             return Err(Error::config(format!(
                 "unknown key {}; did you mean {}?",
                 section.path_of(key),
@@ -26,25 +26,26 @@ pub fn check(section: &Section<'_>, ours: &[&str]) -> Result<(), Error> {
 /// Returns true if `key` is probably a misspelling of `known`. Differences in case, `_`, `-` and a
 /// plural "s" are ignored. Longer keys may also have one or two typos, or swapped letters.
 pub(super) fn looks_like(key: &str, known: &str) -> bool {
-    let (key, known) = (plain(key), plain(known));
-    let slips = match known.len() {
-        length if length >= TWO_SLIPS_FROM_BYTES => 2,
-        length if length >= ONE_SLIP_FROM_BYTES => 1,
+    let (key, known) = (normalize(key), normalize(known));
+    let max_typos = match known.len() {
+        length if length >= TWO_TYPOS_MIN_BYTES => 2,
+        length if length >= ONE_TYPO_MIN_BYTES => 1,
         _ => 0,
     };
     let plural = |text: &str| text.trim_end_matches('s').to_owned();
-    let swapped = known.len() >= ONE_SLIP_FROM_BYTES && letters(&key) == letters(&known);
-    plural(&key) == plural(&known) || swapped || distance(&key, &known) <= slips
+    let swapped =
+        known.len() >= ONE_TYPO_MIN_BYTES && sorted_letters(&key) == sorted_letters(&known);
+    plural(&key) == plural(&known) || swapped || distance(&key, &known) <= max_typos
 }
 
 /// Returns the text's letters in sorted order, so that words with swapped letters compare equal.
-fn letters(text: &str) -> Vec<char> {
+fn sorted_letters(text: &str) -> Vec<char> {
     let mut letters: Vec<char> = text.chars().collect();
     letters.sort_unstable();
     letters
 }
 
-fn plain(text: &str) -> String {
+fn normalize(text: &str) -> String {
     let letters = text.chars().filter(|c| !matches!(c, '_' | '-'));
     letters.map(|c| c.to_ascii_lowercase()).collect()
 }

@@ -67,7 +67,7 @@ impl SpecVersion {
     }
 
     /// Fails if this version is older than `since`, the version that introduced the command `verb`.
-    pub fn must_have(self, verb: &str, since: Self) -> Result<(), Error> {
+    pub fn require(self, verb: &str, since: Self) -> Result<(), Error> {
         if self >= since {
             return Ok(());
         }

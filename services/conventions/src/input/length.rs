@@ -20,8 +20,8 @@ const FORM: &str = "use a value such as 500ms, 30s, 5m, 2h or 1h 30m";
 
 /// Parses a duration such as `30s` or `1h 30m`. The error message explains what is wrong and gives
 /// examples of valid values.
-pub fn length_of_time(text: &str) -> Result<Duration, String> {
-    let none = || format!("{text:?} is not a valid duration; {FORM}");
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("{text:?} is not a valid duration; {FORM}");
     let mut rest = text.trim();
     if rest == "0" {
         return Ok(Duration::ZERO);
@@ -32,24 +32,24 @@ pub fn length_of_time(text: &str) -> Result<Duration, String> {
         let (number, after) = split(rest, is_number);
         let (unit, after) = split(after.trim_start(), char::is_alphabetic);
         if number.is_empty() {
-            return Err(none());
+            return Err(invalid());
         }
         if unit.is_empty() {
             return Err(match after.is_empty() {
                 true => format!("{text:?} has no unit after {number}; {FORM}"),
-                false => none(),
+                false => invalid(),
             });
         }
         let length = unit_length(unit).map_err(|why| format!("{text:?}: {why}; {FORM}"))?;
-        let part = times(number, length).ok_or_else(none)?;
-        nanoseconds = nanoseconds.checked_add(part).ok_or_else(none)?;
+        let part = multiply_decimal(number, length).ok_or_else(invalid)?;
+        nanoseconds = nanoseconds.checked_add(part).ok_or_else(invalid)?;
         rest = after.trim_start();
     }
     match nanoseconds {
-        _ if text.trim().is_empty() => Err(none()),
+        _ if text.trim().is_empty() => Err(invalid()),
         _ => { u64::try_from(nanoseconds / 1_000_000_000) }
             .map(|seconds| Duration::new(seconds, (nanoseconds % 1_000_000_000) as u32))
-            .map_err(|_| none()),
+            .map_err(|_| invalid()),
     }
 }
 
@@ -76,17 +76,17 @@ fn unit_length(unit: &str) -> Result<u64, String> {
 
 /// Multiplies a decimal number such as "1.5" by a unit's `length`, without floating-point rounding.
 /// Returns `None` if `number` is invalid or the result overflows.
-fn times(number: &str, length: u64) -> Option<u128> {
+fn multiply_decimal(number: &str, length: u64) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let of_whole = whole.parse::<u128>().ok()?.checked_mul(length.into())?;
+    let whole_ns = whole.parse::<u128>().ok()?.checked_mul(length.into())?;
     let parts = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let of_fraction = fraction.parse::<u128>().ok()?.checked_mul(length.into())? / parts;
-    of_whole.checked_add(of_fraction)
+    let fraction_ns = fraction.parse::<u128>().ok()?.checked_mul(length.into())? / parts;
+    whole_ns.checked_add(fraction_ns)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::length_of_time;
+    use super::parse_duration;
     use std::time::Duration;
 
     /// Promise: every usual spelling of a length means the same.
@@ -111,7 +111,7 @@ mod tests {
             ("0", Duration::ZERO),
             ("0s", Duration::ZERO),
         ] {
-            assert_eq!(length_of_time(text), Ok(length), "{text}");
+            assert_eq!(parse_duration(text), Ok(length), "{text}");
         }
     }
 
@@ -130,7 +130,7 @@ mod tests {
             ("1,5h", "not a valid duration"),
             ("99999999999999999999y", "not a valid duration"),
         ] {
-            let said = length_of_time(text).expect_err(text);
+            let said = parse_duration(text).expect_err(text);
             assert!(said.contains(cause) && said.contains("30s"), "{said}");
         }
     }

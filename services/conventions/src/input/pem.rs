@@ -14,8 +14,8 @@ pub const CERTIFICATE: &str = "BEGIN CERTIFICATE";
 pub const PRIVATE_KEY: &str = "PRIVATE KEY";
 
 /// Reads a PEM file and returns its bytes. Returns an error message if the file cannot be read or
-/// does not contain the marker text `what`.
-pub fn pem_file(path: &Path, what: &str) -> Result<Vec<u8>, String> {
+/// does not contain the marker text `marker`.
+pub fn pem_file(path: &Path, marker: &str) -> Result<Vec<u8>, String> {
     let bytes =
         bounded_file(path, PEM_MIB_MAX).map_err(|error| format!("cannot be read: {error}"))?;
     // Keep the raw bytes if the file is not valid text. It may contain names in any encoding
@@ -23,10 +23,10 @@ pub fn pem_file(path: &Path, what: &str) -> Result<Vec<u8>, String> {
     let bytes = text(bytes.clone()).map_or(bytes, String::into_bytes);
     // Check for the marker here, because the PEM libraries return an empty list instead of an error
     // if the file has no matching block.
-    match String::from_utf8_lossy(&bytes).contains(what) {
+    match String::from_utf8_lossy(&bytes).contains(marker) {
         true => Ok(bytes),
         false => Err(format!(
-            "does not contain \"{what}\"; a PEM file is required"
+            "does not contain \"{marker}\"; a PEM file is required"
         )),
     }
 }

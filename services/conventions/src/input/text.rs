@@ -19,7 +19,7 @@ pub(super) fn bounded_file(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
     let (mut bytes, bytes_max) = (Vec::new(), mib_max << 20);
     let file = std::fs::File::open(path)?;
     match file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
-        true => Err(refused(format!(
+        true => Err(invalid_data(format!(
             "the file is larger than {mib_max} MiB; check that this is the right file"
         ))),
         false => Ok(bytes),
@@ -35,7 +35,7 @@ pub fn text(bytes: Vec<u8>) -> io::Result<String> {
         _ => String::from_utf8(bytes).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
-            refused(format!("line {line} is not UTF-8: save the file as UTF-8"))
+            invalid_data(format!("line {line} is not UTF-8: save the file as UTF-8"))
         })?,
     };
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
@@ -47,14 +47,14 @@ pub fn text(bytes: Vec<u8>) -> io::Result<String> {
 /// Returns a hint to append to an error message if `line` contains a non-breaking space or an
 /// invisible character. Such characters often come from text copied from a web page. Otherwise
 /// returns an empty string.
-pub fn unseen(line: &str) -> &'static str {
-    let is_unseen = |c: char| {
+pub fn invisible_character_hint(line: &str) -> &'static str {
+    let is_invisible = |c: char| {
         matches!(
             c,
             '\u{a0}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}'
         )
     };
-    match line.contains(is_unseen) {
+    match line.contains(is_invisible) {
         true => {
             " (the line contains a non-breaking space or an invisible character, perhaps copied from a web page; retype it)"
         }
@@ -68,13 +68,13 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();
     match String::from_utf16(&units) {
         Ok(text) if rest.is_empty() => Ok(text),
-        _ => Err(refused(
+        _ => Err(invalid_data(
             "the file is not valid UTF-16: save the file as UTF-8",
         )),
     }
 }
 
-fn refused(reason: impl Into<String>) -> io::Error {
+fn invalid_data(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 

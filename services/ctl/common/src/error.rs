@@ -104,7 +104,7 @@ impl Error {
 
     /// Returns `Ok` and prints a note if this error is a transient outage, and otherwise returns
     /// the error. Used by commands that poll, so that they can retry.
-    pub fn unless_passing(self) -> Result<(), Self> {
+    pub fn ignore_if_transient(self) -> Result<(), Self> {
         match self {
             Self::Call(CallError::Unreachable { .. } | CallError::DeadlineExceeded { .. }) => {
                 berth_conventions::output::note(&format!("berthctl: {self}; trying again"));
@@ -115,7 +115,7 @@ impl Error {
     }
 
     /// Formats the error as one line, with its causes and the suggested next step.
-    pub fn sentence(&self) -> String {
+    pub fn to_full_message(&self) -> String {
         let mut sentence = self.to_string();
         let mut cause = std::error::Error::source(self);
         while let Some(error) = cause {
@@ -127,9 +127,9 @@ impl Error {
             cause = error.source();
         }
         if let Self::Call(error) = self {
-            let reasons = because(error)
+            let reasons = underlying_reasons(error)
                 .into_iter()
-                .chain(next(error).map(str::to_owned));
+                .chain(next_step(error).map(str::to_owned));
             for addition in reasons {
                 // Skip text that the message already contains. For example, the server's last
                 // temporary refusal is often already listed as the last failure of an endpoint.
@@ -138,14 +138,14 @@ impl Error {
                 }
             }
         }
-        sentence.push_str(self.after_cause());
+        sentence.push_str(self.advice_after_cause());
         sentence.replace('\n', " ")
     }
 
     /// Returns advice on what to do next, or an empty string. Most errors include such advice in
     /// their message. The errors matched here are printed together with their cause, so their
     /// advice must be appended after that cause.
-    fn after_cause(&self) -> &'static str {
+    fn advice_after_cause(&self) -> &'static str {
         match self {
             Self::NoKey(_) => "; try again, and report it as a bug if it fails again",
             Self::CurrentDirectory(_) => "; change to a directory that exists, and try again",
@@ -160,7 +160,7 @@ impl Error {
 /// Returns further reasons why a call failed, taken from the refusal that the server sent. These
 /// are the refusal's nested causes. If the client gave up after retrying, the message of the last
 /// refusal comes first.
-fn because(error: &CallError) -> Option<String> {
+fn underlying_reasons(error: &CallError) -> Option<String> {
     let refusal = error.refusal()?;
     let mut reasons: Vec<&str> = refusal
         .causes
@@ -175,7 +175,7 @@ fn because(error: &CallError) -> Option<String> {
 
 /// Returns the suggested next step for a failed call. Returns `None` for a refusal, because the
 /// server's message already includes one.
-fn next(error: &CallError) -> Option<&'static str> {
+fn next_step(error: &CallError) -> Option<&'static str> {
     match error {
         CallError::Refused(_) => None,
         CallError::Distrusted { .. } => {
@@ -225,7 +225,7 @@ mod tests {
         let unreachable = Error::from(CallError::Unreachable {
             attempts: vec![attempt],
         })
-        .sentence();
+        .to_full_message();
         assert_eq!(
             unreachable,
             "no server can be reached: http://10.0.0.1:7400 connection refused; start berthd there, or name another \
@@ -242,14 +242,14 @@ mod tests {
             causes: vec![below],
             ..Refusal::default()
         };
-        let refused = Error::from(CallError::Refused(Box::new(refusal.clone()))).sentence();
+        let refused = Error::from(CallError::Refused(Box::new(refusal.clone()))).to_full_message();
         assert_eq!(refused, "no address left; 3 are cooling");
         let late = CallError::DeadlineExceeded {
             sent: true,
             refusal: Some(Box::new(refusal)),
             attempts: Vec::new(),
         };
-        let late = Error::from(late).sentence();
+        let late = Error::from(late).to_full_message();
         assert!(
             late.contains("no address left; 3 are cooling; `berthctl raft status`"),
             "{late}"

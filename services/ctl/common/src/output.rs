@@ -88,7 +88,7 @@ pub trait Document: Json {
         false
     }
     /// Returns true if the command should exit with a success status.
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         true
     }
 }

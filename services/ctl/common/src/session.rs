@@ -20,7 +20,7 @@ pub const PAGE_SIZE: u32 = 500;
 /// The servers lend addresses to the agents, so that pods can start while there is no leader. Some
 /// requests can only finish after the agents have returned those addresses. An agent learns of such
 /// a request within 15 s.
-const LENT_BACK: Duration = Duration::from_secs(30);
+const LENT_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The context in which every command runs: the client for the cluster, the connection options and
 /// the output options.
@@ -58,7 +58,7 @@ impl Session {
     }
 
     /// Returns the session with the given options for filtering, sorting and limiting lists.
-    pub fn with(self, listing: Listing) -> Self {
+    pub fn with_listing(self, listing: Listing) -> Self {
         Self { listing, ..self }
     }
 
@@ -80,10 +80,10 @@ impl Session {
     /// Returns a client with a longer default timeout. Use it for requests that may have to wait
     /// until the nodes' agents return the addresses that were lent to them. If the user changed
     /// `--timeout`, that value is used instead.
-    pub fn patient_client(&self) -> Client {
+    pub fn client_with_long_timeout(&self) -> Client {
         let is_default = self.connection.timeout == TIMEOUT;
         self.client.within(if is_default {
-            LENT_BACK
+            LENT_RETURN_TIMEOUT
         } else {
             self.connection.timeout
         })
@@ -150,7 +150,7 @@ impl Session {
             let asking = async move { client.cluster_status(Default::default()).await };
             (endpoint, tokio::spawn(asking))
         });
-        gathered(asked.collect()).await
+        collect_answers(asked.collect()).await
     }
 
     /// Sends the request `ask` to each of `endpoints` concurrently, and returns each server's own
@@ -166,7 +166,7 @@ impl Session {
             let client = self.client.only(endpoint)?;
             asked.push((endpoint.clone(), tokio::spawn(ask(client))));
         }
-        Ok(gathered(asked).await)
+        Ok(collect_answers(asked).await)
     }
 
     /// Requests the cluster status from the server at `endpoint` only.
@@ -182,7 +182,7 @@ impl Session {
 /// The result from each queried endpoint, in the order in which the endpoints were given.
 pub type Answers<R> = Vec<(String, Result<R, Error>)>;
 
-async fn gathered<R>(
+async fn collect_answers<R>(
     asked: Vec<(String, JoinHandle<Result<R, berth_client::Error>>)>,
 ) -> Answers<R> {
     let mut answers = Vec::new();

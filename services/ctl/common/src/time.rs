@@ -5,13 +5,13 @@ pub mod zone;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use berth_conventions::input::length_of_time;
+use berth_conventions::input::parse_duration;
 use berth_proto::json::rfc3339;
 use jiff::tz::{Offset, TimeZone};
 
 /// How far in the future a time may be when an option requires a past time. This tolerance lets
 /// users copy a time from the servers' output even if this machine's clock is behind.
-const CLOCKS_DIFFER_MS: u64 = 60 * 1000;
+const CLOCK_SKEW_MAX_MS: u64 = 60 * 1000;
 
 /// The earliest time that can be sent to the servers, because 0 means "not set" in the API. Earlier
 /// times are clamped to it.
@@ -44,7 +44,7 @@ impl Moment {
 pub fn parse(text: &str) -> Result<Moment, String> {
     let now = Moment::now();
     let read = |zone: &TimeZone| parser::read(text, now, zone).map(|at| at.max(FIRST));
-    zone::here().map_or_else(
+    zone::selected_zone().map_or_else(
         |unknown| {
             // The configured time zone is invalid. Still accept a time whose meaning does not
             // depend on the zone.
@@ -70,7 +70,7 @@ pub fn parse(text: &str) -> Result<Moment, String> {
 
 /// Parses a duration such as `30s`, as a clap value parser.
 pub fn parse_distance(text: &str) -> Result<Duration, String> {
-    length_of_time(text)
+    parse_duration(text)
 }
 
 /// Parses a time that must be in the past, as a clap value parser. A time slightly in the future is
@@ -83,7 +83,7 @@ fn past(moment: Moment, now: Moment) -> Result<Moment, String> {
     if moment <= FIRST {
         return Err("that time is before 1970; choose a later one".into());
     }
-    if moment.0 > now.0.saturating_add(CLOCKS_DIFFER_MS) {
+    if moment.0 > now.0.saturating_add(CLOCK_SKEW_MAX_MS) {
         let shown = zone::shown(&moment.rfc3339());
         return Err(format!(
             "{shown} is in the future; choose a time in the past"
@@ -94,13 +94,13 @@ fn past(moment: Moment, now: Moment) -> Result<Moment, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CLOCKS_DIFFER_MS, Moment, parse, parse_past, past};
+    use super::{CLOCK_SKEW_MAX_MS, Moment, parse, parse_past, past};
 
     /// Promise: nobody is told who holds an address at a moment that is still to come; a late clock here is no obstacle (control).
     #[test]
     fn the_future_is_refused() {
         let now = Moment(1_769_871_600_000);
-        let soon = Moment(now.0 + CLOCKS_DIFFER_MS);
+        let soon = Moment(now.0 + CLOCK_SKEW_MAX_MS);
         assert_eq!(past(soon, now), Ok(soon));
         let refused = past(Moment(soon.0 + 1), now).expect_err("in the future");
         assert!(refused.contains("in the future"), "{refused}");

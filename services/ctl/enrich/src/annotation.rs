@@ -3,9 +3,9 @@
 
 use std::io::{self, Write};
 
-use super::cache::{Cache, Candidate};
+use super::cache::{Candidate, HolderCache};
 use super::callers::Callers;
-use super::holder::FACTS;
+use super::holder::DETAIL_NAMES;
 use super::parser::{Kind, Mention, Record};
 use super::table::Dialect;
 use berthctl_common::time::Moment;
@@ -22,7 +22,7 @@ struct Named<'a> {
 /// they are.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    Nobody,
+    NoHolder,
     Certain,
     Uncertain,
     /// The record has a node's address, and several of the node's masqueraded pods may have made
@@ -35,7 +35,7 @@ pub struct Writer<'a, W> {
     /// The fields named with `--address-field`. A table gets one new column for each of them, or a
     /// single column for all addresses if the list is empty.
     pub address_fields: &'a [String],
-    pub cache: &'a Cache,
+    pub cache: &'a HolderCache,
     pub callers: &'a Callers,
 }
 
@@ -87,9 +87,9 @@ impl<W: Write> Writer<'_, W> {
         }
         self.output
             .write_all(&bytes[record.insert_at..record.length])?;
-        let is_certain = |one: &Named| {
+        let is_certain = |entry: &Named| {
             matches!(
-                one.candidates[..],
+                entry.candidates[..],
                 [Candidate {
                     is_certain: true,
                     ..
@@ -97,13 +97,13 @@ impl<W: Write> Writer<'_, W> {
             )
         };
         Ok(if named.is_empty() {
-            Outcome::Nobody
+            Outcome::NoHolder
         } else if named.iter().all(is_certain) {
             Outcome::Certain
         } else if named
             .iter()
-            .flat_map(|one| &one.candidates)
-            .any(|one| one.is_masqueraded && !one.is_certain)
+            .flat_map(|entry| &entry.candidates)
+            .any(|candidate| candidate.is_masqueraded && !candidate.is_certain)
         {
             Outcome::Masqueraded
         } else {
@@ -129,7 +129,7 @@ impl<W: Write> Writer<'_, W> {
         for field in 0..self.address_fields.len() {
             let names: Vec<String> = named
                 .iter()
-                .filter(|one| one.mention.field == field)
+                .filter(|entry| entry.mention.field == field)
                 .map(names)
                 .collect();
             self.cell(dialect, &names.join(separator))?;
@@ -153,17 +153,17 @@ impl<W: Write> Writer<'_, W> {
     /// address.
     fn member(&mut self, record: &Record, named: &[Named]) -> io::Result<()> {
         let mut before = ",\"berth\":[";
-        for one in named {
-            for candidate in &one.candidates {
+        for entry in named {
+            for candidate in &entry.candidates {
                 write!(self.output, "{before}")?;
-                self.candidate(one, candidate)?;
+                self.candidate(entry, candidate)?;
                 // One JSON record can contain several events, each with its own time. If this
                 // address belongs to such an event, add the event's time range, because the same
                 // address may also appear in other events.
-                if let Some(period) = one
+                if let Some(period) = entry
                     .mention
                     .period
-                    .filter(|_| one.mention.period != record.period)
+                    .filter(|_| entry.mention.period != record.period)
                 {
                     let [from, until] =
                         [period.from_ms, period.until_ms].map(|ms| Moment(ms).rfc3339());
@@ -196,7 +196,11 @@ impl<W: Write> Writer<'_, W> {
         }
         let field = self.address_fields.get(named.mention.field);
         let field = field.map(|field| ("field", field.as_str()));
-        for (key, value) in FACTS.into_iter().zip(candidate.holder.facts()).chain(field) {
+        for (key, value) in DETAIL_NAMES
+            .into_iter()
+            .zip(candidate.holder.details())
+            .chain(field)
+        {
             if !value.is_empty() {
                 write!(self.output, ",\"{key}\":")?;
                 serde_json::to_writer(&mut self.output, value)?;
@@ -207,7 +211,7 @@ impl<W: Write> Writer<'_, W> {
 }
 
 fn pairs(named: &[Named], separator: &str) -> String {
-    let pair = |one: &Named| format!("{}={}", one.mention.address, names(one));
+    let pair = |entry: &Named| format!("{}={}", entry.mention.address, names(entry));
     Vec::from_iter(named.iter().map(pair)).join(separator)
 }
 

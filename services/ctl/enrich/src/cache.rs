@@ -37,7 +37,7 @@ pub struct Candidate<'a> {
 
 /// A pending lookup of who held one address during a period, together with the results received so
 /// far.
-pub struct Question {
+pub struct Lookup {
     pub address: IpAddr,
     pub period: Period,
     /// The parts of `period` that the log records refer to, widened by the margin for clock
@@ -45,19 +45,19 @@ pub struct Question {
     needed: Vec<Period>,
     answer: Vec<Holder>,
     /// True if holders outside the `needed` periods were dropped from `answer` to save memory.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 struct Entry {
     /// The period for which `holders` is complete and can no longer change.
-    settled: Period,
+    complete_period: Period,
     /// The address's holders, sorted by start time. Each holder is paired with the latest end time
     /// among itself and all earlier holders. Those times never decrease, so we can use a binary
     /// search on them.
     holders: Box<[(Holder, u64)]>,
 }
 
-pub struct Cache {
+pub struct HolderCache {
     entries: HashMap<IpAddr, Entry>,
     /// The addresses that have belonged to a node at some time.
     nodes: HashSet<IpAddr>,
@@ -70,7 +70,7 @@ pub struct Cache {
     budget_bytes: usize,
 }
 
-impl Cache {
+impl HolderCache {
     pub fn new(margin_ms: u64, budget_bytes: usize) -> Self {
         Self {
             entries: HashMap::new(),
@@ -86,7 +86,7 @@ impl Cache {
     /// Returns the lookups that are needed to annotate `records`, sorted by address. Lookups that
     /// the cache can already answer are left out. The caller must store the results before it calls
     /// `candidates` for these records.
-    pub fn questions(&mut self, records: &[Record]) -> Vec<Question> {
+    pub fn pending_lookups(&mut self, records: &[Record]) -> Vec<Lookup> {
         if self.used_bytes > self.budget_bytes {
             self.evict();
         }
@@ -96,18 +96,18 @@ impl Cache {
             needs.extend(
                 mention
                     .period
-                    .map(|period| (mention.address, self.searched(period))),
+                    .map(|period| (mention.address, self.search_period(period))),
             );
         }
         needs.sort_unstable();
-        let groups = needs.chunk_by(|one, other| one.0 == other.0);
+        let groups = needs.chunk_by(|left, right| left.0 == right.0);
         let mut questions = Vec::with_capacity(groups.clone().count());
         for group in groups {
             let (address, first) = group[0];
             let periods = group.iter().map(|(_, period)| *period);
             let whole = periods.clone().fold(first, Period::hull);
             if let Some(entry) = self.entries.get(&address) {
-                if entry.settled.hull(whole) == entry.settled {
+                if entry.complete_period.hull(whole) == entry.complete_period {
                     continue;
                 }
                 self.used_bytes -= entry.bytes();
@@ -121,12 +121,12 @@ impl Cache {
                 }
                 overlaps
             });
-            questions.push(Question {
+            questions.push(Lookup {
                 address,
                 period: whole,
                 needed,
                 answer: Vec::new(),
-                is_cut: false,
+                is_truncated: false,
             });
         }
         questions
@@ -154,7 +154,7 @@ impl Cache {
 
     /// Adds one page of the server's results to the matching `questions`. Once the cache exceeds
     /// its memory budget, only the holders that the current batch needs are kept.
-    pub fn add_page(&mut self, questions: &mut [Question], page: &v1::ListHoldingsResponse) {
+    pub fn add_page(&mut self, questions: &mut [Lookup], page: &v1::ListHoldingsResponse) {
         for gap in &page.gaps {
             // Replace any earlier version of the same gap in the history, because the gap caused by
             // the retention limit keeps growing.
@@ -173,7 +173,7 @@ impl Cache {
                 .iter_mut()
                 .take_while(|question| question.address <= last)
             {
-                let holder = Holder::of(holding);
+                let holder = Holder::from_holding(holding);
                 if holder.is_node() {
                     self.nodes.insert(question.address);
                 }
@@ -184,7 +184,7 @@ impl Cache {
                     self.used_bytes += bytes(&holder);
                     question.answer.push(holder);
                 } else {
-                    question.is_cut = true;
+                    question.is_truncated = true;
                 }
             }
         }
@@ -194,7 +194,7 @@ impl Cache {
     ///
     /// An address that nobody held is not cached. A firewall log can contain millions of such
     /// addresses, and they are cheap for the servers to look up.
-    pub fn store(&mut self, questions: &mut [Question], asked_ms: u64) {
+    pub fn store(&mut self, questions: &mut [Lookup], asked_ms: u64) {
         for question in questions
             .iter_mut()
             .filter(|question| !question.answer.is_empty())
@@ -210,7 +210,7 @@ impl Cache {
                 .filter(|pod| !self.gaps.iter().any(|gap| is_in_doubt(gap, pod.period)))
                 .map(|pod| pod.period);
             let mut settled = pods.fold(question.period, Period::hull);
-            if question.is_cut {
+            if question.is_truncated {
                 settled = question.needed[0];
             }
             let mut latest_ms = 0;
@@ -224,7 +224,7 @@ impl Cache {
             self.entries.insert(
                 question.address,
                 Entry {
-                    settled,
+                    complete_period: settled,
                     holders: holders.collect(),
                 },
             );
@@ -238,7 +238,7 @@ impl Cache {
     /// The range is `period` widened by the margin for clock differences. It also reaches
     /// `LAG_MS_MAX` into the past, because we fall back to the previous pod if nobody held the
     /// address.
-    fn searched(&self, period: Period) -> Period {
+    fn search_period(&self, period: Period) -> Period {
         let near = period.widened(self.margin_ms);
         Period {
             from_ms: near.from_ms.min(period.from_ms.saturating_sub(LAG_MS_MAX)),
@@ -262,7 +262,7 @@ impl Cache {
             return Vec::new();
         };
         let near = period.widened(self.margin_ms);
-        let searched = self.searched(period);
+        let searched = self.search_period(period);
         let start = entry
             .holders
             .partition_point(|(_, latest_ms)| *latest_ms < searched.from_ms);
@@ -314,7 +314,7 @@ impl Entry {
     }
 }
 
-impl Question {
+impl Lookup {
     fn needs(&self, held: Period) -> bool {
         let next = self
             .needed

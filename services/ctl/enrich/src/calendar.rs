@@ -26,7 +26,7 @@ pub enum DateOrder {
 
 /// An assumption or a problem in interpreting a log line, about which the user is warned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Doubt {
+pub enum LogWarning {
     Zone,
     Year(i16),
     Date(Date),
@@ -67,7 +67,7 @@ pub struct Calendar {
     /// Comparing the next timestamp with it shows when the log moves on to the next day or year.
     pub previous: Option<DateTime>,
     /// The distinct warnings about the log, in the order in which they first occurred.
-    pub doubts: Vec<Doubt>,
+    pub doubts: Vec<LogWarning>,
 }
 
 impl Calendar {
@@ -85,7 +85,7 @@ impl Calendar {
         }
     }
 
-    pub fn doubt(&mut self, doubt: Doubt) {
+    pub fn doubt(&mut self, doubt: LogWarning) {
         if self.doubts.len() < DOUBTS_MAX && !self.doubts.contains(&doubt) {
             self.doubts.push(doubt);
         }
@@ -113,7 +113,7 @@ impl Calendar {
                 Some(DateOrder::Mdy) => {}
                 Some(DateOrder::Dmy) => std::mem::swap(&mut day.month, &mut day.day),
                 None => {
-                    self.doubt(Doubt::DateOrder);
+                    self.doubt(LogWarning::DateOrder);
                     return None;
                 }
             }
@@ -138,7 +138,7 @@ impl Calendar {
         let date = (0..=4)
             .filter_map(|back| in_year(latest.year() - back))
             .find(|date| *date <= latest)?;
-        self.doubt(Doubt::Year(date.year()));
+        self.doubt(LogWarning::Year(date.year()));
         Some(date)
     }
 
@@ -161,7 +161,7 @@ impl Calendar {
         } else {
             latest.date().yesterday().ok()?
         };
-        self.doubt(Doubt::Date(date));
+        self.doubt(LogWarning::Date(date));
         Some(date)
     }
 
@@ -191,15 +191,15 @@ impl Calendar {
                 return at_offset(minutes);
             }
             if !self.is_zone_given {
-                self.doubt(Doubt::Abbreviation(name));
+                self.doubt(LogWarning::Abbreviation(name));
                 return None;
             }
         }
         if !self.is_zone_given {
-            self.doubt(Doubt::Zone);
+            self.doubt(LogWarning::Zone);
         }
         if local.is_ambiguous() {
-            self.doubt(Doubt::ClockChange);
+            self.doubt(LogWarning::ClockChange);
         }
         Some(both)
     }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use berth_proto::v1;
 
-use super::cache::{Cache, Candidate};
+use super::cache::{Candidate, HolderCache};
 use super::connection::{OtherEnd, other_end, own_port};
 use super::holder::Holder;
 use super::input::Batch;
@@ -62,7 +62,7 @@ impl Callers {
     /// Collects the lookups that `batch` needs for node and egress addresses. `peer` is the
     /// connections' destination as given with `--peer`. `cache` must already contain the holders of
     /// the batch's addresses.
-    pub fn questions(batch: &Batch, cache: &Cache, peer: Peer) -> Self {
+    pub fn questions(batch: &Batch, cache: &HolderCache, peer: Peer) -> Self {
         let mut mentions: BTreeMap<Sighting, Vec<(u64, usize)>> = BTreeMap::new();
         let mut start = 0;
         for record in &batch.records {
@@ -119,7 +119,9 @@ impl Callers {
                 .holders
                 .entry((holding.address.clone(), holding.from_wall_ms));
             Some(Caller {
-                holder: Rc::clone(holder.or_insert_with(|| Rc::new(Holder::of(&holding)))),
+                holder: Rc::clone(
+                    holder.or_insert_with(|| Rc::new(Holder::from_holding(&holding))),
+                ),
                 is_certain: candidate.certain,
                 has_called: candidate.called,
             })

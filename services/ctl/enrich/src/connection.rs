@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use super::events::place;
+use super::events::subslice_range;
 use super::fields::Field;
 use super::keys::{self, Key};
 use berthctl_common::addresses;
@@ -75,8 +75,8 @@ pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Op
 pub fn own_port(event: &[u8], columns: &[Field], own: IpAddr) -> Option<u16> {
     let ends = [
         by_keys(event, columns, own),
-        by_place(event),
-        of_palo_alto(event),
+        by_position(event),
+        from_palo_alto_row(event),
     ]
     .concat();
     let own_ends = ends.iter().filter(|end| end.address == Some(own));
@@ -98,7 +98,7 @@ fn agree<T: PartialEq>(given: Option<T>, logged: Option<T>) -> bool {
 }
 
 fn guess(event: &[u8], keyed: Vec<End>, own: IpAddr) -> Option<OtherEnd> {
-    let ends = [keyed, by_place(event), of_palo_alto(event)].concat();
+    let ends = [keyed, by_position(event), from_palo_alto_row(event)].concat();
     let (own_ends, others): (Vec<&End>, Vec<&End>) =
         ends.iter().partition(|end| end.address == Some(own));
     let mut other = OtherEnd {
@@ -163,7 +163,7 @@ fn by_keys(event: &[u8], columns: &[Field], own: IpAddr) -> Vec<End> {
 /// Returns the address that comes directly before a plain `port` key, because the port belongs to
 /// that address. For example, sshd logs `from 10.0.3.7 port 40000`.
 fn host_before(event: &[u8], value: &[u8]) -> Option<IpAddr> {
-    let before = event.get(..place(event, value).start)?;
+    let before = event.get(..subslice_range(event, value).start)?;
     let mut words = before.rsplit(|byte| b" \t,;|=\"\\".contains(byte));
     address(words.find(|word| !matches!(*word, b"" | b":" | b"port" | b"port:"))?)
 }
@@ -171,7 +171,7 @@ fn host_before(event: &[u8], value: &[u8]) -> Option<IpAddr> {
 /// Extracts a connection's endpoints by their position in the event. It recognizes two patterns:
 /// - an address with an attached port, such as `10.0.3.7:80`
 /// - two addresses and two ports in four adjacent fields, as in flow logs
-fn by_place(event: &[u8]) -> Vec<End> {
+fn by_position(event: &[u8]) -> Vec<End> {
     let words = event.split(|byte| !byte.is_ascii_alphanumeric() && !b".:/(#[]".contains(byte));
     let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
     let mut ends = Vec::from_iter(words.iter().filter_map(|word| with_port(word)));
@@ -184,7 +184,7 @@ fn by_place(event: &[u8]) -> Vec<End> {
 
 /// Extracts the source and destination from a row of a Palo Alto firewall log. These logs have no
 /// header row. So we find the cell with the log type, such as "TRAFFIC", and count from there.
-fn of_palo_alto(event: &[u8]) -> Vec<End> {
+fn from_palo_alto_row(event: &[u8]) -> Vec<End> {
     let cells = event.split(|byte| *byte == b',');
     let cells = Vec::from_iter(cells.skip_while(|cell| !matches!(*cell, b"TRAFFIC" | b"THREAT")));
     let ends = pair([4, 21, 5, 22].map(|place| cells.get(place).copied().unwrap_or_default()));

@@ -1,7 +1,7 @@
 //! Chooses which of the timestamps in a log record gives the time at which the record's addresses
 //! were in use.
 
-use super::calendar::{Calendar, Doubt};
+use super::calendar::{Calendar, LogWarning};
 use super::fields::{self, Field};
 use super::stamp::{Civil, Period, Stamp};
 use super::times;
@@ -73,8 +73,8 @@ pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) ->
 }
 
 /// Detects the time of a table row or a JSON object from its fields.
-pub fn of_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
-    let known = Known::of(fields);
+pub fn from_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
+    let known = RecognizedFields::new(fields);
     let start = known.field(Role::Start);
     // Use the "start" and "end" fields only if the record describes a network flow. In other logs
     // they may be the parameters of a query. Suricata's flow records have these fields inside an
@@ -106,13 +106,13 @@ pub fn of_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Op
     }
 }
 
-pub fn of_text(line: &[u8], calendar: &mut Calendar) -> Option<Period> {
+pub fn from_text(line: &[u8], calendar: &mut Calendar) -> Option<Period> {
     if let Some(period) = flow_of_eni(line) {
         return Some(period);
     }
     let mut stamp = times::find(line);
     if !stamp.is_some_and(|stamp| stamp.is_complete()) && line.contains(&b'=') {
-        let mut known = Known::of(&fields::words(line));
+        let mut known = RecognizedFields::new(&fields::words(line));
         known.0.retain(|(role, _)| *role != Role::Start);
         stamp = known.stamp().filter(Stamp::has_year).or(stamp);
     }
@@ -124,10 +124,10 @@ pub fn of_text(line: &[u8], calendar: &mut Calendar) -> Option<Period> {
 
 /// The fields of a record whose names have a recognized meaning. Top-level fields come first, and
 /// within each group the preferred timestamps come first.
-struct Known<'a>(Vec<(Role, Field<'a>)>);
+struct RecognizedFields<'a>(Vec<(Role, Field<'a>)>);
 
-impl<'a> Known<'a> {
-    fn of(fields: &[Field<'a>]) -> Self {
+impl<'a> RecognizedFields<'a> {
+    fn new(fields: &[Field<'a>]) -> Self {
         let mut known: Vec<_> = fields
             .iter()
             .filter_map(|field| Some((role(field.name)?, *field)))
@@ -191,7 +191,7 @@ fn bare_numbers(record: &[u8], calendar: &mut Calendar) -> Option<Period> {
     let now_ms = calendar.now.as_millisecond().unsigned_abs();
     let is_recent = |period: &Period| period.from_ms.abs_diff(now_ms) < YEAR_MS;
     let period = flow(record).or_else(|| tokens(record).filter_map(times::unix).find(is_recent))?;
-    calendar.doubt(Doubt::BareNumber);
+    calendar.doubt(LogWarning::BareNumber);
     Some(period)
 }
 

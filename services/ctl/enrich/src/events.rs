@@ -36,7 +36,7 @@ pub struct Splitter<'a> {
 
 /// Returns the byte range that `slice` occupies within `text`. `slice` must be a subslice of
 /// `text`.
-pub fn place(text: &[u8], slice: &[u8]) -> Range<usize> {
+pub fn subslice_range(text: &[u8], slice: &[u8]) -> Range<usize> {
     let start = slice.as_ptr().addr().saturating_sub(text.as_ptr().addr());
     start..start + slice.len()
 }
@@ -49,7 +49,7 @@ impl Splitter<'_> {
         columns: &[Field],
         logged: Option<Period>,
     ) -> Option<Period> {
-        let part = self.part(place(self.text, line), line, columns, logged);
+        let part = self.part(subslice_range(self.text, line), line, columns, logged);
         let period = part.period;
         self.parts.push(part);
         period
@@ -74,7 +74,7 @@ impl Splitter<'_> {
                 .flat_map(|bytes| &self.text[bytes])
                 .copied(),
         );
-        let outer = self.part(place(self.text, object), &own, &[], logged);
+        let outer = self.part(subslice_range(self.text, object), &own, &[], logged);
         self.add_object(object, &lists, &outer, depth);
         outer.period
     }
@@ -130,7 +130,7 @@ impl Splitter<'_> {
                 None => self.add_object(item, &lists(&members, depth), outer, depth),
             }
         } else if self.time_fields.is_empty() && times::find(item).is_some() {
-            let logged = event_time::of_text(item, self.calendar);
+            let logged = event_time::from_text(item, self.calendar);
             self.add_line(item, &[], logged);
         } else {
             self.add_object(item, &[], outer, depth);
@@ -161,15 +161,15 @@ impl Splitter<'_> {
         members
             .iter()
             .any(is_time)
-            .then(|| event_time::of_fields(item, members, self.calendar))?
+            .then(|| event_time::from_fields(item, members, self.calendar))?
     }
 
     /// Returns the byte ranges of `object` that lie before, between and after its arrays `lists`.
     fn around(&self, object: &[u8], lists: &[&[u8]]) -> Vec<Range<usize>> {
-        let mut rest = place(self.text, object);
+        let mut rest = subslice_range(self.text, object);
         let mut places = Vec::new();
         for list in lists {
-            let list = place(self.text, list);
+            let list = subslice_range(self.text, list);
             places.push(rest.start..list.start);
             rest.start = list.end;
         }

@@ -10,7 +10,7 @@ use super::stamp::Period;
 ///
 /// The values are stored joined by tabs. That is safe, because only the last one, "owner", is free
 /// text that can contain a tab.
-pub const FACTS: [&str; 9] = [
+pub const DETAIL_NAMES: [&str; 9] = [
     "kind",
     "cluster",
     "namespace",
@@ -31,13 +31,13 @@ pub struct Holder {
     /// The recorded period in which this holder had the address. It equals `period` unless a
     /// server's clock was wrong.
     pub likely: Period,
-    /// The values of the nine details in [`FACTS`], joined by tabs. A single allocation needs about
+    /// The values of the nine details in [`DETAIL_NAMES`], joined by tabs. A single allocation needs about
     /// a third of the memory of nine separate strings.
-    facts: Box<str>,
+    details: Box<str>,
 }
 
 impl Holder {
-    pub fn of(holding: &v1::Holding) -> Self {
+    pub fn from_holding(holding: &v1::Holding) -> Self {
         let facts = [
             &holding.kind,
             &holding.cluster,
@@ -63,42 +63,42 @@ impl Holder {
         Self {
             period: period(earliest_ms, latest_ms),
             likely: period(holding.from_wall_ms, holding.until_wall_ms),
-            facts: facts.map(String::as_str).join("\t").into(),
+            details: facts.map(String::as_str).join("\t").into(),
         }
     }
 
-    /// Returns the holder's details, in the order of their names in [`FACTS`].
-    pub fn facts(&self) -> [&str; FACTS.len()] {
-        let mut facts = self.facts.splitn(FACTS.len(), '\t');
+    /// Returns the holder's details, in the order of their names in [`DETAIL_NAMES`].
+    pub fn details(&self) -> [&str; DETAIL_NAMES.len()] {
+        let mut facts = self.details.splitn(DETAIL_NAMES.len(), '\t');
         std::array::from_fn(|_| facts.next().unwrap_or_default())
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.facts.len()
+        self.details.len()
     }
 
     pub fn is_pod(&self) -> bool {
-        self.facts.starts_with("pod\t")
+        self.details.starts_with("pod\t")
     }
 
     pub fn is_node(&self) -> bool {
-        self.facts.starts_with("node\t")
+        self.details.starts_with("node\t")
     }
 
     pub fn is_egress_claim(&self) -> bool {
-        self.facts.starts_with("claim\t") && self.facts().into_iter().any(v1::is_egress_claim)
+        self.details.starts_with("claim\t") && self.details().into_iter().any(v1::is_egress_claim)
     }
 
     /// Returns true if this holder actually uses the address. A claim or a reservation only
     /// prevents others from getting it.
     pub fn uses_address(&self) -> bool {
-        !self.facts.starts_with("claim\t") && !self.facts.starts_with("reservation\t")
+        !self.details.starts_with("claim\t") && !self.details.starts_with("reservation\t")
     }
 
     /// Returns the holder's name for the enriched log, such as `shop/web-0` or `node:worker-1`.
     /// Spaces and other characters that could break a log's format are replaced with underscores.
     pub fn name(&self) -> String {
-        let [kind, cluster, namespace, pod, _, _, node, claim, owner] = self.facts();
+        let [kind, cluster, namespace, pod, _, _, node, claim, owner] = self.details();
         let parts: &[&str] = match kind {
             "pod" if pod.is_empty() => &["container-on:", node],
             "pod" if matches!(cluster, "" | "default") => &[namespace, "/", pod],

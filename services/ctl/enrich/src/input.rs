@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{Instant, timeout};
 
-use super::calendar::Doubt;
+use super::calendar::LogWarning;
 use super::parser::{Parser, Record};
 use berthctl_common::error::Error;
 
@@ -60,7 +60,7 @@ pub struct Batch {
     pub bytes: Vec<u8>,
     pub records: Vec<Record>,
     /// The warnings that first occurred in this batch, each with its line number.
-    pub doubts: Vec<(u64, Doubt)>,
+    pub doubts: Vec<(u64, LogWarning)>,
 }
 
 pub struct Input {

@@ -51,7 +51,7 @@ use jiff::Timestamp;
 use jiff::civil::Date;
 
 use crate::annotation::Writer;
-use crate::cache::Cache;
+use crate::cache::HolderCache;
 use crate::calendar::{Calendar, DateOrder};
 use crate::callers::Callers;
 use crate::input::{Batch, Input};
@@ -153,9 +153,9 @@ impl Enrich {
         let zone = parser.calendar.zone.clone();
         let mut input = Input::start(self.file.clone().filter(|path| path != "-"), parser);
         let margin_ms = u64::try_from(self.margin.as_millis()).unwrap_or(u64::MAX);
-        let mut cache = Cache::new(margin_ms, CACHE_BYTES);
+        let mut cache = HolderCache::new(margin_ms, CACHE_BYTES);
         let servers = Servers {
-            client: &session.patient_client(),
+            client: &session.client_with_long_timeout(),
             stale: self.freshness.stale,
             margin_ms,
         };
@@ -183,7 +183,7 @@ impl Enrich {
     }
 
     fn parser(&self, session: &Session) -> Result<Parser, Error> {
-        let zone = zone::here()
+        let zone = zone::selected_zone()
             .map_err(|why| Error::with_remedy(why, "or give the log's zone with --time-zone"))?;
         let calendar = Calendar {
             is_zone_given: session.connection().time_zone.is_some(),
@@ -208,10 +208,12 @@ impl Enrich {
         &self,
         batch: &Batch,
         servers: &Servers<'_>,
-        cache: &mut Cache,
+        cache: &mut HolderCache,
         summary: &mut Summary,
     ) -> Result<Callers, Error> {
-        servers.ask(cache.questions(&batch.records), cache).await?;
+        servers
+            .ask(cache.pending_lookups(&batch.records), cache)
+            .await?;
         let mut callers = Callers::questions(batch, cache, self.peer.unwrap_or_default());
         for gap in servers.ask_callers(&mut callers).await? {
             if let Some(text) = summary.flow_gap(gap) {
@@ -224,7 +226,7 @@ impl Enrich {
     fn print(
         &self,
         batch: &Batch,
-        cache: &Cache,
+        cache: &HolderCache,
         callers: &Callers,
         summary: &mut Summary,
     ) -> io::Result<()> {

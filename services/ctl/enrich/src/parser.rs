@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use clap::ValueEnum;
 
-use super::calendar::{AHEAD_MS, Calendar, Doubt};
+use super::calendar::{AHEAD_MS, Calendar, LogWarning};
 use super::event_time;
-use super::events::{Part, Splitter, place};
+use super::events::{Part, Splitter, subslice_range};
 use super::fields::{self, Field};
 use super::session::Start;
 use super::stamp::Period;
@@ -266,7 +266,7 @@ impl Parser {
             let object = text.trim_ascii_end();
             let object = object.strip_suffix(b",").unwrap_or(object);
             let Some(members) = fields::members(object).filter(|_| object.ends_with(b"}")) else {
-                return calendar.doubt(Doubt::JsonDocument);
+                return calendar.doubt(LogWarning::JsonDocument);
             };
             record.kind = Kind::Json;
             record.insert_at -= text.len() - object.len() + 1;
@@ -278,7 +278,7 @@ impl Parser {
         };
         for (index, name) in layout.address_fields.iter().enumerate() {
             if fields::select(&fields, name).is_none() && addresses::has_any(text) {
-                calendar.doubt(Doubt::MissingField(index));
+                calendar.doubt(LogWarning::MissingField(index));
             }
         }
         let logged = if !layout.time_fields.is_empty() {
@@ -287,9 +287,9 @@ impl Parser {
             // An indented line without a time inherits the previous line's time, because
             // `tcpdump -v` output and stack traces continue on indented lines.
             let continued = self.previous.filter(|_| matches!(text, [b' ' | b'\t', ..]));
-            event_time::of_text(text, calendar).or(continued)
+            event_time::from_text(text, calendar).or(continued)
         } else {
-            event_time::of_fields(text, &fields, calendar)
+            event_time::from_fields(text, &fields, calendar)
         };
         self.previous = logged;
         self.split(text, &fields, logged, record);
@@ -353,7 +353,7 @@ fn looks_like_json(text: &[u8]) -> bool {
 fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
     let mut mentions: Vec<Mention> = Vec::with_capacity(2);
     let mut scan = |value: &[u8], field| {
-        let value = place(text, value);
+        let value = subslice_range(text, value);
         let first = parts.partition_point(|part| part.bytes.end <= value.start);
         for part in parts[first..]
             .iter()

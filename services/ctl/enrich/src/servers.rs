@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use berth_client::Client;
 use berth_proto::v1;
 
-use super::cache::{Cache, Question};
+use super::cache::{HolderCache, Lookup};
 use super::callers::Callers;
 use berthctl_common::error::Error;
 use berthctl_common::error::is_unknown_call;
@@ -43,7 +43,7 @@ impl Servers<'_> {
     ///
     /// A lookup only reports the gaps in the period that it asks about. But its cached result also
     /// answers later lines from other times, and we would miss the gaps at those times.
-    pub async fn read_gaps(&self, cache: &mut Cache) -> Result<(), Error> {
+    pub async fn read_gaps(&self, cache: &mut HolderCache) -> Result<(), Error> {
         let request = v1::ListHoldingsRequest {
             address: Ipv4Addr::LOCALHOST.to_string(),
             from_wall_ms: 1,
@@ -54,14 +54,18 @@ impl Servers<'_> {
             .client
             .list_holdings(request)
             .await
-            .map_err(explained)?;
+            .map_err(explain_old_server)?;
         cache.add_page(&mut [], &page);
         Ok(())
     }
 
     /// Looks up all `questions` and stores the results in `cache`. Two queries run concurrently, so
     /// that the server can work on one query while we process the response to the other.
-    pub async fn ask(&self, mut questions: Vec<Question>, cache: &mut Cache) -> Result<(), Error> {
+    pub async fn ask(
+        &self,
+        mut questions: Vec<Lookup>,
+        cache: &mut HolderCache,
+    ) -> Result<(), Error> {
         let listings = RefCell::new(questions.chunks_mut(ADDRESSES_PER_LISTING));
         let next = || listings.borrow_mut().next();
         let cache = RefCell::new(cache);
@@ -85,15 +89,17 @@ impl Servers<'_> {
                 limit: CANDIDATES_MAX,
                 stale: self.stale,
             };
-            let answer = match patiently(async || {
-                Ok(self.client.list_callers(request.clone()).await?)
-            })
-            .await
-            {
-                Err(error) if is_unknown_call(&error) => return Ok(vec![older_release()]),
-                answer => answer?,
-            };
-            answer.callers.into_iter().for_each(|one| callers.add(one));
+            let answer =
+                match with_retries(async || Ok(self.client.list_callers(request.clone()).await?))
+                    .await
+                {
+                    Err(error) if is_unknown_call(&error) => return Ok(vec![older_release()]),
+                    answer => answer?,
+                };
+            answer
+                .callers
+                .into_iter()
+                .for_each(|result| callers.add(result));
             gaps.extend(answer.gaps);
         }
         Ok(gaps)
@@ -101,8 +107,8 @@ impl Servers<'_> {
 
     async fn list(
         &self,
-        questions: &mut [Question],
-        cache: &RefCell<&mut Cache>,
+        questions: &mut [Lookup],
+        cache: &RefCell<&mut HolderCache>,
     ) -> Result<(), Error> {
         let asked = Moment::now();
         let mut page_token = String::new();
@@ -119,7 +125,7 @@ impl Servers<'_> {
 
     async fn page(
         &self,
-        questions: &[Question],
+        questions: &[Lookup],
         page_token: &str,
     ) -> Result<v1::ListHoldingsResponse, Error> {
         let list = async || {
@@ -136,19 +142,22 @@ impl Servers<'_> {
                 stale: self.stale,
                 ..Default::default()
             };
-            self.client.list_holdings(request).await.map_err(explained)
+            self.client
+                .list_holdings(request)
+                .await
+                .map_err(explain_old_server)
         };
-        patiently(list).await
+        with_retries(list).await
     }
 }
 
 /// Runs `call`, and retries it for up to `OUTAGE_MAX` while the servers are unavailable.
-async fn patiently<T>(call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+async fn with_retries<T>(call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
     let began = Instant::now();
     loop {
         match call().await {
             Err(error) if began.elapsed() < OUTAGE_MAX && !is_unknown_call(&error) => {
-                error.unless_passing()?
+                error.ignore_if_transient()?
             }
             answer => return answer,
         }
@@ -165,7 +174,7 @@ fn older_release() -> v1::FlowGap {
     }
 }
 
-fn explained(error: berth_client::Error) -> Error {
+fn explain_old_server(error: berth_client::Error) -> Error {
     match error {
         berth_client::Error::Protocol {
             code: tonic::Code::Unimplemented,

@@ -1,7 +1,7 @@
 //! Determines when a logged network session began. Firewalls and proxies log a session only after
 //! it has ended. By then, the pod that opened the session may no longer have the address.
 
-use super::calendar::{Calendar, Doubt};
+use super::calendar::{Calendar, LogWarning};
 use super::fields::Field;
 use super::keys::{self, Key};
 use super::stamp::{Period, Stamp};
@@ -74,17 +74,17 @@ pub fn span(
     logged: Period,
     calendar: &mut Calendar,
 ) -> Option<Span> {
-    let session = Session::of(event, columns);
+    let session = Session::from_event(event, columns);
     if session.is_dated_by_start {
         return None;
     }
     session
         .by_start(logged, calendar)
         .or_else(|| session.by_duration(logged, calendar))
-        .or_else(|| by_place(event, columns, logged, calendar))
+        .or_else(|| by_position(event, columns, logged, calendar))
 }
 
-fn by_place(
+fn by_position(
     event: &[u8],
     columns: &[Field],
     logged: Period,
@@ -100,7 +100,7 @@ fn by_place(
 }
 
 impl<'a> Session<'a> {
-    fn of(event: &'a [u8], columns: &[Field<'a>]) -> Self {
+    fn from_event(event: &'a [u8], columns: &[Field<'a>]) -> Self {
         let mut session = Self {
             event,
             is_row: !columns.is_empty(),
@@ -162,10 +162,10 @@ impl<'a> Session<'a> {
             && !self.is_row
             && !self.is_connection();
         if is_vague || end.is_some_and(|end| end.until_ms + LAG_MS_MAX < logged.from_ms) {
-            calendar.doubt(Doubt::UnusedStart(name(key)));
+            calendar.doubt(LogWarning::UnusedStart(name(key)));
             return None;
         }
-        calendar.doubt(Doubt::SessionKey(name(key)));
+        calendar.doubt(LogWarning::SessionKey(name(key)));
         let start = self.is_firewall().then(|| Start {
             period: start,
             is_handshake: has_mark(self.event, &PALO_ALTO_MARKS)
@@ -184,14 +184,14 @@ impl<'a> Session<'a> {
         // measured time.
         let is_measured = |ms: &u64| unit_ns.is_some() || *ms == 0 || !ms.is_multiple_of(60_000);
         let Some(lasted_ms) = duration_ms(key.value, unit_ns).filter(is_measured) else {
-            calendar.doubt(Doubt::UnusedDuration(name(key)));
+            calendar.doubt(LogWarning::UnusedDuration(name(key)));
             return None;
         };
         let end = self.end.filter(|_| self.is_connection());
         let end = end.and_then(|end| calendar.period(end)).unwrap_or(logged);
         let span = Span::before(end, lasted_ms)?;
         if lasted_ms > 0 {
-            calendar.doubt(Doubt::SessionKey(name(key)));
+            calendar.doubt(LogWarning::SessionKey(name(key)));
         }
         let marks: &[&str] = if is_firewall { &TEARDOWN_MARKS } else { &[] };
         Some(span.with_marked_start(end, self.event, marks))

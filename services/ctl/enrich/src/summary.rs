@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::annotation::Outcome;
-use super::calendar::Doubt;
+use super::calendar::LogWarning;
 use super::parser::{Kind, Record};
 use berthctl_common::output::Document;
 use berthctl_common::output::view::holding::with_local_times;
@@ -73,10 +73,10 @@ impl Summary {
             return None;
         }
         match outcome {
-            Outcome::Nobody if gap.is_some_and(|gap| gap.cause != "clock") => {
+            Outcome::NoHolder if gap.is_some_and(|gap| gap.cause != "clock") => {
                 self.outside_history += 1
             }
-            Outcome::Nobody => self.without_holder += 1,
+            Outcome::NoHolder => self.without_holder += 1,
             Outcome::Certain | Outcome::Uncertain | Outcome::Masqueraded => self.named += 1,
         }
         self.uncertain += u64::from(outcome == Outcome::Uncertain);
@@ -154,24 +154,24 @@ impl Document for Summary {
     }
 }
 
-pub fn explain(doubt: &Doubt, used: &TimeZone, address_fields: &[String]) -> String {
+pub fn explain(doubt: &LogWarning, used: &TimeZone, address_fields: &[String]) -> String {
     match doubt {
-        Doubt::Zone => {
+        LogWarning::Zone => {
             let now = Timestamp::now();
             let machine = zone::of_machine().filter(|machine| machine.to_offset(now) != used.to_offset(now));
             let contrast = machine.map(|machine| format!(", not this machine's {}", zone::name(&machine)));
             format!("the time has no zone; assuming {}{}. Give the log's zone with --time-zone", zone::name(used), contrast.unwrap_or_default())
         }
-        Doubt::Year(year) => format!("the time has no year; assuming {year}. Give the first line's year with --year"),
-        Doubt::Date(date) => format!("the time has no date; assuming {date}. Give the first line's date with --date"),
-        Doubt::DateOrder => "the date may have its day or its month first; say which with --date-order dmy or mdy".into(),
-        Doubt::Abbreviation(name) => format!("{name} stands for several time zones; give the log's zone with --time-zone"),
-        Doubt::ClockChange => "daylight saving time began or ended then, so the time has two meanings; naming all holders between them. To choose one, give an offset with --time-zone".into(),
-        Doubt::MissingField(index) => format!("it has an address, but no field {:?}; check --address-field", address_fields[*index]),
-        Doubt::SessionKey(key) => format!("assuming that {key:?} tells when its session began; if it does not, name the line's time with --time-field"),
-        Doubt::UnusedStart(key) => format!("{key:?} does not count, because this layout is unknown; if the session began then, name it with --time-field"),
-        Doubt::UnusedDuration(key) => format!("{key:?} does not count, because this layout is unknown; if the session lasted that long, give its unit with --duration-unit"),
-        Doubt::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
-        Doubt::JsonDocument => "this JSON is not one whole object on one line, so it gets no names; split a document first, as with `jq -c .` or `jq -c '.[]'`".into(),
+        LogWarning::Year(year) => format!("the time has no year; assuming {year}. Give the first line's year with --year"),
+        LogWarning::Date(date) => format!("the time has no date; assuming {date}. Give the first line's date with --date"),
+        LogWarning::DateOrder => "the date may have its day or its month first; say which with --date-order dmy or mdy".into(),
+        LogWarning::Abbreviation(name) => format!("{name} stands for several time zones; give the log's zone with --time-zone"),
+        LogWarning::ClockChange => "daylight saving time began or ended then, so the time has two meanings; naming all holders between them. To choose one, give an offset with --time-zone".into(),
+        LogWarning::MissingField(index) => format!("it has an address, but no field {:?}; check --address-field", address_fields[*index]),
+        LogWarning::SessionKey(key) => format!("assuming that {key:?} tells when its session began; if it does not, name the line's time with --time-field"),
+        LogWarning::UnusedStart(key) => format!("{key:?} does not count, because this layout is unknown; if the session began then, name it with --time-field"),
+        LogWarning::UnusedDuration(key) => format!("{key:?} does not count, because this layout is unknown; if the session lasted that long, give its unit with --duration-unit"),
+        LogWarning::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
+        LogWarning::JsonDocument => "this JSON is not one whole object on one line, so it gets no names; split a document first, as with `jq -c .` or `jq -c '.[]'`".into(),
     }
 }

@@ -19,7 +19,7 @@ pub struct Dialect {
 impl Dialect {
     /// Detects the CSV dialect of `row`, by choosing the delimiter that splits it into the most
     /// cells.
-    pub fn of_csv(row: &[u8]) -> Self {
+    pub fn detect_csv(row: &[u8]) -> Self {
         let count = |delimiter: &u8| fields::cells(row, *delimiter).map_or(0, |cells| cells.len());
         let best = DELIMITERS
             .into_iter()
@@ -66,7 +66,7 @@ impl Table {
     /// Creates a CSV table from its first row. The row is used as the header unless it contains an
     /// address or a time.
     pub fn csv(row: &[u8]) -> Self {
-        let dialect = Dialect::of_csv(row);
+        let dialect = Dialect::detect_csv(row);
         if !has_data(row) {
             return Self::with_header(row, dialect);
         }

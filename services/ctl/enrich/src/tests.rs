@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 use proptest::prelude::*;
 
 use super::annotation::Writer;
-use super::cache::Cache;
+use super::cache::HolderCache;
 use super::calendar::Calendar;
 use super::callers::Callers;
 use super::input::take_chunk;
@@ -42,7 +42,7 @@ fn pod(name: &str, from_wall_ms: u64, until_wall_ms: u64) -> v1::Holding {
 struct Run {
     parser: Parser,
     layout: Layout,
-    cache: Cache,
+    cache: HolderCache,
     history: v1::ListHoldingsResponse,
     questions: usize,
     peer: Peer,
@@ -62,7 +62,7 @@ impl Run {
         Self {
             parser: Parser::new(layout.clone(), calendar()),
             layout,
-            cache: Cache::new(2_000, 1 << 20),
+            cache: HolderCache::new(2_000, 1 << 20),
             history: v1::ListHoldingsResponse {
                 holdings,
                 ..Default::default()
@@ -80,7 +80,7 @@ impl Run {
         for piece in log.chunks(read_bytes).chain([&[][..]]) {
             pending.extend(piece);
             let batch = take_chunk(&mut self.parser, &mut pending, piece.is_empty()).unwrap();
-            for asked in self.cache.questions(&batch.records).chunks_mut(1) {
+            for asked in self.cache.pending_lookups(&batch.records).chunks_mut(1) {
                 let mut page = self.history.clone();
                 let period = asked[0].period;
                 page.holdings.retain(|one| {
@@ -206,7 +206,7 @@ proptest! {
         let start_ms = |slot| THEN_MS + slot * 10_000;
         let line = |slot: &u64| format!("{} 10.0.3.7", start_ms(*slot) + 5_000);
         let mut run = Run::new(Layout::default());
-        run.cache = Cache::new(2_000, budget_bytes);
+        run.cache = HolderCache::new(2_000, budget_bytes);
         run.history.holdings = (0..40_u64).map(|slot| pod(&slot.to_string(), start_ms(slot), start_ms(slot + 1))).collect();
         let log = Vec::from_iter(slots.iter().map(line)).join("\n");
         let named = slots.iter().map(|slot| format!("{} [berth 10.0.3.7=shop/{slot}]", line(slot)));

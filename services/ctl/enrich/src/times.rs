@@ -150,7 +150,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Parses a number with one or two digits.
-    fn small(&mut self) -> Option<i8> {
+    fn small_number(&mut self) -> Option<i8> {
         let digits = self.run(u8::is_ascii_digit);
         matches!(digits.len(), 1 | 2).then(|| value(digits) as i8)
     }
@@ -209,16 +209,18 @@ impl<'a> Cursor<'a> {
     fn year_first(&mut self) -> Option<Day> {
         let year = self.year()?;
         let separator = self.one_of(b"-/. ")?;
-        let month = self.attempt(Self::small).or_else(|| self.month_name())?;
+        let month = self
+            .attempt(Self::small_number)
+            .or_else(|| self.month_name())?;
         self.one_of(&[separator])?;
         self.skip_spaces();
-        Some(Day::new(Some(year), month, self.small()?))
+        Some(Day::new(Some(year), month, self.small_number()?))
     }
 
     /// Parses a date that starts with the day and has a month name, such as `31/Jan/2026`,
     /// `31 January 2026` or `31-Jan-26`.
     fn day_first(&mut self) -> Option<Day> {
-        let day = self.small()?;
+        let day = self.small_number()?;
         let separator = self.one_of(b"-/ ")?;
         let month = self.month_name()?;
         self.one_of(&[separator])?;
@@ -232,16 +234,16 @@ impl<'a> Cursor<'a> {
 
     fn short_or_full_year(&mut self) -> Option<i16> {
         self.attempt(Self::year)
-            .or_else(|| Some(2000 + i16::from(self.small().filter(|year| *year >= 10)?)))
+            .or_else(|| Some(2000 + i16::from(self.small_number().filter(|year| *year >= 10)?)))
     }
 
     /// Parses an all-numeric date such as `31.01.2026` or `1/31/2026`. Suricata and Snort put a
     /// hyphen between the date and the time, as in `01/02/2026-14:02`. In that format, the month
     /// comes first.
     fn numbers(&mut self) -> Option<Day> {
-        let first = self.small()?;
+        let first = self.small_number()?;
         let separator = self.one_of(b"/.-")?;
-        let second = self.small()?;
+        let second = self.small_number()?;
         let year = match self.one_of(&[separator]) {
             // After a dot or hyphen, require a four-digit year. With a two-digit year, the text
             // could be the end of an address.
@@ -266,7 +268,7 @@ impl<'a> Cursor<'a> {
     fn month_first(&mut self) -> Option<Day> {
         let month = self.month_name()?;
         self.skip_spaces();
-        let day = self.small()?;
+        let day = self.small_number()?;
         Some(Day::new(self.attempt(Self::spaced_year), month, day))
     }
 
@@ -281,10 +283,10 @@ impl<'a> Cursor<'a> {
 
     /// Parses a time of day, and the time zone and year that may follow it.
     fn clock(&mut self, mut day: Option<Day>) -> Option<Civil> {
-        let mut hour = self.small()?;
+        let mut hour = self.small_number()?;
         self.one_of(b":")?;
-        let minute = self.small()?;
-        let second = self.attempt(|ahead| ahead.one_of(b":").and_then(|_| ahead.small()));
+        let minute = self.small_number()?;
+        let second = self.attempt(|ahead| ahead.one_of(b":").and_then(|_| ahead.small_number()));
         let (fraction_ms, precision_ms) = second.map_or((0, 60_000), |_| self.fraction());
         if day.is_none() && self.0.starts_with(b":") && !self.0.starts_with(b": ") {
             // More colon-separated parts follow, so this is a MAC address rather than a time.
@@ -380,7 +382,8 @@ impl<'a> Cursor<'a> {
             4 => (value(&digits[..2]) as i32, value(&digits[2..]) as i32),
             1 if !is_named => return None,
             1 | 2 => {
-                let minutes = self.attempt(|ahead| ahead.one_of(b":").and_then(|_| ahead.small()));
+                let minutes =
+                    self.attempt(|ahead| ahead.one_of(b":").and_then(|_| ahead.small_number()));
                 (value(digits) as i32, i32::from(minutes.unwrap_or(0)))
             }
             _ => return None,

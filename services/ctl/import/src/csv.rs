@@ -114,8 +114,8 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
 /// berthctl has already checked the size of the request. But the server limits the size of the Raft
 /// log entry, which can be larger than the request.
 fn with_filter_hint(error: berth_client::Error) -> Error {
-    let refusal = error.refusal().filter(|one| one.field == "rows");
-    match refusal.and_then(|one| one.message.split_once("; split ")) {
+    let refusal = error.refusal().filter(|refusal| refusal.field == "rows");
+    match refusal.and_then(|refusal| refusal.message.split_once("; split ")) {
         Some((cause, _)) => Error::with_remedy(cause.trim_start_matches("rows: "), SPLIT),
         None => error.into(),
     }
@@ -146,8 +146,8 @@ impl Csv {
             );
             return Err(Error::with_remedy(what, SPLIT));
         }
-        let mut settings = request.subnets.iter().flat_map(|one| &one.settings);
-        if settings.any(|one| one.outside.is_some()) {
+        let mut settings = request.subnets.iter().flat_map(|subnet| &subnet.settings);
+        if settings.any(|subnet| subnet.outside.is_some()) {
             session.check_outside().await?;
         }
         let nodes = if request.subnets.is_empty() {
@@ -156,7 +156,7 @@ impl Csv {
             listings::nodes(session).await?
         };
         let response = session
-            .patient_client()
+            .client_with_long_timeout()
             .import_rows(request.clone())
             .await
             .map_err(with_filter_hint)?;

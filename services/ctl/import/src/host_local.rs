@@ -12,7 +12,7 @@ use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 use clap::Args;
 
-use crate::report::host_local::{Import, Outcome, Taken};
+use crate::report::host_local::{Import, ImportedAddress, Outcome};
 use berthctl_common::error::Error;
 use berthctl_common::output::Document;
 use berthctl_common::session::Session;
@@ -61,7 +61,7 @@ struct Importer<'a> {
     session: &'a Session,
     cluster: String,
     machine: Machine,
-    is_tried: bool,
+    is_dry_run: bool,
 }
 
 // === impl HostLocal ===
@@ -77,16 +77,16 @@ impl HostLocal {
         let found = directory::read(&self.directory, self.network.as_deref());
         let found = found.map_err(unreadable)?;
         let machine = Machine::this(self.node)?;
-        machine.must_be_the_node(session).await?;
+        machine.check_same_boot(session).await?;
         let importer = Importer {
             session,
             cluster: self.cluster,
             machine,
-            is_tried: self.dry_run,
+            is_dry_run: self.dry_run,
         };
         let mut import = Import::new(self.dry_run);
         for attachment in found {
-            import.extend(importer.take(&attachment).await?);
+            import.extend(importer.import_attachment(&attachment).await?);
         }
         Ok(Box::new(import))
     }
@@ -95,8 +95,11 @@ impl HostLocal {
 // === impl Importer ===
 
 impl Importer<'_> {
-    async fn take(&self, attachment: &Attachment) -> Result<Vec<Taken>, Error> {
-        let row = |address: &String, outcome, reason: String| Taken {
+    async fn import_attachment(
+        &self,
+        attachment: &Attachment,
+    ) -> Result<Vec<ImportedAddress>, Error> {
+        let row = |address: &String, outcome, reason: String| ImportedAddress {
             address: address.clone(),
             network: attachment.network.clone(),
             container_id: attachment.container_id.clone(),
@@ -113,7 +116,7 @@ impl Importer<'_> {
                 continue;
             }
             let is_second = |other: &String| other.contains(':') == address.contains(':');
-            match self.stands(attachment, address).await? {
+            match self.check_address(attachment, address).await? {
                 Some((outcome, reason)) => rows.push(row(address, outcome, reason)),
                 None if wanted.iter().any(is_second) => {
                     let why = "the interface has a second address of this IP family, and Berth supports only one: exclude this address until the pod is gone \
@@ -123,7 +126,7 @@ impl Importer<'_> {
                 None => wanted.push(address.clone()),
             }
         }
-        let (outcome, reason) = match (wanted.is_empty(), self.is_tried) {
+        let (outcome, reason) = match (wanted.is_empty(), self.is_dry_run) {
             (true, _) => return Ok(rows),
             (false, true) => (Outcome::ToAdopt, String::new()),
             (false, false) => self.adopt(attachment, &wanted).await?,
@@ -138,7 +141,7 @@ impl Importer<'_> {
     ///
     /// Otherwise returns the outcome and its reason. For example, the address is already imported,
     /// lies outside all vSwitches, or belongs to another pod.
-    async fn stands(
+    async fn check_address(
         &self,
         attachment: &Attachment,
         address: &str,
@@ -147,22 +150,22 @@ impl Importer<'_> {
             address: address.to_owned(),
             ..Default::default()
         };
-        let standing = self.session.client().who_has(request).await?;
-        if standing.vswitch.is_empty() {
+        let state = self.session.client().who_has(request).await?;
+        if state.vswitch.is_empty() {
             let why =
                 "no vSwitch contains this address, so Berth never gives it out; it needs no import";
             return Ok(Some((Outcome::Outside, why.to_owned())));
         }
-        if standing.state() == v1::AddressState::Excluded {
+        if state.state() == v1::AddressState::Excluded {
             let why = format!(
                 "vSwitch {} excludes this address, so Berth never gives it out; it needs no import",
-                standing.vswitch
+                state.vswitch
             );
             return Ok(Some((Outcome::Outside, why)));
         }
-        let Some(holder) = standing.allocation else {
+        let Some(holder) = state.allocation else {
             let why = "the pod that had this address has ended since an earlier import, so the address is not imported again".to_owned();
-            let has_ended = !attachment.stands && self.has_ended(attachment, address).await?;
+            let has_ended = !attachment.is_in_use && self.has_ended(attachment, address).await?;
             return Ok(has_ended.then_some((Outcome::LeftOver, why)));
         };
         if holder.attachment.as_ref() == Some(&self.key(attachment)) {
@@ -193,8 +196,11 @@ impl Importer<'_> {
         };
         let history = self.session.client().list_history(request).await?;
         let mut changes = history.groups.iter().flat_map(|group| &group.changes);
-        let is_its = |key: &str| key.split('/').any(|part| part == attachment.container_id);
-        Ok(changes.any(|row| row.kind == "allocation" && row.after.is_empty() && is_its(&row.key)))
+        let is_this_container =
+            |key: &str| key.split('/').any(|part| part == attachment.container_id);
+        Ok(changes.any(|row| {
+            row.kind == "allocation" && row.after.is_empty() && is_this_container(&row.key)
+        }))
     }
 
     /// Allocates `addresses` to the container's interface. If the request fails, retries it without
@@ -210,12 +216,12 @@ impl Importer<'_> {
             pod: Some(attachment.pod.clone()),
             node: self.machine.node.clone(),
             boot_id: self.machine.boot_id.clone(),
-            machine_id: berth_conventions::machine::lasting_id(),
+            machine_id: berth_conventions::machine::persistent_id(),
             invoked_at_ms: machine::boot_time_ms()?,
             requested_addresses: addresses.to_vec(),
             ..Default::default()
         };
-        let client = self.session.patient_client();
+        let client = self.session.client_with_long_timeout();
         let mut answer = client.allocate(request.clone()).await;
         if answer.is_err() && attachment.pod != v1::PodIdentity::default() {
             request.pod = Some(v1::PodIdentity::default());
@@ -224,7 +230,7 @@ impl Importer<'_> {
         match answer {
             Ok(_) => Ok((Outcome::Adopted, String::new())),
             Err(error @ CallError::Refused(_)) => {
-                Ok((Outcome::Conflict, Error::from(error).sentence()))
+                Ok((Outcome::Conflict, Error::from(error).to_full_message()))
             }
             Err(error) => Err(error.into()),
         }

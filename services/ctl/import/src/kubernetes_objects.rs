@@ -183,10 +183,14 @@ impl Pod {
         let mut interfaces: Vec<Interface> = listed
             .into_iter()
             .flatten()
-            .map(|one| self.interface(one))
+            .map(|status| self.interface(status))
             .collect();
-        let mut addresses = addresses(self.status.pod_ips.iter().map(|one| &one.ip));
-        addresses.retain(|at| !interfaces.iter().any(|one| one.addresses.contains(at)));
+        let mut addresses = addresses(self.status.pod_ips.iter().map(|pod_ip| &pod_ip.ip));
+        addresses.retain(|at| {
+            !interfaces
+                .iter()
+                .any(|interface| interface.addresses.contains(at))
+        });
         if !addresses.is_empty() {
             let (network, name) = (String::new(), "eth0".to_owned());
             interfaces.push(Interface {

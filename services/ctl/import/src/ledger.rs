@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use tokio::task::JoinSet;
 
 use super::Options;
-use super::plan::{Attachment, Holder, Known, Plan, exclusions_of};
+use super::plan::{Attachment, BerthState, Holder, Plan, exclusions_of};
 use crate::listings;
 use crate::report::takeover::Kind;
 use berthctl_common::error::Error;
@@ -24,7 +24,7 @@ const CALLS_MAX: usize = 128;
 /// and their agents retry every five seconds.
 const JOIN_WITHIN: Duration = Duration::from_secs(30);
 /// The interval between checks of whether the nodes have joined.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The connection to Berth's ledger that one import uses, with the import's options.
 pub(super) struct Ledger<'a> {
@@ -36,18 +36,18 @@ pub(super) struct Ledger<'a> {
 
 impl Ledger<'_> {
     /// Reads Berth's current state for a dry run. Returns `None` if no server is reachable.
-    pub(super) async fn read_if_there(&self) -> Result<Option<Known>, Error> {
+    pub(super) async fn read_if_reachable(&self) -> Result<Option<BerthState>, Error> {
         match self.read().await {
             Err(Error::Call(CallError::Unreachable { .. })) => Ok(None),
             known => known.map(Some),
         }
     }
 
-    pub(super) async fn read(&self) -> Result<Known, Error> {
+    pub(super) async fn read(&self) -> Result<BerthState, Error> {
         let vswitches = listings::vswitches(self.session).await?;
-        let mut known = Known {
+        let mut known = BerthState {
             vswitches,
-            ..Known::default()
+            ..BerthState::default()
         };
         let mut hold = |addresses: &[String], holder: Holder| {
             let addresses = addresses
@@ -81,13 +81,13 @@ impl Ledger<'_> {
     /// Creates the plan's vSwitch, or adds the missing exclusions to an existing one, and then
     /// waits for the pods' nodes to join. If the server refuses, that is recorded in the plan as a
     /// conflict.
-    pub(super) async fn prepare(&self, plan: &mut Plan, known: &Known) -> Result<(), Error> {
+    pub(super) async fn prepare(&self, plan: &mut Plan, known: &BerthState) -> Result<(), Error> {
         match self.prepare_vswitch(plan, known).await {
             Err(error @ CallError::Refused(_)) => {
                 plan.refuse(format!(
                     "vSwitch {}: {}",
                     plan.vswitch,
-                    Error::from(error).sentence()
+                    Error::from(error).to_full_message()
                 ));
                 return Ok(());
             }
@@ -97,12 +97,12 @@ impl Ledger<'_> {
             let message = format!(
                 "node {node} has not joined Berth: check that its berth-agent is running, or run `berthctl node register {node}`"
             );
-            plan.note(Kind::Conflict, None, message);
+            plan.add_finding(Kind::Conflict, None, message);
         }
         Ok(())
     }
 
-    async fn prepare_vswitch(&self, plan: &Plan, known: &Known) -> Result<(), CallError> {
+    async fn prepare_vswitch(&self, plan: &Plan, known: &BerthState) -> Result<(), CallError> {
         match known.vswitches.iter().find(|row| row.name == plan.vswitch) {
             Some(row) => self.exclude(plan, row).await?,
             None => self.create(plan).await?,
@@ -127,15 +127,18 @@ impl Ledger<'_> {
     }
 
     async fn create(&self, plan: &Plan) -> Result<(), CallError> {
-        let of = |family| {
-            let subnet = plan.subnets.iter().find(|one| one.family() == family)?;
+        let cidr_and_gateway = |family| {
+            let subnet = plan
+                .subnets
+                .iter()
+                .find(|subnet| subnet.family() == family)?;
             let gateway = subnet
                 .gateway
                 .map_or("none".to_owned(), |at| at.to_string());
             Some((subnet.cidr.to_string(), gateway))
         };
         let [(ipv4_cidr, ipv4_gateway), (ipv6_cidr, ipv6_gateway)] =
-            Family::ALL.map(|family| of(family).unwrap_or_default());
+            Family::ALL.map(|family| cidr_and_gateway(family).unwrap_or_default());
         let request = v1::CreateVSwitchRequest {
             change: self.change(),
             name: plan.vswitch.clone(),
@@ -167,7 +170,7 @@ impl Ledger<'_> {
         excluded.extend(
             plan.subnets
                 .iter()
-                .flat_map(|one| one.excluded_by_rule(NetworkKind::Routed)),
+                .flat_map(|subnet| subnet.excluded_by_rule(NetworkKind::Routed)),
         );
         let missing = without(plan.exclusions.clone(), &excluded);
         if missing.is_empty() {
@@ -181,7 +184,7 @@ impl Ledger<'_> {
             ..Default::default()
         };
         self.session
-            .patient_client()
+            .client_with_long_timeout()
             .set_vswitch(request)
             .await
             .map(drop)
@@ -191,7 +194,7 @@ impl Ledger<'_> {
         let mut missing: BTreeSet<String> = plan
             .attachments
             .iter()
-            .map(|one| one.node.clone())
+            .map(|attachment| attachment.node.clone())
             .collect();
         let end = Instant::now() + JOIN_WITHIN;
         let mut request = v1::ListNodesRequest {
@@ -208,7 +211,7 @@ impl Ledger<'_> {
                 return Ok(missing);
             }
             if request.page_token.is_empty() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -221,7 +224,10 @@ impl Ledger<'_> {
         let mut calls = JoinSet::new();
         loop {
             for attachment in waiting.by_ref().take(CALLS_MAX - calls.len()) {
-                let (client, request) = (self.session.patient_client(), self.request(&attachment));
+                let (client, request) = (
+                    self.session.client_with_long_timeout(),
+                    self.request(&attachment),
+                );
                 calls.spawn(async move { (client.adopt_allocation(request).await, attachment) });
             }
             let Some(call) = calls.join_next().await else {
@@ -233,9 +239,12 @@ impl Ledger<'_> {
             match answer {
                 Ok(_) => plan.adopted += attachment.addresses.len(),
                 Err(error @ CallError::Refused(_)) => {
-                    let message =
-                        format!("{}: {}", attachment.name(), Error::from(error).sentence());
-                    plan.note(Kind::Conflict, Some(attachment.addresses[0]), message);
+                    let message = format!(
+                        "{}: {}",
+                        attachment.name(),
+                        Error::from(error).to_full_message()
+                    );
+                    plan.add_finding(Kind::Conflict, Some(attachment.addresses[0]), message);
                     plan.attachments.push(attachment);
                 }
                 Err(error) => return Err(error.into()),
@@ -272,7 +281,11 @@ impl Ledger<'_> {
 }
 
 fn bar(plan: &Plan) -> ProgressBar {
-    let count: usize = plan.attachments.iter().map(|one| one.addresses.len()).sum();
+    let count: usize = plan
+        .attachments
+        .iter()
+        .map(|attachment| attachment.addresses.len())
+        .sum();
     let style = ProgressStyle::with_template("{msg} {bar:40} {pos} of {len} addresses, {eta} left");
     let bar = ProgressBar::new(count as u64).with_message(plan.vswitch.clone());
     // The fallback style is never needed, because the template is a valid constant.

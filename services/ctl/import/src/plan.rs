@@ -17,7 +17,7 @@ pub(super) const IMPORTED: &str = "imported";
 
 /// The vSwitches and assigned addresses that Berth already has. Empty if Berth is not installed.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct BerthState {
     pub vswitches: Vec<v1::VSwitch>,
     pub holders: BTreeMap<IpAddr, Holder>,
 }
@@ -92,10 +92,11 @@ pub(super) fn subnets_of(row: &v1::VSwitch) -> Vec<Subnet> {
 
 /// Returns the ranges of a vSwitch that pods cannot get: its exclusions and its reservations.
 pub(super) fn exclusions_of(row: &v1::VSwitch) -> Vec<AddressRange> {
-    let texts = row
-        .exclusions
-        .iter()
-        .chain(row.reservations.iter().map(|one| &one.range));
+    let texts = row.exclusions.iter().chain(
+        row.reservations
+            .iter()
+            .map(|reservation| &reservation.range),
+    );
     merge(
         texts
             .flat_map(|text| parse::ranges(text))
@@ -106,12 +107,15 @@ pub(super) fn exclusions_of(row: &v1::VSwitch) -> Vec<AddressRange> {
 
 pub(super) fn span(subnet: &Subnet) -> AddressRange {
     let (first, last) = subnet.span();
-    AddressRange::of(first, last)
+    AddressRange::from_numbers(first, last)
 }
 
 pub(super) fn overlap(some: &[Subnet], others: &[Subnet]) -> bool {
-    some.iter()
-        .any(|one| others.iter().any(|other| span(one).overlaps(&span(other))))
+    some.iter().any(|subnet| {
+        others
+            .iter()
+            .any(|other| span(subnet).overlaps(&span(other)))
+    })
 }
 
 /// Compares two lists of subnets pairwise. Returns both gateways if a subnet has a different
@@ -120,16 +124,19 @@ pub(super) fn other_gateway(some: &[Subnet], others: &[Subnet]) -> Option<(IpAdd
     let same = some
         .iter()
         .zip(others)
-        .filter(|(one, other)| one.cidr == other.cidr);
-    let mut gateways = same.filter_map(|(one, other)| one.gateway.zip(other.gateway));
-    gateways.find(|(one, other)| one != other)
+        .filter(|(subnet, other)| subnet.cidr == other.cidr);
+    let mut gateways = same.filter_map(|(subnet, other)| subnet.gateway.zip(other.gateway));
+    gateways.find(|(gateway, other)| gateway != other)
 }
 
 pub(super) fn cidrs(subnets: &[Subnet]) -> Vec<String> {
-    subnets.iter().map(|one| one.cidr.to_string()).collect()
+    subnets
+        .iter()
+        .map(|subnet| subnet.cidr.to_string())
+        .collect()
 }
 
-impl Known {
+impl BerthState {
     /// Returns true if Berth has assigned `address` to the pod with exactly this UID.
     pub(super) fn has(&self, pod: &v1::PodIdentity, address: IpAddr) -> bool {
         self.holders
@@ -169,7 +176,7 @@ impl Attachment {
 }
 
 impl Plan {
-    pub(super) fn note(&mut self, kind: Kind, address: Option<IpAddr>, message: String) {
+    pub(super) fn add_finding(&mut self, kind: Kind, address: Option<IpAddr>, message: String) {
         self.findings.push(Finding {
             kind,
             address,
@@ -181,14 +188,14 @@ impl Plan {
     /// it.
     pub(super) fn refuse(&mut self, message: String) {
         self.is_impossible = true;
-        self.note(Kind::Conflict, None, message);
+        self.add_finding(Kind::Conflict, None, message);
     }
 
     /// Returns the addresses that a vSwitch would assign to pods, but that lie outside the ranges
     /// of the NetworkAttachmentDefinitions.
     pub(super) fn withheld(&self) -> Vec<AddressRange> {
         let subnets = self.subnets.iter();
-        let special = subnets.flat_map(|one| one.excluded_by_rule(NetworkKind::Routed));
+        let special = subnets.flat_map(|subnet| subnet.excluded_by_rule(NetworkKind::Routed));
         without(self.outside_ranges.clone(), &merge(special.collect()))
     }
 
@@ -198,16 +205,17 @@ impl Plan {
 
     /// Checks the planned subnet and pod interfaces for conflicts, both with each other and with
     /// Berth's current state. Keeps only the interfaces that still need to be imported.
-    pub(super) fn check(&mut self, known: &Known) {
+    pub(super) fn check(&mut self, known: &BerthState) {
         let mut excluded = self.find_vswitch(known);
         excluded.extend(&self.exclusions);
         excluded.extend(
             self.subnets
                 .iter()
-                .flat_map(|one| one.excluded_by_rule(NetworkKind::Routed)),
+                .flat_map(|subnet| subnet.excluded_by_rule(NetworkKind::Routed)),
         );
         let mut users: BTreeMap<(String, IpAddr), String> = BTreeMap::new();
-        self.attachments.sort_by_key(|one| one.is_terminating);
+        self.attachments
+            .sort_by_key(|attachment| attachment.is_terminating);
         for attachment in std::mem::take(&mut self.attachments) {
             let is_reused = |at: &IpAddr| {
                 users.contains_key(&(attachment.space.clone(), *at))
@@ -224,7 +232,7 @@ impl Plan {
                         "{other} and {} both have this address: delete one of them",
                         attachment.name()
                     );
-                    self.note(Kind::Duplicate, Some(*address), message);
+                    self.add_finding(Kind::Duplicate, Some(*address), message);
                     is_alone = false;
                 }
             }
@@ -239,7 +247,7 @@ impl Plan {
     /// Looks for an existing vSwitch with the same CIDRs as the plan. If there is one, the plan
     /// uses it, and its excluded ranges are returned. Records a conflict if an existing vSwitch is
     /// incompatible with the plan.
-    fn find_vswitch(&mut self, known: &Known) -> Vec<AddressRange> {
+    fn find_vswitch(&mut self, known: &BerthState) -> Vec<AddressRange> {
         let mut rows = known.vswitches.iter();
         let Some(row) = rows.find(|row| overlap(&subnets_of(row), &self.subnets)) else {
             if known.vswitches.iter().any(|row| row.name == self.vswitch) {
@@ -248,16 +256,20 @@ impl Plan {
             }
             return Vec::new();
         };
-        let (ours, theirs) = (cidrs(&self.subnets), cidrs(&subnets_of(row)));
-        if ours != theirs {
-            let (ours, theirs, name) = (ours.join(" and "), theirs.join(" and "), &row.name);
-            self.refuse(format!("{ours} overlaps vSwitch {name}, which has {theirs}: change that vSwitch to the same CIDRs, or delete it"));
+        let (planned_cidrs, existing_cidrs) = (cidrs(&self.subnets), cidrs(&subnets_of(row)));
+        if planned_cidrs != existing_cidrs {
+            let (planned_cidrs, existing_cidrs, name) = (
+                planned_cidrs.join(" and "),
+                existing_cidrs.join(" and "),
+                &row.name,
+            );
+            self.refuse(format!("{planned_cidrs} overlaps vSwitch {name}, which has {existing_cidrs}: change that vSwitch to the same CIDRs, or delete it"));
             return Vec::new();
         }
         self.vswitch.clone_from(&row.name);
         let wanted = std::mem::replace(&mut self.subnets, subnets_of(row));
-        let differs = |(wanted, its): (&Subnet, &Subnet)| {
-            wanted.gateway.filter(|at| its.gateway != Some(*at))
+        let differs = |(wanted, existing): (&Subnet, &Subnet)| {
+            wanted.gateway.filter(|at| existing.gateway != Some(*at))
         };
         if let Some(gateway) = wanted.iter().zip(&self.subnets).find_map(differs) {
             let (name, flag) = (
@@ -283,7 +295,7 @@ impl Plan {
     fn needs_adoption(
         &mut self,
         attachment: &Attachment,
-        known: &Known,
+        known: &BerthState,
         excluded: &[AddressRange],
     ) -> bool {
         let addresses = &attachment.addresses;
@@ -293,7 +305,11 @@ impl Plan {
         }
         let name = attachment.name();
         let is_excluded = |at: &IpAddr| excluded.iter().any(|range| range.contains(*at));
-        let is_gateway = |at: &&IpAddr| self.subnets.iter().any(|one| one.gateway == Some(**at));
+        let is_gateway = |at: &&IpAddr| {
+            self.subnets
+                .iter()
+                .any(|subnet| subnet.gateway == Some(**at))
+        };
         let is_complete = addresses
             .iter()
             .map(|at| Family::of(*at))
@@ -335,11 +351,11 @@ impl Plan {
                 let message = format!(
                     "{name} has this address, which its definition now excludes. The import adopts it, so no action is needed"
                 );
-                self.note(Kind::Excluded, Some(*address), message);
+                self.add_finding(Kind::Excluded, Some(*address), message);
             }
             return true;
         };
-        self.note(kind, Some(address), message);
+        self.add_finding(kind, Some(address), message);
         false
     }
 }
@@ -353,7 +369,11 @@ impl Takeover {
                 .iter()
                 .map(ToString::to_string)
                 .collect(),
-            to_adopt: plan.attachments.iter().map(|one| one.addresses.len()).sum(),
+            to_adopt: plan
+                .attachments
+                .iter()
+                .map(|attachment| attachment.addresses.len())
+                .sum(),
             adopted: plan.adopted,
             vswitch: plan.vswitch,
             networks: plan.networks,
@@ -364,7 +384,7 @@ impl Takeover {
 
     /// Builds the report of a dry run. `is_alone` is true if no Berth server was reachable, so that
     /// only Kubernetes was checked.
-    pub(super) fn of_audit(plans: Vec<Plan>, findings: Vec<Finding>, is_alone: bool) -> Self {
+    pub(super) fn from_dry_run(plans: Vec<Plan>, findings: Vec<Finding>, is_alone: bool) -> Self {
         let mut report = Self {
             dry_run: true,
             findings,

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use super::Options;
 use super::ledger::Ledger;
-use super::plan::{Attachment, Known, Plan, subnets_of};
+use super::plan::{Attachment, BerthState, Plan, subnets_of};
 use crate::kubernetes_objects::{self, Interface, Pod};
 use crate::report::takeover::{Finding, Kind, Takeover};
 use berthctl_common::error::Error;
@@ -76,7 +76,7 @@ impl Pods {
             reason: "berthctl import pods",
         };
         if self.options.dry_run {
-            return self.audit(ledger.read_if_there().await?);
+            return self.audit(ledger.read_if_reachable().await?);
         }
         let mut round = 0;
         loop {
@@ -98,14 +98,14 @@ impl Pods {
         }
     }
 
-    pub(super) fn audit(&self, known: Option<Known>) -> Result<Box<dyn Document>, Error> {
+    pub(super) fn audit(&self, known: Option<BerthState>) -> Result<Box<dyn Document>, Error> {
         let is_alone = known.is_none();
         let (plans, findings) = self.plans(&known.unwrap_or_default())?;
-        Ok(Box::new(Takeover::of_audit(plans, findings, is_alone)))
+        Ok(Box::new(Takeover::from_dry_run(plans, findings, is_alone)))
     }
 
     /// Returns an import plan for each subnet, and the problems that do not belong to any subnet.
-    fn plans(&self, known: &Known) -> Result<(Vec<Plan>, Vec<Finding>), Error> {
+    fn plans(&self, known: &BerthState) -> Result<(Vec<Plan>, Vec<Finding>), Error> {
         let mut plans = self.subnets(known)?;
         let mut findings = Vec::new();
         let mut note = |kind, message| {
@@ -128,7 +128,9 @@ impl Pods {
                     );
                 }
                 Ok(interfaces) => {
-                    let meant = interfaces.iter().filter(|one| self.is_meant(one));
+                    let meant = interfaces
+                        .iter()
+                        .filter(|interface| self.is_selected(interface));
                     meant.for_each(|interface| attach(&mut plans, &pod, interface));
                 }
             }
@@ -137,14 +139,14 @@ impl Pods {
         Ok((plans, findings))
     }
 
-    fn is_meant(&self, interface: &Interface) -> bool {
+    fn is_selected(&self, interface: &Interface) -> bool {
         let name = interface.network.rsplit('/').next().unwrap_or_default();
         self.network
             .as_ref()
             .is_none_or(|meant| *meant == interface.network || meant == name)
     }
 
-    fn subnets(&self, known: &Known) -> Result<Vec<Plan>, Error> {
+    fn subnets(&self, known: &BerthState) -> Result<Vec<Plan>, Error> {
         let networks = Vec::from_iter(self.network.clone());
         let plan = |vswitch: &String, subnets| Plan {
             vswitch: vswitch.clone(),
@@ -193,7 +195,7 @@ impl Pods {
                     "correct --gateway or --cidr",
                 )
             };
-            let subnet = subnets.iter_mut().find(|one| one.contains(*gateway));
+            let subnet = subnets.iter_mut().find(|subnet| subnet.contains(*gateway));
             subnet.ok_or_else(outside)?.gateway = Some(*gateway);
         }
         Ok(subnets)

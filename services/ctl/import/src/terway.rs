@@ -99,7 +99,7 @@ impl Terway {
             .survey
             .nodes
             .iter()
-            .all(|one| nodes.contains(one) || survey::is_ignored(one));
+            .all(|node| nodes.contains(node) || survey::is_ignored(node));
         for node in &nodes {
             let state = import.node(node).await?;
             is_last &= state == State::Imported || self.dry_run;
@@ -107,7 +107,7 @@ impl Terway {
                 break; // the next node would end the same way
             }
         }
-        import.detached(is_last).await?;
+        import.import_detached(is_last).await?;
         import.report.conclude(is_last);
         Ok(Box::new(import.report))
     }
@@ -115,12 +115,13 @@ impl Terway {
 
 impl Import<'_> {
     async fn node(&mut self, node: &Value) -> Result<State, Error> {
-        let mut plan = Plan::of_node(&self.survey, node);
-        let mut answer = self.ask(&plan, true).await?;
+        let mut plan = Plan::for_node(&self.survey, node);
+        let mut answer = self.send_request(&plan, true).await?;
         if answer.was_registered && answer.enis == 0 && !answer.terway_runs {
             // The node has already been imported, so drop the conflicts. They only concerned the
             // adoption of its pods.
-            plan.findings.retain(|one| one.kind != Kind::Conflict);
+            plan.findings
+                .retain(|finding| finding.kind != Kind::Conflict);
         }
         if !self.options.dry_run {
             self.require_stop(&plan, &mut answer);
@@ -167,7 +168,7 @@ impl Import<'_> {
     ) -> Result<(State, ImportEnisResponse), Error> {
         let pool = plan.pool.as_ref().filter(|_| !is_registered);
         self.hand_over.create_objects(plan, pool).await?;
-        let answer = self.ask(plan, true).await?;
+        let answer = self.send_request(plan, true).await?;
         if !answer.conflicts.is_empty() {
             return Ok((State::Blocked, answer));
         }
@@ -175,7 +176,9 @@ impl Import<'_> {
         let wait = hand_over::Wait::new();
         loop {
             self.survey.refresh(&self.hand_over.kubectl, name(node))?;
-            if !self.survey.has_daemon(&plan.name) && !self.ask(plan, true).await?.terway_runs {
+            if !self.survey.has_daemon(&plan.name)
+                && !self.send_request(plan, true).await?.terway_runs
+            {
                 break;
             }
             let next = "make its DaemonSet avoid nodes with the label k8s.aliyun.com/ignore-by-terway=true, and import again";
@@ -187,7 +190,7 @@ impl Import<'_> {
         }
         self.hand_over.release_node(&self.survey, &plan.name)?;
         // Build the plan again, because pods may have started or ended before Terway stopped.
-        let answer = self.commit(&Plan::of_node(&self.survey, node)).await?;
+        let answer = self.commit(&Plan::for_node(&self.survey, node)).await?;
         Ok((
             if answer.applied {
                 State::Imported
@@ -203,15 +206,15 @@ impl Import<'_> {
     ///
     /// This happens only after the last node has been imported. Before that, such a pod could
     /// restart on a node that Terway still manages.
-    async fn detached(&mut self, is_last: bool) -> Result<(), Error> {
-        let mut plan = Plan::of_detached(&self.survey);
+    async fn import_detached(&mut self, is_last: bool) -> Result<(), Error> {
+        let mut plan = Plan::for_detached(&self.survey);
         if plan.pod_enis.is_empty() || !is_last {
             return Ok(());
         }
         for node in self.samples.values() {
-            plan.assume(node);
+            plan.assume_imported(node);
         }
-        let mut answer = self.ask(&plan, true).await?;
+        let mut answer = self.send_request(&plan, true).await?;
         if !self.options.dry_run && !plan.is_blocked(&answer) {
             self.hand_over.create_objects(&plan, None).await?;
             answer = self.commit(&plan).await?;
@@ -226,16 +229,18 @@ impl Import<'_> {
     }
 
     async fn commit(&self, plan: &Plan) -> Result<ImportEnisResponse, Error> {
-        let answer = self.ask(plan, !plan.pod_eni_conflicts.is_empty()).await?;
+        let answer = self
+            .send_request(plan, !plan.pod_eni_conflicts.is_empty())
+            .await?;
         if answer.applied {
-            self.hand_over.forget_pod_enis(&plan.pod_enis)?;
+            self.hand_over.delete_pod_eni_objects(&plan.pod_enis)?;
         }
         Ok(answer)
     }
 
     /// Sends the plan's import request to the server. If the server refuses it, the error is
     /// returned as a conflict in the response.
-    async fn ask(&self, plan: &Plan, dry_run: bool) -> Result<ImportEnisResponse, Error> {
+    async fn send_request(&self, plan: &Plan, dry_run: bool) -> Result<ImportEnisResponse, Error> {
         let request = ImportEnisRequest {
             dry_run,
             cluster: self.options.cluster.clone(),
@@ -244,12 +249,12 @@ impl Import<'_> {
         let mut answer = match self
             .hand_over
             .session
-            .patient_client()
+            .client_with_long_timeout()
             .import_enis(request)
             .await
         {
             Err(error @ CallError::Refused(_)) => ImportEnisResponse {
-                conflicts: vec![Error::from(error).sentence()],
+                conflicts: vec![Error::from(error).to_full_message()],
                 ..Default::default()
             },
             answer => answer?,

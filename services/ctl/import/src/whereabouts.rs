@@ -18,7 +18,7 @@ use clap::Args;
 
 use super::Options;
 use super::ledger::Ledger;
-use super::plan::{Known, Plan};
+use super::plan::{BerthState, Plan};
 use crate::kubernetes_objects::{self, Pod};
 use crate::report::takeover::{Finding, Kind, Takeover};
 use berthctl_common::error::Error;
@@ -86,7 +86,7 @@ impl Whereabouts {
             reason: "berthctl import whereabouts",
         };
         if self.options.dry_run {
-            return self.audit(ledger.read_if_there().await?);
+            return self.audit(ledger.read_if_reachable().await?);
         }
         let kubectl = Kubectl::new(None);
         let known = ledger.read().await?;
@@ -111,7 +111,7 @@ impl Whereabouts {
             freeze::freeze(&kubectl, &ready).await?;
             let next = "Whereabouts' pools are frozen, so new pods on these networks cannot start: run the import again";
             let finished = self.finish(&ledger, &ready, &mut report).await;
-            finished.map_err(|error| Error::with_remedy(error.sentence(), next))?;
+            finished.map_err(|error| Error::with_remedy(error.to_full_message(), next))?;
         }
         Ok(Box::new(report))
     }
@@ -166,7 +166,7 @@ impl Whereabouts {
         let mut waiting = group
             .definitions
             .iter()
-            .filter(|one| !one.is_switched)
+            .filter(|definition| !definition.is_switched)
             .peekable();
         if plan.is_blocked() {
             let (vswitch, policy) = (&plan.vswitch, freeze::policy_name(plan));
@@ -176,22 +176,22 @@ impl Whereabouts {
             return Ok("frozen");
         }
         if waiting.peek().is_some() && !self.switch {
-            for one in waiting {
-                let (name, ipam) = (&one.name, one.ipam_for_berth(&plan.vswitch));
+            for definition in waiting {
+                let (name, ipam) = (&definition.name, definition.ipam_for_berth(&plan.vswitch));
                 next.push(format!("New pods on network {name} cannot start yet. Import again with --switch, or set in its NetworkAttachmentDefinition \"ipam\": {ipam}"));
             }
             return Ok("frozen");
         }
-        waiting.try_for_each(|one| one.switch(kubectl, &plan.vswitch))?;
+        waiting.try_for_each(|definition| definition.switch(kubectl, &plan.vswitch))?;
         Ok("switched")
     }
 
-    pub(super) fn audit(&self, known: Option<Known>) -> Result<Box<dyn Document>, Error> {
+    pub(super) fn audit(&self, known: Option<BerthState>) -> Result<Box<dyn Document>, Error> {
         let is_alone = known.is_none();
         let survey = Survey::read(&Kubectl::new(None))?;
         let (plans, findings) = survey.plans(&self.networks, &known.unwrap_or_default())?;
         let plans = plans.into_iter().map(|(_, plan)| plan).collect();
-        Ok(Box::new(Takeover::of_audit(plans, findings, is_alone)))
+        Ok(Box::new(Takeover::from_dry_run(plans, findings, is_alone)))
     }
 }
 
@@ -208,13 +208,13 @@ impl Survey {
         })
     }
 
-    fn plans(self, networks: &[String], known: &Known) -> Result<Plans, Error> {
-        let groups = group::of(&self.definitions, networks, &self.records)?;
+    fn plans(self, networks: &[String], known: &BerthState) -> Result<Plans, Error> {
+        let groups = group::select(&self.definitions, networks, &self.records)?;
         let mut findings = self.findings;
         let is_defined = |pool: &&records::Pool| {
             self.definitions
                 .iter()
-                .any(|one| one.overlaps(&[pool.subnet]))
+                .any(|definition| definition.overlaps(&[pool.subnet]))
         };
         for pool in self
             .records
@@ -239,7 +239,7 @@ impl Survey {
                 next,
             ));
         }
-        let pods = audit::Pods::of(&self.pods);
+        let pods = audit::Pods::new(&self.pods);
         let mut plans: Vec<(Group, Plan)> = Vec::new();
         for group in groups {
             let is_taken = |name: &str| {

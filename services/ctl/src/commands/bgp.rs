@@ -55,7 +55,7 @@ impl Command {
                     with_sessions: false,
                 };
                 let all = client.list_bgp_peers(request).await?;
-                Ok(Box::new(List::of(all.peers, all.revision)))
+                Ok(Box::new(List::new(all.peers, all.revision)))
             }
             Self::Sessions => sessions(session).await,
             Self::Delete { name, change } => {
@@ -76,7 +76,7 @@ async fn sessions(session: &Session) -> Result<Box<dyn Document>, Error> {
         with_sessions: true,
     };
     let all = session.client().list_bgp_peers(request).await?;
-    let mut list = List::of(all.sessions, all.revision);
+    let mut list = List::new(all.sessions, all.revision);
     if !all.peers.is_empty() {
         list.none = Some(
             "no BGP sessions, because no peer selects a node; compare `berthctl bgp list` with `berthctl node list`",

@@ -47,11 +47,11 @@ pub struct Capacity {
     max_pods: Option<u32>,
 }
 
-/// Returns `served`, the server's response. If no server was reachable, calls `here` instead, which
+/// Returns `served`, the server's response. If no server was reachable, calls `compute_locally` instead, which
 /// computes the response locally from the built-in catalogue of instance types.
-pub fn or_here<T, E: ToString>(
+pub fn or_compute_locally<T, E: ToString>(
     served: Result<T, berth_client::Error>,
-    here: impl FnOnce() -> Result<T, E>,
+    compute_locally: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, berth_client::Error> {
     let refused = |why: E| v1::Refusal {
         code: v1::RefusalCode::Invalid.into(),
@@ -60,7 +60,7 @@ pub fn or_here<T, E: ToString>(
     };
     match served {
         Err(berth_client::Error::Unreachable { .. }) => {
-            here().map_err(|why| berth_client::Error::Refused(Box::new(refused(why))))
+            compute_locally().map_err(|why| berth_client::Error::Refused(Box::new(refused(why))))
         }
         served => served,
     }
@@ -109,8 +109,8 @@ impl Capacity {
             max_pods: self.max_pods,
         };
         let served = session.client().capacity(request.clone()).await;
-        let response = or_here(served, || {
-            berth_planning::capacity(&request, &berth_planning::in_catalogue)
+        let response = or_compute_locally(served, || {
+            berth_planning::capacity(&request, &berth_planning::catalogue_limits)
         })?;
         Ok(Box::new(response))
     }

@@ -100,11 +100,11 @@ impl Check {
         if self.repair {
             return repair::repair(session, &self.change, self.dry_run).await;
         }
-        let replicas = Replicas::of(session, self.only_given).await?;
+        let replicas = Replicas::discover(session, self.only_given).await?;
         if self.watch {
             return watch::watch(session, &replicas, self.every, self.looks).await;
         }
-        let mut report = observe::look_when_reported(session, &replicas).await?;
+        let mut report = observe::check_after_reports(session, &replicas).await?;
         if self.history {
             report.add(history::verify(session, &replicas.endpoints).await?);
         }
@@ -115,7 +115,7 @@ impl Check {
 impl Replicas {
     /// Determines which servers to check: all members of the cluster, or only the endpoints given
     /// by the user if `only_given` is true.
-    pub async fn of(session: &Session, only_given: bool) -> Result<Self, Error> {
+    pub async fn discover(session: &Session, only_given: bool) -> Result<Self, Error> {
         let given = || Replicas {
             endpoints: session.endpoints().to_vec(),
             unknown: Vec::new(),
@@ -125,7 +125,7 @@ impl Replicas {
         }
         let status = session.client().cluster_status(Default::default()).await?;
         let mut members = status.members;
-        fill_in(session, &mut members).await?;
+        fill_in_endpoints(session, &mut members).await?;
         let (known, unknown): (Vec<_>, Vec<_>) = members
             .into_iter()
             .partition(|member| !member.client_endpoint.is_empty());
@@ -145,7 +145,7 @@ impl Replicas {
 
 /// Fills in missing client endpoints in `members` by asking every reachable server. The list came
 /// from a single server, which may be lagging and may not know the other members' endpoints yet.
-async fn fill_in(session: &Session, members: &mut [v1::Member]) -> Result<(), Error> {
+async fn fill_in_endpoints(session: &Session, members: &mut [v1::Member]) -> Result<(), Error> {
     if members
         .iter()
         .all(|member| !member.client_endpoint.is_empty())

@@ -82,15 +82,15 @@ impl Completion {
 
 /// If the shell started this process to get completions, prints them and exits. Otherwise does
 /// nothing.
-pub fn answer_shell() {
-    CompleteEnv::with_factory(|| with_names(commands::command(), ""))
+pub fn complete_if_requested() {
+    CompleteEnv::with_factory(|| with_name_completers(commands::command(), ""))
         .var(VARIABLE)
         .complete();
 }
 
 /// Recursively adds a completer to each argument that names an object. For example, both the
 /// `--node` option and the NAME argument of the `node` subcommands complete to node names.
-fn with_names(command: Command, parent: &str) -> Command {
+fn with_name_completers(command: Command, parent: &str) -> Command {
     let own = command.get_name().to_owned();
     let command = command.mut_args(|argument| {
         let word = argument.get_long().unwrap_or(argument.get_id().as_str());
@@ -109,7 +109,7 @@ fn with_names(command: Command, parent: &str) -> Command {
             None => argument,
         }
     });
-    command.mut_subcommands(|verb| with_names(verb, &own))
+    command.mut_subcommands(|verb| with_name_completers(verb, &own))
 }
 
 /// Returns the names that start with `typed`, among the objects of the kind `noun`. If the cluster

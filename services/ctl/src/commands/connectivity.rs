@@ -85,7 +85,7 @@ impl Connectivity {
             // that is still running. Return without the cleanup, which would delete it.
             Err(error) if workload.namespace == networks::NAMESPACE => {
                 return Err(Error::with_remedy(
-                    error.sentence(),
+                    error.to_full_message(),
                     "if the namespace exists and no other test runs, run `kubectl delete namespace berth-connectivity`",
                 ));
             }
@@ -120,7 +120,7 @@ impl Connectivity {
             let run = |group| scope.spawn(move || workload.probe(group, timeout));
             let running: Vec<_> = by_pod.into_iter().map(run).collect();
             let mut running = running.into_iter();
-            running.try_for_each(|one| one.join().unwrap_or_else(|_| Err(unfinished())))
+            running.try_for_each(|handle| handle.join().unwrap_or_else(|_| Err(unfinished())))
         })?;
         Ok(Report::new(nodes, paths))
     }
@@ -155,7 +155,7 @@ fn clean_up(workload: &Workload) {
         deleted = deleted.or_else(|_| workload.delete_namespace());
     }
     if let Err(error) = deleted {
-        let (reason, namespace) = (error.sentence(), &workload.namespace);
+        let (reason, namespace) = (error.to_full_message(), &workload.namespace);
         note(&format!(
             "berthctl: {reason}; if the namespace exists, run: kubectl delete namespace {namespace}"
         ));

@@ -71,7 +71,7 @@ fn sign_in(token: &str, client: Client) -> SignIn {
     // constant time.
     let expected = blake3::hash(format!("Bearer {token}").as_bytes());
     Arc::new(move |request| match request.headers.get(AUTHORIZATION) {
-        Some(said) if blake3::hash(said.as_bytes()) == expected => Ok(user(&client)),
+        Some(header) if blake3::hash(header.as_bytes()) == expected => Ok(user(&client)),
         _ => Err(Status::unauthenticated(
             "you are not signed in, or `berthctl console` was restarted; open the whole address that it printed, including #token=",
         )),

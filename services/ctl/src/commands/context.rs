@@ -68,7 +68,9 @@ impl Command {
             {
                 saved.time_zone.clone_from(&connection.time_zone);
             }
-            Self::Set { name } => all.contexts.extend([(name.clone(), checked(connection)?)]),
+            Self::Set { name } => all
+                .contexts
+                .extend([(name.clone(), to_checked_context(connection)?)]),
             Self::Use { name } => all.current = Some(all.named(name).map(|_| name.clone())?),
             Self::Delete { name } => {
                 all.named(name)?;
@@ -90,7 +92,7 @@ impl Command {
             name,
             context,
         };
-        Ok(Box::new(List::of(
+        Ok(Box::new(List::new(
             all.contexts.into_iter().map(named).collect(),
             0,
         )))
@@ -130,27 +132,27 @@ pub fn apply(matches: &ArgMatches, connection: &mut Connection) -> Result<(), Er
 /// the same precedence as for the connection settings. This runs before clap parses the arguments,
 /// because parsing times requires the zone.
 pub fn time_zone() -> Source {
-    if let Some(zone) = typed("--time-zone").or_else(|| typed("--timezone")) {
+    if let Some(zone) = raw_option_value("--time-zone").or_else(|| raw_option_value("--timezone")) {
         return Source::Flag(zone);
     }
     let is_set = |variable| std::env::var_os(variable).is_some();
     let ignores_current = is_set("TZ")
         || is_set("BERTH_ENDPOINTS")
-        || typed("--endpoint").is_some()
-        || typed("--endpoints").is_some()
+        || raw_option_value("--endpoint").is_some()
+        || raw_option_value("--endpoints").is_some()
         || plugin::is_plugin();
     let saved = || {
         // Ignore an unreadable file or an unknown context name here. `apply` reports those errors
         // later.
         let mut all = Contexts::read().ok()?;
-        let name = typed("--context").or(all.current.filter(|_| !ignores_current))?;
+        let name = raw_option_value("--context").or(all.current.filter(|_| !ignores_current))?;
         all.contexts.remove(&name)?.time_zone
     };
     saved().map_or(Source::Environment, Source::Context)
 }
 
 /// Returns the last value given for `option` on the raw command line, without using clap.
-fn typed(option: &str) -> Option<String> {
+fn raw_option_value(option: &str) -> Option<String> {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let mut words = words.take_while(|word| word != "--");
     let mut found = None;
@@ -166,12 +168,15 @@ fn typed(option: &str) -> Option<String> {
 
 fn sets_only_zone(connection: &Connection) -> bool {
     let others = ["--endpoint", "--endpoints", "--tls-ca", "--tls-cert"];
-    connection.time_zone.is_some() && others.into_iter().all(|option| typed(option).is_none())
+    connection.time_zone.is_some()
+        && others
+            .into_iter()
+            .all(|option| raw_option_value(option).is_none())
 }
 
 /// Converts the connection options to a context for saving. Fails if the endpoints or certificate
 /// files are invalid, since no command could use such a context.
-fn checked(connection: &Connection) -> Result<Context, Error> {
+fn to_checked_context(connection: &Connection) -> Result<Context, Error> {
     Session::open(connection, Format::Table)?;
     let here = std::env::current_dir().map_err(Error::CurrentDirectory)?;
     Ok(connection.to_context().under(here))

@@ -102,7 +102,7 @@ impl Acknowledge {
         };
         Ok(Box::new(
             session
-                .patient_client()
+                .client_with_long_timeout()
                 .acknowledge_finding(request)
                 .await?,
         ))
@@ -120,7 +120,7 @@ async fn list(session: &Session) -> Result<Box<dyn Document>, Error> {
             ..Default::default()
         });
     }
-    let mut list = List::of(items, listed.revision);
+    let mut list = List::new(items, listed.revision);
     list.left_out = listed.left_out;
     if !listed.has_severities {
         list.left_out.push(OLD_SERVERS.to_owned());

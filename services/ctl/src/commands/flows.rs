@@ -83,7 +83,7 @@ impl Flows {
         let until = self.until;
         let request = self.into_request()?;
         let answer = match session
-            .patient_client()
+            .client_with_long_timeout()
             .list_flows(request.clone())
             .await
             .map_err(Error::from)
@@ -137,7 +137,7 @@ impl Flows {
             since: self.since,
             until: self.until,
         };
-        if let Some(reversal) = period.reversal() {
+        if let Some(reversal) = period.reversed_error() {
             return Err(Error::Period(reversal));
         }
         place_subject(self.subject, &mut self.pod, &mut self.ip)?;

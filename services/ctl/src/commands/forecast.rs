@@ -43,7 +43,7 @@ impl Forecast {
     /// Fetches the forecasts, and repeats the request until the server has finished indexing its
     /// history.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let zone = zone::here().map_err(|why| {
+        let zone = zone::selected_zone().map_err(|why| {
             Error::with_remedy(why, "also check that the zone is spelled correctly")
         })?;
         let in_full = self.vswitch.is_some();
@@ -66,7 +66,7 @@ impl Forecast {
         }
         Ok(Box::new(List {
             in_full,
-            ..List::of(answer.forecasts, answer.revision)
+            ..List::new(answer.forecasts, answer.revision)
         }))
     }
 }

@@ -22,7 +22,7 @@ use berthctl_common::output::{Document, Format};
 use berthctl_common::session::{PAGE_SIZE, Session};
 use berthctl_common::time::{self, Moment};
 use pages::Pages;
-use standing::Standing;
+use standing::InitialHolders;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -98,7 +98,7 @@ impl History {
         let mut events = pages.newest(if self.all { 1 } else { self.limit }).await?;
         // If the result is empty, add hints that explain why. With `--follow`, skip the hints if
         // the start time is in the future, because an empty result is expected then.
-        if !self.follow || pages.period.mistake().is_none() {
+        if !self.follow || pages.period.validation_error().is_none() {
             hints::add(&pages, &mut events).await;
         }
         let mut limit = self.limit as usize;
@@ -114,7 +114,7 @@ impl History {
             events.since_wall_ms = kept_since_wall_ms;
             limit = usize::MAX;
         }
-        Standing::before(&pages, &events)
+        InitialHolders::before(&pages, &events)
             .add_up_to(limit, &mut events)
             .await?;
         if self.follow {
@@ -179,8 +179,8 @@ impl History {
         };
         // Ignore errors, because this is only a hint and older servers do not support the call.
         let answer = session.client().list_refused_pods(request).await;
-        for one in answer.unwrap_or_default().pods {
-            let (node, reason, count) = (one.node, one.reason, one.count);
+        for refused in answer.unwrap_or_default().pods {
+            let (node, reason, count) = (refused.node, refused.reason, refused.count);
             note(&format!(
                 "berthctl: {pod} was refused an address on {node} ({reason}, count {count}); see `berthctl refusals --pod {pod}`"
             ));

@@ -58,7 +58,7 @@ impl Holdings {
             since: self.at.or(self.since),
             until: self.at.or(self.until),
         };
-        if let Some(reversal) = period.reversal() {
+        if let Some(reversal) = period.reversed_error() {
             return Err(Error::Period(reversal));
         }
         let request = self.into_request(period)?;
@@ -73,7 +73,7 @@ impl Holdings {
         };
         let mut pages = session.client().pages(request.clone());
         let mut unfiltered = 0;
-        while !pages.is_read() {
+        while !pages.is_finished() {
             if answer.items.len() > SORTED_MAX && !listing.needs_all(session.format()) {
                 return Ok(Box::new(stream(session, pages, answer).await?));
             }
@@ -90,7 +90,7 @@ impl Holdings {
                 format!("no holding matches {period}; omit the period to search the whole history")
             }));
             let gaps = answer.left_out();
-            let hints = pages::hints(session, question(request)).await;
+            let hints = pages::hints(session, hints_request(request)).await;
             answer
                 .hints
                 .extend(hints.into_iter().filter(|hint| !gaps.contains(hint)));
@@ -136,16 +136,16 @@ async fn read(
         items: page.holdings,
         ..Default::default()
     };
-    let verdicts = session.listing().verdicts(&found)?;
-    let judged = found.items.into_iter().zip(&verdicts);
+    let matches = session.listing().filter_results(&found)?;
+    let judged = found.items.into_iter().zip(&matches);
     answer
         .items
-        .extend(judged.filter_map(|(one, passes)| passes.then_some(one)));
+        .extend(judged.filter_map(|(entry, passes)| passes.then_some(entry)));
     answer.kept_since =
         (page.kept_since_wall_ms > 0).then(|| Moment(page.kept_since_wall_ms).rfc3339());
     answer.gaps = page.gaps;
     answer.revision = page.revision;
-    Ok(verdicts.len())
+    Ok(matches.len())
 }
 
 async fn stream(
@@ -159,7 +159,7 @@ async fn stream(
     let mut writer = Writer::new(session.listing().clone(), session.format());
     while writer.print("items", &answer)? {
         answer.items.clear();
-        if pages.is_read() {
+        if pages.is_finished() {
             return writer.finish(&answer);
         }
         read(session, &mut pages, &mut answer)
@@ -170,7 +170,7 @@ async fn stream(
 }
 
 /// Builds the request that asks the server for hints on why `request` returned no results.
-pub fn question(request: v1::ListHoldingsRequest) -> v1::ListHintsRequest {
+pub fn hints_request(request: v1::ListHoldingsRequest) -> v1::ListHintsRequest {
     v1::ListHintsRequest {
         address: request.address,
         cluster: request.cluster,

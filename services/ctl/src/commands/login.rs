@@ -76,12 +76,12 @@ impl Login {
             Err(error) => {
                 berth_conventions::output::note(&format!(
                     "{}; waiting for someone with permission to run: kubectl certificate approve {name}",
-                    error.sentence()
+                    error.to_full_message()
                 ));
                 APPROVED_WITHIN
             }
         };
-        let certificate = signed(&kubectl, name, patience).await?;
+        let certificate = wait_for_certificate(&kubectl, name, patience).await?;
         check_dates(&certificate)?;
         let key = key.serialize_pem();
         files.write([&authority, &certificate, &key], &namespace)?;
@@ -147,10 +147,14 @@ fn request(user: &str, key: &KeyPair, lives: Duration) -> Result<Value, Error> {
     }))
 }
 
-/// Waits up to `patience` for the operator to sign the request `name`, and returns the certificate
+/// Waits up to `timeout` for the operator to sign the request `name`, and returns the certificate
 /// in PEM form.
-async fn signed(kubectl: &Kubectl, name: &str, patience: Duration) -> Result<String, Error> {
-    let give_up = tokio::time::Instant::now() + patience;
+async fn wait_for_certificate(
+    kubectl: &Kubectl,
+    name: &str,
+    timeout: Duration,
+) -> Result<String, Error> {
+    let give_up = tokio::time::Instant::now() + timeout;
     loop {
         let request = kubectl.json(&["get", "certificatesigningrequest", name])?;
         if let Some(certificate) = request["status"]["certificate"].as_str() {
@@ -205,9 +209,9 @@ fn check_dates(certificate: &str) -> Result<(), Error> {
     Ok(())
 }
 
-fn lifetime(said: &str) -> Result<Duration, String> {
-    match time::parse_distance(said)? {
-        lives if (SHORTEST..=LONGEST).contains(&lives) => Ok(lives),
+fn lifetime(text: &str) -> Result<Duration, String> {
+    match time::parse_distance(text)? {
+        duration if (SHORTEST..=LONGEST).contains(&duration) => Ok(duration),
         _ => Err("the certificate's lifetime must be between 10min and 30d".into()),
     }
 }

@@ -76,7 +76,7 @@ impl Command {
             Self::Set(command) => command.run(session).await,
             Self::List(Freshness { stale }) => {
                 let all = client.list_quotas(v1::ListQuotasRequest { stale }).await?;
-                Ok(Box::new(List::of(all.quotas, all.revision)))
+                Ok(Box::new(List::new(all.quotas, all.revision)))
             }
             Self::Delete { namespace, change } => {
                 let (change, name) = (Some(change.to_wire()), namespace.clone());

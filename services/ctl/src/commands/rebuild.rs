@@ -98,7 +98,7 @@ impl Options {
 
     /// Asks the user to confirm `question`, unless `--yes` was given. Returns an error if the user
     /// declines.
-    fn agree(&self, question: &str) -> Result<(), Error> {
+    fn confirm(&self, question: &str) -> Result<(), Error> {
         match self.yes || ask(question)? {
             true => Ok(()),
             false => Err(Error::with_remedy(
@@ -113,7 +113,7 @@ impl Options {
     ///
     /// The servers' data can only be read while they are stopped, which causes an outage. So we
     /// must ask even for `--plan`.
-    fn agree_to_stop_working_servers(&self) -> Result<(), Error> {
+    fn confirm_stopping_servers(&self) -> Result<(), Error> {
         let question = "The servers are working. Stop them, so that their data can be read and a \
                         recovery planned? Pods with static addresses cannot start meanwhile.";
         if self.yes || ask(question)? {
@@ -126,9 +126,9 @@ impl Options {
     }
 
     /// Prints `plan`, and asks the user to confirm it.
-    fn agree_to(&self, plan: &Plan) -> Result<(), Error> {
+    fn confirm_plan(&self, plan: &Plan) -> Result<(), Error> {
         note(&format!("{}\n", plan.text()));
-        self.agree("Run this plan?")
+        self.confirm("Run this plan?")
     }
 
     /// Runs the first half of a rebuild. Stops the servers, sets their volumes aside, and writes
@@ -182,7 +182,7 @@ impl Options {
             Error::with_remedy(
                 format!(
                     "the servers are running again, but berthctl cannot query them: {}",
-                    error.sentence()
+                    error.to_full_message()
                 ),
                 "continue with `kubectl berth login` and `kubectl berth recover status`",
             )
@@ -222,7 +222,7 @@ pub(super) fn ask(question: &str) -> Result<bool, Error> {
 }
 
 /// The result of checking once whether a step that takes time has finished.
-enum Look<T> {
+enum StepStatus<T> {
     Done(T),
     /// The step has not finished. Contains a description of what it is waiting for.
     Waiting(String),
@@ -230,13 +230,13 @@ enum Look<T> {
 
 fn wait<T>(
     timeout: Duration,
-    mut look: impl FnMut() -> Result<Look<T>, Error>,
+    mut check: impl FnMut() -> Result<StepStatus<T>, Error>,
 ) -> Result<T, Error> {
     let began = Instant::now();
     loop {
-        match look()? {
-            Look::Done(value) => return Ok(value),
-            Look::Waiting(what) if began.elapsed() > timeout => {
+        match check()? {
+            StepStatus::Done(value) => return Ok(value),
+            StepStatus::Waiting(what) if began.elapsed() > timeout => {
                 return Err(Error::with_remedy(
                     format!(
                         "timed out after {}: {what}",
@@ -245,7 +245,7 @@ fn wait<T>(
                     format!("fix the cause or raise --step-timeout, {AGAIN}"),
                 ));
             }
-            Look::Waiting(_) => thread::sleep(POLL_EVERY),
+            StepStatus::Waiting(_) => thread::sleep(POLL_EVERY),
         }
     }
 }

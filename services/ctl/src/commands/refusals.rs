@@ -57,7 +57,7 @@ impl Refusals {
             let request = request.clone();
             async move { client.list_refused_pods(request).await }
         };
-        let replicas = Replicas::of(session, false).await?;
+        let replicas = Replicas::discover(session, false).await?;
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
         for (endpoint, answer) in session.each(&replicas.endpoints, ask).await? {
             match answer {
@@ -74,7 +74,7 @@ impl Refusals {
         let silent = failures.iter().map(|(endpoint, error)| {
             format!(
                 "the list may be incomplete: cannot ask the server {endpoint} which pods it refused an address: {}",
-                error.sentence()
+                error.to_full_message()
             )
         });
         let unknown = replicas.unknown.iter().map(|member| {
@@ -89,35 +89,38 @@ impl Refusals {
 /// Merges the servers' lists, newest first. Entries for the same pod, node and reason from
 /// different leaders are combined into one.
 fn merged(answers: Vec<v1::ListRefusedPodsResponse>, since_wall_ms: u64) -> RefusalList {
-    let dropped = answers.iter().map(|one| one.dropped_until_wall_ms).max();
+    let dropped = answers
+        .iter()
+        .map(|answer| answer.dropped_until_wall_ms)
+        .max();
     let dropped = dropped.filter(|until| *until > since_wall_ms).map(|until| {
         format!(
             "pods that were refused an address up to {} may be missing from the list: the servers keep only the newest refusals",
             view::moment(until)
         )
     });
-    let mut all: Vec<_> = answers.into_iter().flat_map(|one| one.pods).collect();
-    all.sort_by_key(|one| std::cmp::Reverse(one.last_wall_ms));
+    let mut all: Vec<_> = answers.into_iter().flat_map(|answer| answer.pods).collect();
+    all.sort_by_key(|refused| std::cmp::Reverse(refused.last_wall_ms));
     let (mut items, mut places) = (Vec::<v1::RefusedPod>::new(), BTreeMap::new());
-    for one in all {
+    for refused in all {
         let key = [
-            &one.cluster,
-            &one.namespace,
-            &one.pod,
-            &one.node,
-            &one.reason,
+            &refused.cluster,
+            &refused.namespace,
+            &refused.pod,
+            &refused.node,
+            &refused.reason,
         ]
         .map(String::clone);
         let place = *places.entry(key).or_insert(items.len());
         match items.get_mut(place) {
             Some(newest) => {
-                newest.count += one.count;
-                newest.first_wall_ms = newest.first_wall_ms.min(one.first_wall_ms);
+                newest.count += refused.count;
+                newest.first_wall_ms = newest.first_wall_ms.min(refused.first_wall_ms);
             }
-            None => items.push(one),
+            None => items.push(refused),
         }
     }
-    items.retain(|one| one.last_wall_ms >= since_wall_ms);
+    items.retain(|refused| refused.last_wall_ms >= since_wall_ms);
     RefusalList {
         items,
         left_out: Vec::from_iter(dropped),

@@ -79,7 +79,7 @@ fn end(text: &str) -> Result<Moment, String> {
 
 async fn all(session: &Session, freshness: Freshness) -> Result<List<v1::Reservation>, Error> {
     let all = vswitch::list::List { freshness }.all(session).await?;
-    Ok(List::of(
+    Ok(List::new(
         all.items
             .into_iter()
             .flat_map(|row| row.reservations)
@@ -88,10 +88,10 @@ async fn all(session: &Session, freshness: Freshness) -> Result<List<v1::Reserva
     ))
 }
 
-fn same(among: Vec<v1::Reservation>, range: &str) -> Option<v1::Reservation> {
+fn find_by_range(among: Vec<v1::Reservation>, range: &str) -> Option<v1::Reservation> {
     among
         .into_iter()
-        .find(|one| parse::ranges(&one.range).ok() == parse::ranges(range).ok())
+        .find(|reservation| parse::ranges(&reservation.range).ok() == parse::ranges(range).ok())
 }
 
 /// Builds a helpful error after the server refused to delete the reservation `range`. It handles
@@ -99,7 +99,7 @@ fn same(among: Vec<v1::Reservation>, range: &str) -> Option<v1::Reservation> {
 /// instead.
 ///
 /// Returns `None` in other cases, where the server's own error is sufficient.
-async fn not_deleted(session: &Session, range: &str) -> Option<Error> {
+async fn explain_failed_delete(session: &Session, range: &str) -> Option<Error> {
     let [asked] = parse::ranges(range).ok()?[..] else {
         return None;
     };
@@ -107,7 +107,7 @@ async fn not_deleted(session: &Session, range: &str) -> Option<Error> {
         parse::ranges(text)
             .ok()?
             .pop()
-            .filter(|one| one.overlaps(&asked))
+            .filter(|parsed| parsed.overlaps(&asked))
     };
     let freshness = Freshness { stale: false };
     let subnets = vswitch::list::List { freshness }
@@ -116,11 +116,12 @@ async fn not_deleted(session: &Session, range: &str) -> Option<Error> {
         .ok()?
         .items;
     let mut reservations = subnets.iter().flat_map(|subnet| &subnet.reservations);
-    let Some((whole, owner)) =
-        reservations.find_map(|one| Some((overlapping(&one.range)?, &one.owner)))
+    let Some((whole, owner)) = reservations
+        .find_map(|reservation| Some((overlapping(&reservation.range)?, &reservation.owner)))
     else {
-        let subnet = subnets.iter().find(|one| {
-            one.exclusions
+        let subnet = subnets.iter().find(|candidate| {
+            candidate
+                .exclusions
                 .iter()
                 .any(|text| overlapping(text).is_some())
         })?;
@@ -167,7 +168,9 @@ impl Command {
                 let row = match session.client().unreserve(request).await {
                     Ok(row) => row,
                     Err(error @ berth_client::Error::Refused(_)) => {
-                        return Err(not_deleted(session, &range).await.unwrap_or(error.into()));
+                        return Err(explain_failed_delete(session, &range)
+                            .await
+                            .unwrap_or(error.into()));
                     }
                     Err(error) => return Err(error.into()),
                 };
@@ -179,7 +182,7 @@ impl Command {
 
 impl Set {
     async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let before = same(
+        let before = find_by_range(
             all(session, Freshness { stale: false }).await?.items,
             &self.range,
         );
@@ -206,9 +209,9 @@ impl Set {
                 .or(self.lasts.map(from_now))
                 .unwrap_or(before.until_wall_ms),
         };
-        let row = session.patient_client().reserve(request).await?;
+        let row = session.client_with_long_timeout().reserve(request).await?;
         Ok(Box::new(
-            same(row.reservations, &self.range).unwrap_or_default(),
+            find_by_range(row.reservations, &self.range).unwrap_or_default(),
         ))
     }
 }

@@ -56,16 +56,20 @@ async fn overview(
     let leader = members
         .members
         .iter()
-        .find(|one| one.id == members.leader_id && !stale);
+        .find(|member| member.id == members.leader_id && !stale);
     let (nodes, allocations) = nodes(session, stale).await?;
     Ok(Overview {
         is_all_right: !stale && !subnets.is_empty() && warnings.warnings.is_empty(),
-        leader: leader.map(|one| one.name.clone()),
-        servers: members.members.iter().map(|one| one.name.clone()).collect(),
+        leader: leader.map(|member| member.name.clone()),
+        servers: members
+            .members
+            .iter()
+            .map(|member| member.name.clone())
+            .collect(),
         voters: members
             .members
             .iter()
-            .filter(|one| one.role == "voter")
+            .filter(|member| member.role == "voter")
             .count(),
         version: cluster.version.clone(),
         cluster_version: cluster.cluster_version,

@@ -40,7 +40,7 @@ impl Top {
                 answer.omitted,
                 "more rows, which use fewer addresses, are not shown; use --vswitch to list one vSwitch at a time",
             ),
-            ..List::of(answer.consumers, answer.revision)
+            ..List::new(answer.consumers, answer.revision)
         }))
     }
 }

@@ -70,9 +70,9 @@ impl FromStr for Port {
         let words = text.split(['/', ':', ' ']).filter(|word| !word.is_empty());
         let (protocol, port) = match words.collect::<Vec<_>>()[..] {
             [port] => Some((IpProtocol::Unspecified, port)),
-            [one, other] => protocol(other)
-                .zip(Some(one))
-                .or(protocol(one).zip(Some(other))),
+            [first, second] => protocol(second)
+                .zip(Some(first))
+                .or(protocol(first).zip(Some(second))),
             _ => None,
         }
         .ok_or("expected one port with an optional protocol (TCP, UDP or SCTP), such as 5432 or 53/udp")?;

@@ -32,7 +32,7 @@ pub enum Command {
 impl Version {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self.verb {
-            None => Ok(Box::new(releases::ask(session).await)),
+            None => Ok(Box::new(releases::collect(session).await)),
             Some(_) if self.client => Err(Error::with_remedy(
                 "--client cannot be combined with a subcommand",
                 "omit one of them",
@@ -48,7 +48,7 @@ impl Version {
         let mut releases = Releases::own();
         releases
             .errors
-            .extend(failure.as_ref().map(Error::sentence));
+            .extend(failure.as_ref().map(Error::to_full_message));
         Box::new(releases)
     }
 }

@@ -69,7 +69,7 @@ impl WhoHas {
         if holder.answer.callers.is_some() && (self.peer.is_some() || with_port.is_some()) {
             let source_port = with_port.map_or(0, |both| both.port());
             let mut answer = session
-                .patient_client()
+                .client_with_long_timeout()
                 .list_callers(call(request, source_port, self.peer.unwrap_or_default()))
                 .await?;
             holder.answer.callers = answer.callers.pop();

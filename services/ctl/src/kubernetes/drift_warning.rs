@@ -65,17 +65,17 @@ struct Change<'a> {
 pub fn warn(matches: &ArgMatches, connection: &Connection) {
     let by_login = connection.to_context().is_encrypted() && connection.tls_ca.is_none();
     let by_kubernetes = by_login || !connection.tunnels.is_empty();
-    let Some(change) = Change::of(matches).filter(|_| by_kubernetes) else {
+    let Some(change) = Change::from_matches(matches).filter(|_| by_kubernetes) else {
         return;
     };
     let kind = format!("{}.berth.io", change.kind.to_lowercase());
     let list = ["get", &kind, "--all-namespaces", "--request-timeout=5s"];
     let warning = match Kubectl::new(None).json(&list) {
-        Ok(list) => items(&list["items"]).find_map(|one| change.warning(one)),
+        Ok(list) => items(&list["items"]).find_map(|object| change.warning(object)),
         Err(error) => Some(format!(
             "cannot check whether a Kubernetes {} object manages this setting ({}); if one does, berth-operator will undo the change",
             change.kind,
-            error.sentence()
+            error.to_full_message()
         )),
     };
     if let Some(warning) = warning {
@@ -84,7 +84,7 @@ pub fn warn(matches: &ArgMatches, connection: &Connection) {
 }
 
 impl<'a> Change<'a> {
-    fn of(matches: &'a ArgMatches) -> Option<Self> {
+    fn from_matches(matches: &'a ArgMatches) -> Option<Self> {
         let (mut words, mut options) = (Vec::new(), matches);
         while let Some((word, inner)) = options.subcommand() {
             words.push(word);
@@ -200,7 +200,7 @@ mod tests {
     fn warning(line: &str, object: &Value) -> String {
         let words = ["berthctl"].into_iter().chain(line.split(' '));
         let matches = crate::commands::command().get_matches_from(words);
-        Change::of(&matches)
+        Change::from_matches(&matches)
             .and_then(|change| change.warning(object))
             .unwrap_or_default()
     }

@@ -36,16 +36,17 @@ impl Node {
             berth_conventions::nodes::supported_selector()
         );
         let found = kubectl.json(&["get", "nodes", &selector])?;
-        Ok(items(&found["items"]).map(Self::of).collect())
+        Ok(items(&found["items"]).map(Self::from_json).collect())
     }
 
-    fn of(node: &Value) -> Self {
+    fn from_json(node: &Value) -> Self {
         let (labels, status) = (&node["metadata"]["labels"], &node["status"]);
-        let internal = items(&status["addresses"]).filter(|one| one["type"] == "InternalIP");
+        let internal = items(&status["addresses"])
+            .filter(|address_entry| address_entry["type"] == "InternalIP");
         Self {
             name: name(node).to_owned(),
             addresses: internal
-                .filter_map(|one| address(&one["address"]))
+                .filter_map(|address_entry| address(&address_entry["address"]))
                 .collect(),
             zone: text(&labels[ZONE_LABEL]).to_owned(),
             hostname: text(&labels[HOSTNAME_LABEL]).to_owned(),

@@ -30,8 +30,8 @@ const OFFLINE_COMMANDS: &[(&str, &str)] = &[
 /// Returns true if this program runs as a kubectl plugin, which is detected from the name of its
 /// executable.
 pub fn is_plugin() -> bool {
-    let said = std::env::args_os().next().unwrap_or_default();
-    Path::new(&said).file_name() == Some(OsStr::new(FILE))
+    let program = std::env::args_os().next().unwrap_or_default();
+    Path::new(&program).file_name() == Some(OsStr::new(FILE))
 }
 
 /// Sets the program name in the help to `kubectl berth` when running as a plugin.

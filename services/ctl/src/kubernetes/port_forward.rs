@@ -46,35 +46,35 @@ impl PortForwards {
             processes: Vec::new(),
             tunnels: BTreeMap::new(),
         };
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         for (name, endpoint) in &servers {
             let pod = format!("pod/{name}");
             let mut process =
                 kubectl.start(&["port-forward", "--namespace", namespace, &pod, PORT])?;
-            let said = process.stdout.take();
+            let stdout = process.stdout.take();
             forwards.processes.push(process);
-            let (tell, endpoint) = (tell.clone(), endpoint.clone());
+            let (sender, endpoint) = (sender.clone(), endpoint.clone());
             thread::spawn(move || {
-                let lines = BufReader::new(said?).lines();
+                let lines = BufReader::new(stdout?).lines();
                 // Read the local port from kubectl's output, which looks like "Forwarding from
                 // 127.0.0.1:41234 -> 7400".
                 for line in lines.map_while(Result::ok) {
                     if let Some(port) = port(&line) {
                         let here = format!("https://127.0.0.1:{port}");
-                        tell.send((endpoint.clone(), Some(here))).ok()?;
+                        sender.send((endpoint.clone(), Some(here))).ok()?;
                     }
                 }
                 // Report that kubectl has exited, so that the caller stops waiting for this server.
                 // On a small cluster, some servers may not be running.
-                tell.send((endpoint, None)).ok()
+                sender.send((endpoint, None)).ok()
             });
         }
-        drop(tell);
+        drop(sender);
         let mut until = Instant::now() + FIRST_OPEN_WITHIN;
         let mut awaited = Vec::from_iter(servers.iter().map(|(_, endpoint)| endpoint));
         while !awaited.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
-            let Ok((endpoint, here)) = told.recv_timeout(left) else {
+            let Ok((endpoint, here)) = receiver.recv_timeout(left) else {
                 break;
             };
             awaited.retain(|other| **other != endpoint);

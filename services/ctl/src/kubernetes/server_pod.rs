@@ -56,7 +56,7 @@ pub fn can_help(matches: &ArgMatches, error: &Error) -> bool {
 pub fn check(cause: &Error) -> Result<bool, Error> {
     note(&format!(
         "checking from a server's pod, because: {}",
-        cause.sentence()
+        cause.to_full_message()
     ));
     let kubectl = Kubectl::new(None);
     let mut servers = servers(&kubectl)?;
@@ -114,7 +114,7 @@ pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
         let pods: Vec<Value> = match kubectl.json(&["get", "pods", scope, SERVERS]) {
             Ok(found) => items(&found["items"]).cloned().collect(),
             Err(error) => {
-                reason = error.sentence();
+                reason = error.to_full_message();
                 continue;
             }
         };

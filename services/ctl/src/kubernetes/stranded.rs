@@ -33,7 +33,10 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     }
     let volumes = kubectl.json(&["get", "persistentvolumes"]).ok()?;
     let nodes = Node::list(&kubectl).ok()?;
-    let mut waits = Vec::from_iter(pods.iter().filter_map(|pod| wait_of(pod, &volumes, &nodes)));
+    let mut waits = Vec::from_iter(
+        pods.iter()
+            .filter_map(|pod| why_server_waits(pod, &volumes, &nodes)),
+    );
     let namespace = namespace(pods.first()?);
     let published = kubectl
         .json(&["get", "configmap", CONFIG_MAP, "--namespace", namespace])
@@ -69,7 +72,7 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     ))
 }
 
-fn wait_of(pod: &Value, volumes: &Value, nodes: &[Node]) -> Option<String> {
+fn why_server_waits(pod: &Value, volumes: &Value, nodes: &[Node]) -> Option<String> {
     let server = name(pod);
     let hostname = volume_hostname(pod, volumes)?;
     let Some(node) = nodes.iter().find(|node| node.hostname == hostname) else {

@@ -108,7 +108,7 @@ fn cloud_and_ledger_compared() {
     compare("comparison", &differ);
     compare("comparison_equal", &equal);
     compare("comparison_unknown", &unknown);
-    assert!(equal.holds() && !differ.holds() && !unknown.holds());
+    assert!(equal.is_success() && !differ.is_success() && !unknown.is_success());
 }
 
 /// Promise: an ENI that is not made yet is shown without a name.
@@ -208,7 +208,7 @@ fn capacities() {
     let (large, small) = (makers::capacity(), makers::capacity_too_small());
     compare("capacity", &large);
     compare("capacity_too_small", &small);
-    assert!(large.holds() && !small.holds());
+    assert!(large.is_success() && !small.is_success());
 }
 
 /// Promise: a plan's findings are a line each, and only what is refused makes it one that does not hold.
@@ -220,6 +220,6 @@ fn plans() {
     let warned = ["warning", "few_zones", few];
     let (holds, fails) = (makers::plan(&[warned]), makers::plan(&[refused, warned]));
     compare("plan_fails", &fails);
-    assert!(holds.holds() && !fails.holds());
+    assert!(holds.is_success() && !fails.is_success());
     compare("plan_holds", &makers::plan(&[]));
 }

@@ -76,8 +76,11 @@ fn printed(program: &Path, command: &str, endpoint: &str, cloud: &str) -> Value 
     let text = String::from_utf8(output.stdout).expect("text");
     let text = text.replace(endpoint, "http://server");
     let documents = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
-    let mut documents: Vec<Value> = documents.map(|one| one.expect("JSON")).collect();
-    for look in documents.iter_mut().filter(|one| one["answered"].is_u64()) {
+    let mut documents: Vec<Value> = documents.map(|value| value.expect("JSON")).collect();
+    for look in documents
+        .iter_mut()
+        .filter(|value| value["answered"].is_u64())
+    {
         look["time"] = "now".into();
     }
     // Each release prints its own number.

@@ -19,17 +19,18 @@ pub struct Interface(Link);
 impl Interface {
     /// Finds the interface on which the node announces `subnet` by ARP and ND. `all` holds the
     /// announcement settings of every subnet.
-    pub fn of_subnet(
+    pub fn for_subnet(
         settings: &Settings,
         all: &BTreeMap<IpNet, Outside>,
         subnet: IpNet,
     ) -> Result<Self, Error> {
         let kernel = &mut Kernel::open()?;
         let link = find_link(kernel, settings, all, subnet)?;
-        let is_near = |(at, own): &(u32, IpNet)| *at == link.index && survey::overlap(*own, subnet);
+        let is_on_link_in_subnet =
+            |(at, own): &(u32, IpNet)| *at == link.index && survey::overlap(*own, subnet);
         // The interface must have an address in the subnet or be the uplink. Otherwise the pods'
         // replies would leave through a different interface.
-        if kernel.addresses()?.iter().any(is_near)
+        if kernel.addresses()?.iter().any(is_on_link_in_subnet)
             || link.index == Uplink::find(settings)?.link.index
         {
             return Ok(Self(link));
@@ -75,16 +76,16 @@ fn find_link(
     subnet: IpNet,
 ) -> Result<Link, Error> {
     let (own, outside) = (kernel.addresses()?, all.get(&subnet));
-    let vswitch = outside.map_or("", |one| &one.vswitch);
-    if let Some(name) = outside.and_then(|one| one.interface.as_ref()) {
-        return uplink::named(kernel, name, &own)?.ok_or_else(|| {
+    let vswitch = outside.map_or("", |config| &config.vswitch);
+    if let Some(name) = outside.and_then(|config| config.interface.as_ref()) {
+        return uplink::find_by_name(kernel, name, &own)?.ok_or_else(|| {
             Error::Config(format!(
                 "vSwitch {vswitch} is announced on interface {name:?}, but this node has no such interface; add it to the node, or keep \
                  the vSwitch's pods on other nodes with a nodeSelector"
             ))
         });
     }
-    let siblings = all.iter().filter(|(_, one)| one.vswitch == vswitch);
+    let siblings = all.iter().filter(|(_, config)| config.vswitch == vswitch);
     for cidr in std::iter::once(subnet).chain(siblings.map(|(cidr, _)| *cidr)) {
         if let Some((index, _)) = own.iter().find(|(_, own)| survey::overlap(*own, cidr))
             && let Some(link) = kernel.link_at(*index)?
@@ -157,6 +158,6 @@ pub fn retain(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
 
 /// Returns the gateway addresses of the node's default routes.
 pub fn routers() -> Result<Vec<IpAddr>, Error> {
-    let ways = Kernel::open()?.default_ways().into_iter();
+    let ways = Kernel::open()?.default_routes().into_iter();
     Ok(ways.filter_map(|way| way.gateway).collect())
 }

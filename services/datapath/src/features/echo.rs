@@ -60,8 +60,8 @@ impl Hops {
     /// Returns the first hops that packets from `pod` take to `router`. If `router` is `None`,
     /// returns the next hops of the default route that applies to the pod. The result is empty if
     /// the router is on this node or is reached through the overlay.
-    pub fn of_pod(&mut self, pod: IpAddr, router: Option<IpAddr>) -> Vec<Hop> {
-        let Some(veth) = self.kernel.way_to(pod) else {
+    pub fn for_pod(&mut self, pod: IpAddr, router: Option<IpAddr>) -> Vec<Hop> {
+        let Some(veth) = self.kernel.look_up_route(pod) else {
             return Vec::new();
         };
         let origin = Origin {

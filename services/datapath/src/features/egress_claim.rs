@@ -19,17 +19,17 @@ use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{DEVICE, EGRESS_IP_PRIORITIES, Item, Kernel, Protocol, Selector, conntrack};
 use crate::model::error::During;
 use crate::pods::plan::{Items, METRIC, rule};
-use crate::{ClusterState, EgressIp, EgressNat, Error, Overlay};
+use crate::{ClusterState, EgressClaim, EgressNat, Error, Overlay};
 
 /// The priority of the routing rules for replies to an egress address. These rules use the packet
 /// mark to send each reply to the node that owns its destination port.
-const ANSWERS_PRIORITY: u32 = EGRESS_IP_PRIORITIES.start;
+const REPLIES_PRIORITY: u32 = EGRESS_IP_PRIORITIES.start;
 /// The priority of the routing rules that look up packets for an egress address in `ADDRESS_TABLE`.
 /// They apply to packets that were not already routed to another node.
-const ADDRESS_PRIORITY: u32 = ANSWERS_PRIORITY + 1;
+const ADDRESS_PRIORITY: u32 = REPLIES_PRIORITY + 1;
 /// The priority of the routing rules that send marked outgoing packets to the router of the egress
 /// address's subnet.
-const CALLS_PRIORITY: u32 = ANSWERS_PRIORITY + 2;
+const OUTGOING_PRIORITY: u32 = REPLIES_PRIORITY + 2;
 /// The number of the routing table that routes each egress address to the tunnel device. These
 /// routes let the node answer ARP requests for the addresses. The kernel only acts as an ARP proxy
 /// for an address that it routes to another interface.
@@ -49,7 +49,7 @@ pub struct EgressRoutes {
 /// is computed from the claims and the cluster's state.
 #[derive(Debug)]
 pub struct Plan<'a> {
-    claims: &'a [EgressIp],
+    claims: &'a [EgressClaim],
     /// The routes and routing rules that forward each reply to the node that owns the reply's
     /// destination port.
     items: Items,
@@ -60,7 +60,7 @@ pub struct Plan<'a> {
 impl<'a> Plan<'a> {
     /// Computes the routes and rules for `claims`. This function makes no kernel calls, so the
     /// caller may hold the overlay's lock.
-    pub fn new(claims: &'a [EgressIp], state: &ClusterState, overlay: &Overlay) -> Self {
+    pub fn new(claims: &'a [EgressClaim], state: &ClusterState, overlay: &Overlay) -> Self {
         let ids = BTreeMap::from_iter(state.nodes.iter().map(|(id, peer)| (&peer.name, *id)));
         let mut items = Items::new();
         let mut subnets = BTreeMap::new();
@@ -79,7 +79,7 @@ impl<'a> Plan<'a> {
                         .and_then(|id| overlay.route_through(*id, address, table));
                     items.extend(route);
                     items.insert(rule(
-                        ANSWERS_PRIORITY,
+                        REPLIES_PRIORITY,
                         table::selector(slot, address),
                         table,
                     ));
@@ -123,8 +123,8 @@ impl EgressRoutes {
                     .and_then(|subnet| source_tables.table_of(*subnet))
                 {
                     wanted.insert(rule(
-                        CALLS_PRIORITY,
-                        table::selector(table::call_slot(place), address),
+                        OUTGOING_PRIORITY,
+                        table::selector(table::outgoing_slot(place), address),
                         table,
                     ));
                     routed.insert(address);
@@ -138,7 +138,7 @@ impl EgressRoutes {
         for item in wanted.difference(&present) {
             outcome = outcome.and(kernel.add(item));
         }
-        outcome = outcome.and(self.table.repair(table::of(plan.claims, &routed)));
+        outcome = outcome.and(self.table.repair(table::build(plan.claims, &routed)));
         for item in present.difference(&wanted) {
             outcome = outcome.and(kernel.remove(item));
         }
@@ -185,7 +185,7 @@ pub fn sweep(mut visit: impl FnMut(&Translation) -> bool) -> Result<(), Error> {
 pub fn router(subnet: IpNet) -> Result<Option<Hop>, Error> {
     let kernel = &mut Kernel::open_as(Protocol::Announce)?;
     let named = Tables::read(kernel)?.routers(subnet).into_iter();
-    let defaults = kernel.default_ways().into_iter();
+    let defaults = kernel.default_routes().into_iter();
     let mut all = named
         .map(|router| (router.link, router.address))
         .chain(defaults.filter_map(|way| Some((way.link, way.gateway?))));

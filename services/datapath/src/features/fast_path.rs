@@ -50,7 +50,7 @@ use policy::PolicyMaps;
 /// The subdirectories of `--bpf-dir` in which Berth pins its eBPF objects. Berth does not touch any
 /// other subdirectory.
 const FOLDERS: [&str; 2] = ["forward", "services"];
-/// How often stale flows are removed from the eBPF maps: once in this many calls to `keep_up`.
+/// How often stale flows are removed from the eBPF maps: once in this many calls to `run_maintenance`.
 const SWEEP_EVERY: u32 = 12;
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../bpf/forward.o");
@@ -292,7 +292,7 @@ impl FastPath {
     /// It also makes the eBPF programs check all flows again after the next write. This covers a
     /// race: a program may have approved a flow using a pod's map entry just before that entry
     /// changed.
-    pub fn keep_up(&mut self) {
+    pub fn run_maintenance(&mut self) {
         self.config = None;
         self.rounds += 1;
         self.adoption.next_round();

@@ -176,7 +176,7 @@ impl Fence {
         let mut nftables = Nftables::open()?;
         self.sees_frames = nftables.has_table(&self.id(Family::Netdev))?;
         let rules = nftables.rules(&self.id(Family::Inet), None)?;
-        Ok(named_side(&rules))
+        Ok(active_side(&rules))
     }
 
     fn families(&self) -> &'static [Family] {
@@ -218,7 +218,7 @@ impl Fence {
     }
 
     fn rules(&self, family: Family, side: Side) -> Vec<Rule> {
-        let of = |address: IpAddr| {
+        let rules_for = |address: IpAddr| {
             senders(family, address.is_ipv6())
                 .into_iter()
                 .map(move |(kind, sender)| {
@@ -227,11 +227,11 @@ impl Fence {
                     Rule::from(Vec::from_iter(kind.into_iter().chain(steps)))
                 })
         };
-        self.addresses_in(family).flat_map(of).collect()
+        self.addresses_in(family).flat_map(rules_for).collect()
     }
 }
 
-fn named_side(rules: &[ListedRule]) -> Option<Side> {
+fn active_side(rules: &[ListedRule]) -> Option<Side> {
     [Side::A, Side::B].into_iter().find(|side| {
         let sets = [side.set(false), side.set(true)];
         rules

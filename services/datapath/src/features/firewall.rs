@@ -26,7 +26,7 @@ use crate::kernel::conntrack::{TCP, UDP};
 use crate::kernel::nftables::{Family, ManagedTable};
 use crate::model::error::{During, Error};
 use crate::{Host, Problem};
-use drops::{Call, Direction, Recorder};
+use drops::{ConnectionAttempt, Direction, Recorder};
 use suspects::Suspect;
 
 /// The pod subnets whose traffic the node's firewall must allow.
@@ -77,11 +77,14 @@ impl Firewall {
             else {
                 continue;
             };
-            let usual = usual_call(&call, scope, &is_node).filter(|usual| judged.insert(*usual));
+            let usual =
+                generalise_call(&call, scope, &is_node).filter(|usual| judged.insert(*usual));
             if let Some(usual) = usual {
-                let culprits = suspects::blame(host, &suspects, &usual, subnet).during(STEP)?;
+                let culprits =
+                    suspects::find_culprits(host, &suspects, &usual, subnet).during(STEP)?;
                 problems.extend(
-                    blocked(&culprits, &call, subnet, scope).map(|problem| (subnet, problem)),
+                    blocked_problem(&culprits, &call, subnet, scope)
+                        .map(|problem| (subnet, problem)),
                 );
             }
         }
@@ -100,7 +103,7 @@ impl Scope {
 
 fn find_suspects(host: &Host, scope: &Scope, family: Family) -> io::Result<Vec<Suspect>> {
     let mut subnets = scope.subnets.clone();
-    subnets.retain(|subnet| Family::of(subnet.addr()) == family);
+    subnets.retain(|subnet| Family::for_address(subnet.addr()) == family);
     let mut suspects = Vec::new();
     if subnets.is_empty() {
         return Ok(suspects);
@@ -118,7 +121,7 @@ fn find_suspects(host: &Host, scope: &Scope, family: Family) -> io::Result<Vec<S
                 &subnets,
             )?;
         }
-        suspects.extend(Suspect::of(&mut reader, chain, &subnets)?);
+        suspects.extend(Suspect::from_chain(&mut reader, chain, &subnets)?);
     }
     Ok(suspects)
 }
@@ -131,8 +134,12 @@ fn find_suspects(host: &Host, scope: &Scope, family: Family) -> io::Result<Vec<S
 ///
 /// Returns `None` for a connection from an outside host to a pod, because the administrator decides
 /// whether to allow those.
-fn usual_call(call: &Call, scope: &Scope, is_node: impl Fn(IpAddr) -> bool) -> Option<Call> {
-    let usual = |address: IpAddr| match scope.subnet_of(address) {
+fn generalise_call(
+    call: &ConnectionAttempt,
+    scope: &Scope,
+    is_node: impl Fn(IpAddr) -> bool,
+) -> Option<ConnectionAttempt> {
+    let generalise = |address: IpAddr| match scope.subnet_of(address) {
         _ if is_node(address) => address,
         Some(subnet) => subnet.network(),
         None => FAR_AWAY[usize::from(address.is_ipv6())],
@@ -143,9 +150,9 @@ fn usual_call(call: &Call, scope: &Scope, is_node: impl Fn(IpAddr) -> bool) -> O
     if call.direction == Direction::ToPod && !is_from_pod && !is_node(call.client) {
         return None;
     }
-    Some(Call {
-        client: usual(call.client),
-        server: usual(call.server),
+    Some(ConnectionAttempt {
+        client: generalise(call.client),
+        server: generalise(call.server),
         protocol: TCP,
         port: suspects::UNASSIGNED_PORT,
         ..*call
@@ -157,11 +164,16 @@ fn usual_call(call: &Call, scope: &Scope, is_node: impl Fn(IpAddr) -> bool) -> O
 ///
 /// If several chains have the same priority, we cannot tell which of them dropped the packet. So
 /// the message names them all.
-fn blocked(culprits: &[&Suspect], call: &Call, subnet: IpNet, scope: &Scope) -> Option<Problem> {
+fn blocked_problem(
+    culprits: &[&Suspect],
+    call: &ConnectionAttempt,
+    subnet: IpNet,
+    scope: &Scope,
+) -> Option<Problem> {
     culprits.first()?;
-    let places = Vec::from_iter(culprits.iter().map(|one| one.place())).join(" or ");
-    let remedies = Vec::from_iter(culprits.iter().map(|one| one.remedy(subnet))).join("; ");
-    let Call {
+    let places = Vec::from_iter(culprits.iter().map(|culprit| culprit.place())).join(" or ");
+    let remedies = Vec::from_iter(culprits.iter().map(|culprit| culprit.remedy(subnet))).join("; ");
+    let ConnectionAttempt {
         client,
         server,
         port,

@@ -32,13 +32,13 @@ pub struct FlowRecorder {
     sandboxes: BTreeMap<String, Sandbox>,
     /// The time up to which an earlier agent process had read the counters.
     resumed_at: Option<Instant>,
-    unread: Calls,
+    unread: CountedConnections,
 }
 
 /// The connections seen between two readings of the counters. These are the new connections that
 /// were allowed, and the older connections that were still open.
 #[derive(Debug, Default)]
-pub struct Calls {
+pub struct CountedConnections {
     /// The connections that passed all rules that this node enforces.
     pub passed: Vec<CountedFlow>,
     /// The connections that were counted before reaching a local pod that enforces its own rules.
@@ -89,14 +89,18 @@ impl FlowRecorder {
             node: CountingTable::default(),
             sandboxes: BTreeMap::new(),
             resumed_at,
-            unread: Calls::default(),
+            unread: CountedConnections::default(),
         }
     }
 
     /// Updates the list of pods: installs a counting table in each new pod that needs one, and
     /// forgets deleted pods. `direct` holds the attachments whose packets bypass the node's network
     /// stack.
-    pub fn follow(&mut self, pods: BTreeSet<IpAddr>, direct: Vec<Attachment>) -> Result<(), Error> {
+    pub fn update_pods(
+        &mut self,
+        pods: BTreeSet<IpAddr>,
+        direct: Vec<Attachment>,
+    ) -> Result<(), Error> {
         self.pods = pods;
         let mut known = std::mem::take(&mut self.sandboxes);
         let mut new = Vec::new();
@@ -140,7 +144,7 @@ impl FlowRecorder {
                     .read(&self.pod_plan, self.resumed_at, Instant::now(), is_counted)
             })
         });
-        drop(sandbox.table.table.close());
+        drop(sandbox.table.table.take_socket());
         let read = read.during("enter the pod's network namespace").flatten();
         let mut calls = read.inspect_err(|_| self.unread.is_incomplete = true)?;
         // Installing a pod's table for the first time does not make the counts incomplete, because
@@ -155,12 +159,15 @@ impl FlowRecorder {
     /// pods' tables. The caller cannot measure that cost itself, because other threads do the
     /// reading.
     pub fn pause(&self) -> Duration {
-        self.sandboxes.values().map(|one| one.pace.pause()).sum()
+        self.sandboxes
+            .values()
+            .map(|sandbox| sandbox.pace.pause())
+            .sum()
     }
 
     /// Reads all counting tables, and reinstalls any that are missing. Returns the connections
     /// since the last call, and the first error if there was one.
-    pub fn take(&mut self, until: Instant) -> (Calls, Result<(), Error>) {
+    pub fn take(&mut self, until: Instant) -> (CountedConnections, Result<(), Error>) {
         let on_node = self.read_node(until);
         let in_pods = self.read_sandboxes(&Vec::from_iter(self.sandboxes.keys().cloned()));
         (std::mem::take(&mut self.unread), on_node.and(in_pods))
@@ -216,13 +223,13 @@ fn bypasses_node(own: &BTreeSet<IpAddr>) -> Result<impl FnMut(&Pair) -> bool, Er
         let peer = ends.find(|end| !end.is_loopback() && !own.contains(end));
         peer.is_some_and(|peer| {
             kernel
-                .way_to(peer)
+                .look_up_route(peer)
                 .is_none_or(|way| Some(way.link) != side_link)
         })
     })
 }
 
-impl Calls {
+impl CountedConnections {
     /// Merges in the connections that one table has counted. Those matching `is_only_sent` are
     /// added to `sent`, and the rest to `passed`.
     fn add(&mut self, calls: Self, is_only_sent: impl Fn(&CountedFlow) -> bool) {
@@ -245,7 +252,7 @@ impl CountingTable {
         resumed_at: Option<Instant>,
         until: Instant,
         is_counted: impl FnMut(&Pair) -> bool,
-    ) -> Result<Calls, Error> {
+    ) -> Result<CountedConnections, Error> {
         let mut calls = self.read_calls(plan, resumed_at)?;
         let from = self.read_until.replace(until).or(resumed_at);
         let from = from.filter(|_| !calls.is_incomplete).unwrap_or(until);
@@ -266,7 +273,11 @@ impl CountingTable {
 
     /// Reads the counters of new connections. If the table is missing, installs it and returns a
     /// result that is marked as incomplete.
-    fn read_calls(&mut self, plan: &Plan, resumed_at: Option<Instant>) -> Result<Calls, Error> {
+    fn read_calls(
+        &mut self,
+        plan: &Plan,
+        resumed_at: Option<Instant>,
+    ) -> Result<CountedConnections, Error> {
         if self.table.written().is_some() && self.table.verify() {
             return self.count(plan);
         }
@@ -278,9 +289,9 @@ impl CountingTable {
         self.counter = FlowCounter::default();
         self.missed = 0;
         self.table.write(plan.table.clone())?;
-        Ok(Calls {
+        Ok(CountedConnections {
             is_incomplete: true,
-            ..Calls::default()
+            ..CountedConnections::default()
         })
     }
 
@@ -289,7 +300,11 @@ impl CountingTable {
     /// The table's counters include connections that the earlier process has already recorded, so
     /// their values cannot be used. Instead, each flow that was active since `resumed_at` is given
     /// a count of one.
-    fn count_since(&mut self, plan: &Plan, resumed_at: Instant) -> Result<Calls, Error> {
+    fn count_since(
+        &mut self,
+        plan: &Plan,
+        resumed_at: Instant,
+    ) -> Result<CountedConnections, Error> {
         self.counter.read_at = resumed_at;
         let mut calls = self.count(plan)?;
         calls.passed.retain(|flow| flow.last_at >= resumed_at);
@@ -299,7 +314,7 @@ impl CountingTable {
         Ok(calls)
     }
 
-    fn count(&mut self, plan: &Plan) -> Result<Calls, Error> {
+    fn count(&mut self, plan: &Plan) -> Result<CountedConnections, Error> {
         const STEP: &str = "read the counted flows";
         let is_incomplete =
             self.counter.read_at.elapsed() >= Duration::from_millis(table::TIMEOUT_MS);
@@ -312,11 +327,11 @@ impl CountingTable {
             .rules(&plan.table.id, Some(&plan.chain))
             .during(STEP)?;
         let total = rules.last().and_then(|rule| rule.packets()).unwrap_or(0);
-        Ok(Calls {
+        Ok(CountedConnections {
             passed,
             missed: total.saturating_sub(std::mem::replace(&mut self.missed, total)),
             is_incomplete,
-            ..Calls::default()
+            ..CountedConnections::default()
         })
     }
 }

@@ -108,10 +108,10 @@ impl NatBypass {
     /// of those chains is due, it runs first. This call blocks.
     ///
     /// A failure only makes new connections slower, so it is logged instead of returned.
-    pub fn keep_up(&mut self, host: &Host, scope: &Scope) {
-        let classes = Classes::of(scope);
+    pub fn reconcile(&mut self, host: &Host, scope: &Scope) {
+        let classes = Classes::from_scope(scope);
         let is_outdated = self.proven.as_ref() != Some(&classes);
-        if self.pace.is_due() || is_outdated && self.pace.is_rested() {
+        if self.pace.is_due() || is_outdated && self.pace.has_waited_enough() {
             let obstacle = self.prove(host, &classes);
             self.proven = Some(classes);
             let obstacle = self.write(scope).or(obstacle);
@@ -158,7 +158,7 @@ impl NatBypass {
 
     /// Writes the bypass table to the kernel. Returns an error message if that fails.
     fn write(&mut self, scope: &Scope) -> Option<String> {
-        let error = self.table.write(table::of(scope, &self.proofs)).err()?;
+        let error = self.table.write(table::build(scope, &self.proofs)).err()?;
         // Delete the outdated table by closing the socket that owns it. If the table stayed, it
         // might let connections skip a new NAT rule.
         self.table = ManagedTable::owned();
@@ -179,7 +179,7 @@ fn prove(host: &Host, family: Family, classes: &Classes) -> io::Result<Option<Pr
     let mut rules = |table: &Table, name: &str| {
         let chain = reader.chain(table, name)?;
         // Count rules by their ID, so that a verdict map counts as one rule regardless of its size.
-        let listed = chain.origins.chunk_by(|one, next| one.id == next.id);
+        let listed = chain.origins.chunk_by(|origin, next| origin.id == next.id);
         longest = listed.count().max(longest);
         Ok(chain.rules)
     };

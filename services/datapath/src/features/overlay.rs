@@ -21,7 +21,7 @@ use crate::Mac;
 use crate::host::other_plugin::OtherPlugin;
 use crate::host::uplink::is_strict;
 use crate::kernel::nftables::ManagedTable;
-use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, set};
+use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, link_sysctl};
 use crate::model::cluster::{Changes, ClusterState, NodeId, Problem, tunnel_mac};
 use crate::pods::plan::{Items, METRIC, POD_TABLE};
 use crate::{Error, Host, NodeNetworks, Settings, Uplink};
@@ -95,8 +95,8 @@ impl Overlay {
             let nodes = new.hops.keys().chain(plan.hops.keys());
             let differs = |node: &&NodeId| new.hops.get(node) != plan.hops.get(node);
             let nodes: BTreeSet<&NodeId> = nodes.filter(differs).collect();
-            let theirs = state.locations().filter(|(_, at)| nodes.contains(&at.node));
-            moved.extend(theirs.map(|(address, _)| address));
+            let on_changed_nodes = state.locations().filter(|(_, at)| nodes.contains(&at.node));
+            moved.extend(on_changed_nodes.map(|(address, _)| address));
             moved.extend(new.ranges.hosts.symmetric_difference(&plan.ranges.hosts));
             moved.extend(
                 new.fenced
@@ -139,7 +139,7 @@ impl Overlay {
         let Some((underlay, plan)) = &self.applied else {
             return Ok(false);
         };
-        let present = self.kernel.small_items()?;
+        let present = self.kernel.items_except_routes()?;
         let is_large = |item: &&Item| {
             use Item::*;
             matches!(
@@ -161,7 +161,7 @@ impl Overlay {
         last.extend(samples);
         let has_routes = last.into_iter().all(|((link, _), address)| {
             self.kernel
-                .way_to(address)
+                .look_up_route(address)
                 .is_some_and(|way| way.link == link)
         });
         Ok(has_routes
@@ -361,7 +361,7 @@ impl Overlay {
             // masquerades a connection, its packets arrive through the tunnel with that node's
             // address as the source. The route back to that address uses the uplink, so strict
             // filtering would drop them.
-            kernel.add(&set("ipv4/conf", DEVICE, "rp_filter", "2"))?;
+            kernel.add(&link_sysctl("ipv4/conf", DEVICE, "rp_filter", "2"))?;
         }
         Ok(device)
     }
@@ -369,7 +369,7 @@ impl Overlay {
     /// Returns the overlay's objects that currently exist in the kernel, except for its routes.
     fn present(&mut self, underlay: &Underlay) -> Result<Items, Error> {
         let device = underlay.device.as_ref().map(|device| device.index);
-        let mut present = self.kernel.small_items()?;
+        let mut present = self.kernel.items_except_routes()?;
         present.retain(|item| match *item {
             Item::Address {
                 address: IpAddr::V6(address),

@@ -14,7 +14,7 @@ use ipnet::IpNet;
 
 use crate::kernel::nftables::{Chain, Field, Hook, Key, Rule, Set, SetKind, Step, Table};
 use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY as PRIORITY, POD_LINKS};
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{Announce, DEVICE, Mode, Outside, PodRanges, Request};
 
@@ -41,7 +41,7 @@ pub struct OwnSources {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Scope {
     subnet: IpNet,
-    ground: Ground,
+    ground: KeepReason,
     vswitch: String,
     destinations: Vec<IpNet>,
 }
@@ -49,7 +49,7 @@ struct Scope {
 /// The reason why connections keep the pod's source address. If several reasons apply, the first
 /// one listed is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Ground {
+enum KeepReason {
     Announced,
     Exempt,
     /// The vSwitch has no setting other than `masquerade: false`. Some sites use that setting to
@@ -69,22 +69,22 @@ impl Scope {
         let anywhere = vec![IpNet::new_assert(subnet.addr(), 0).trunc()];
         let is_masqueraded = settings.masquerades(true);
         if !is_masqueraded && settings.announce != Announce::None {
-            return vec![scope(Ground::Announced, anywhere)];
+            return vec![scope(KeepReason::Announced, anywhere)];
         }
         let mut exempt = settings.exempt.clone();
-        exempt.retain(|to| is_like(to.addr(), subnet.addr()));
+        exempt.retain(|to| is_same_family(to.addr(), subnet.addr()));
         let mut all = Vec::new();
         if !exempt.is_empty() {
-            all.push(scope(Ground::Exempt, exempt));
+            all.push(scope(KeepReason::Exempt, exempt));
         }
         if !is_masqueraded {
-            all.push(scope(Ground::NotMasqueraded, anywhere));
+            all.push(scope(KeepReason::NotMasqueraded, anywhere));
         }
         all
     }
 
     fn is_enforced(&self) -> bool {
-        self.ground != Ground::NotMasqueraded
+        self.ground != KeepReason::NotMasqueraded
     }
 
     /// Returns the nftables matches for these connections, as one list of steps for each
@@ -108,8 +108,8 @@ impl OwnSources {
     ) -> Self {
         let forwarded = requests
             .iter()
-            .filter(|one| matches!(one.mode, Mode::Routed | Mode::Overlay));
-        let addresses = forwarded.flat_map(|one| &one.addresses);
+            .filter(|request| matches!(request.mode, Mode::Routed | Mode::Overlay));
+        let addresses = forwarded.flat_map(|request| &request.addresses);
         let mut sources = Self::default();
         for (subnet, settings) in outside {
             let inside = addresses
@@ -148,7 +148,7 @@ impl OwnSources {
     pub(crate) fn families(&self) -> BTreeSet<bool> {
         self.scopes
             .keys()
-            .map(|one| one.subnet.addr().is_ipv6())
+            .map(|scope| scope.subnet.addr().is_ipv6())
             .collect()
     }
 
@@ -166,7 +166,9 @@ impl OwnSources {
         if self.scopes.is_empty() {
             return;
         }
-        table.chains.extend([self.keep(), self.record()]);
+        table
+            .chains
+            .extend([self.keep_source_chain(), self.record_chain()]);
         table
             .sets
             .extend(self.families().into_iter().map(|is_ipv6| Set {
@@ -196,7 +198,7 @@ impl OwnSources {
 
     /// Builds the NAT chain that preserves the pods' source addresses. It runs at postrouting,
     /// where IPVS has also chosen its backend, so the real destination is known.
-    fn keep(&self) -> Chain {
+    fn keep_source_chain(&self) -> Chain {
         let mut rules = self.skip_others();
         for scope in self.scopes.keys() {
             let is_ipv6 = scope.subnet.addr().is_ipv6();
@@ -209,7 +211,7 @@ impl OwnSources {
         Chain::nat("own_source", Hook::Postrouting, PRIORITY, rules)
     }
 
-    fn record(&self) -> Chain {
+    fn record_chain(&self) -> Chain {
         let is_later = Field::ConnectionStatus.has_any(CONFIRMED);
         let mut rules = vec![Rule::from([is_later, Step::Accept])];
         rules.extend(self.skip_others());

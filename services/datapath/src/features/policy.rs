@@ -90,7 +90,7 @@ impl<'a> Isolation<'a> {
         self.ingress.is_none() && self.egress.is_none()
     }
 
-    fn of(self, direction: Direction) -> Option<&'a Rules> {
+    fn rules_for(self, direction: Direction) -> Option<&'a Rules> {
         match direction {
             Direction::Ingress => self.ingress,
             Direction::Egress => self.egress,
@@ -184,7 +184,7 @@ impl Policies {
 
     /// Returns true if any pod in the cluster may be isolated by a NetworkPolicy. Other nodes then
     /// rely on packets having genuine source addresses.
-    pub fn exist(&self) -> bool {
+    pub fn any_pod_may_be_isolated(&self) -> bool {
         self.state.as_ref().is_none_or(NodeState::has_policies)
             || !self.local.values().all(PodPolicy::is_open)
     }

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use tracing::info;
 
 use crate::host::uplink::is_strict;
-use crate::kernel::{Kernel, set, setting};
+use crate::kernel::{Kernel, link_sysctl, read_sysctl};
 use crate::model::error::{During, Error};
 use crate::{Host, Settings, Uplink};
 
@@ -55,7 +55,10 @@ impl ReversePathFilters {
     /// Loosens reverse-path filtering if Berth runs beside another CNI plugin that has IPv4 ranges
     /// (`--beside-cidrs`). Otherwise, restores the original values. This call blocks.
     pub fn reconcile(&mut self, host: &Host, settings: &Settings) -> Result<(), Error> {
-        let is_alone = !settings.beside_cidrs.iter().any(|it| it.addr().is_ipv4());
+        let is_alone = !settings
+            .beside_cidrs
+            .iter()
+            .any(|cidr| cidr.addr().is_ipv4());
         if is_alone && self.loosened.is_empty() {
             return Ok(());
         }
@@ -144,7 +147,7 @@ fn links_to(cidrs: &[IpNet], host: &Host, kernel: &mut Kernel) -> Result<BTreeSe
 }
 
 fn value_of(link: &str) -> Option<String> {
-    setting(&format!("ipv4/conf/{link}/rp_filter"))
+    read_sysctl(&format!("ipv4/conf/{link}/rp_filter"))
 }
 
 fn strict_value(text: &str) -> Option<&'static str> {
@@ -152,7 +155,7 @@ fn strict_value(text: &str) -> Option<&'static str> {
 }
 
 fn write(kernel: &mut Kernel, link: &str, value: &'static str) -> Result<(), Error> {
-    let item = set("ipv4/conf", link, "rp_filter", value);
+    let item = link_sysctl("ipv4/conf", link, "rp_filter", value);
     kernel.add(&item)?;
     info!("set {item}");
     Ok(())

@@ -244,15 +244,15 @@ impl Services {
             // Until the first snapshot arrives, we do not know which pods have opted out. An
             // earlier agent process may have excluded a pod for that reason. So until then, only
             // pods that were added since this agent started may be enabled.
-            let is_undecided = catalog.has_snapshot || added_at_ms >= freshness.started_at_ms;
+            let is_safe_to_enable = catalog.has_snapshot || added_at_ms >= freshness.started_at_ms;
             is_known
                 || freshness.confirmed_at_ms >= Some(added_at_ms)
-                || !has_fallback && is_undecided
+                || !has_fallback && is_safe_to_enable
         };
         // Skip attachments that are only an additional interface of a pod. The pod's main CNI
         // plugin is responsible for its Services.
         let served = pods.into_iter().filter(|pod| {
-            pod.request.owner.is_first() && !catalog.opt_outs.contains(&pod.request.pod)
+            pod.request.owner.is_primary() && !catalog.opt_outs.contains(&pod.request.pod)
         });
         let listed = state.namespaces.set(&mut state.maps, served, may_join);
         let watched = state.namespaces.veth_pods().filter(|_| has_kube_proxy);

@@ -18,7 +18,7 @@ use crate::features::announce::Interface;
 use crate::host::uplink::is_strict;
 use crate::kernel::nftables::ManagedTable;
 use crate::kernel::reachability::Neighbour;
-use crate::kernel::{ChangedLinks, Kernel, Protocol, set};
+use crate::kernel::{ChangedLinks, Kernel, Protocol, link_sysctl};
 use crate::{Announce, Error, Host, Problem, Settings};
 pub use input::{BgpRouter, Input, SessionState};
 use liveness::Liveness;
@@ -33,12 +33,12 @@ pub(crate) use tables::{Tables, retain};
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The shorter interval between checks that applies while a router's ARP or ND reply is
 /// outstanding.
-const CHECK_IN_DOUBT_EVERY: Duration = Duration::from_secs(1);
+const CHECK_AWAITING_REPLY_EVERY: Duration = Duration::from_secs(1);
 /// How long one reconciliation waits for routers to reply to ARP or ND probes. A later reply is
 /// picked up by the next reconciliation.
-const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(50);
 /// How often to read the kernel's neighbour table while waiting for routers to reply.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Maintains the source-based routes of announced subnets in the calling thread's network
 /// namespace.
@@ -49,7 +49,7 @@ pub struct SourceRoutes {
     /// The indexes of all interfaces on which a router has been probed. An interface that is down
     /// has no router, but stays in this set because it must still be watched.
     links: BTreeSet<u32>,
-    follows_pods: bool,
+    depends_on_pods: bool,
 }
 
 impl SourceRoutes {
@@ -69,7 +69,7 @@ impl SourceRoutes {
         let routing = Routing::read(host, kernel, settings)?;
         let present = Tables::read(kernel)?;
         let is_pod_network = settings.overlay.is_some() || !settings.pod_cidrs.is_empty();
-        self.follows_pods = !is_pod_network;
+        self.depends_on_pods = !is_pod_network;
         let mut all = Vec::new();
         for (&subnet, outside) in &input.subnets {
             if !is_pod_network && routing.pods_in(subnet).next().is_none() {
@@ -78,7 +78,7 @@ impl SourceRoutes {
             let link = if outside.announce == Announce::Link {
                 // Skip the subnet if its interface is missing or down. That problem is already
                 // reported by the module `announce`.
-                let found = Interface::of_subnet(settings, &input.subnets, subnet);
+                let found = Interface::for_subnet(settings, &input.subnets, subnet);
                 let Some(link) = found.ok().filter(Interface::is_up) else {
                     continue;
                 };
@@ -94,46 +94,54 @@ impl SourceRoutes {
                 &routing,
             ));
         }
-        self.ask_routers(kernel, &all, &routing, &present);
+        self.probe_routers(kernel, &all, &routing, &present);
         let mut plans = Vec::new();
-        for one in &all {
-            let routers = one.choose(&self.liveness, &present.routers(one.subnet));
+        for candidates in &all {
+            let routers = candidates.choose(&self.liveness, &present.routers(candidates.subnet));
             if !routers.is_empty() {
-                self.follows_pods |= routing.has_address_in(one.subnet);
-                plans.push(Plan::new(one.subnet, one.outside, routers, input, &routing));
+                self.depends_on_pods |= routing.has_address_in(candidates.subnet);
+                plans.push(Plan::new(
+                    candidates.subnet,
+                    candidates.outside,
+                    routers,
+                    input,
+                    &routing,
+                ));
             }
         }
         loosen_filters(kernel, &plans, &routing)?;
         self.marks.repair(marks::table(&plans, &routing))?;
         present.write(kernel, &plans)?;
         let mut found = Vec::new();
-        for one in &all {
-            let plan = plans.iter().find(|plan| plan.subnet == one.subnet);
-            found.extend(problems::of_way_out(
+        for candidates in &all {
+            let plan = plans.iter().find(|plan| plan.subnet == candidates.subnet);
+            found.extend(problems::check_outgoing_route(
                 kernel,
-                one,
+                candidates,
                 plan,
                 &self.liveness,
                 &routing,
             ));
         }
-        found.extend(problems::of_foreign_rules(host, kernel, input, &routing)?);
+        found.extend(problems::check_foreign_rules(
+            host, kernel, input, &routing,
+        )?);
         Ok(found)
     }
 
     /// Returns how long to wait before the next call to `reconcile` if nothing changes in the
     /// meantime.
     pub fn pause(&self) -> Duration {
-        if self.liveness.is_in_doubt() {
-            CHECK_IN_DOUBT_EVERY
+        if self.liveness.is_awaiting_reply() {
+            CHECK_AWAITING_REPLY_EVERY
         } else {
             CHECK_EVERY
         }
     }
 
     /// Returns true if `reconcile` must run again whenever a pod starts or stops.
-    pub fn follows_pods(&self) -> bool {
-        self.follows_pods
+    pub fn depends_on_pods(&self) -> bool {
+        self.depends_on_pods
     }
 
     /// Returns true if any of the `changed` interfaces is used to reach a router. `reconcile` must
@@ -142,7 +150,7 @@ impl SourceRoutes {
         self.links.iter().any(|link| changed.contains(*link))
     }
 
-    fn ask_routers(
+    fn probe_routers(
         &mut self,
         kernel: &mut Kernel,
         all: &[Candidates<'_>],
@@ -151,13 +159,15 @@ impl SourceRoutes {
     ) {
         let now = Instant::now();
         let mut carries_pods = BTreeMap::<Neighbour, bool>::new();
-        for one in all {
-            for router in one.neighbours() {
+        for candidates in all {
+            for router in candidates.neighbours() {
                 *carries_pods.entry(router).or_default() |=
-                    routing.pods_in(one.subnet).next().is_some();
+                    routing.pods_in(candidates.subnet).next().is_some();
             }
         }
-        let in_use = all.iter().flat_map(|one| present.routers(one.subnet));
+        let in_use = all
+            .iter()
+            .flat_map(|candidates| present.routers(candidates.subnet));
         self.liveness
             .watch(carries_pods.keys().copied(), &in_use.collect());
         self.links
@@ -166,23 +176,23 @@ impl SourceRoutes {
         for (router, carries_pods) in carries_pods {
             let entry = kernel.reachability(router);
             self.liveness
-                .note(router, entry.is_confirmed(), entry.mac, now);
+                .record_entry(router, entry.is_confirmed(), entry.mac, now);
             // Always probe a router whose neighbour entry is unconfirmed. If the entry is
             // confirmed, probe periodically, but only if this node has pods that use the router.
             // Other nodes rely on the kernel's slower timers, so that a large cluster does not
             // flood its router.
-            if !entry.is_confirmed() || carries_pods && self.liveness.is_due(router, now) {
+            if !entry.is_confirmed() || carries_pods && self.liveness.is_probe_due(router, now) {
                 kernel.solicit(router);
-                self.liveness.note_request(router, now);
+                self.liveness.record_probe(router, now);
                 asked.push(router);
             }
         }
-        while !asked.is_empty() && now.elapsed() < ANSWERED_WITHIN {
-            thread::sleep(LOOK_EVERY);
+        while !asked.is_empty() && now.elapsed() < PROBE_TIMEOUT {
+            thread::sleep(PROBE_POLL_INTERVAL);
             asked.retain(|&router| {
                 let entry = kernel.reachability(router);
                 self.liveness
-                    .note(router, entry.is_confirmed(), entry.mac, now);
+                    .record_entry(router, entry.is_confirmed(), entry.mac, now);
                 !entry.is_confirmed()
             });
         }
@@ -206,7 +216,7 @@ fn loosen_filters(kernel: &mut Kernel, plans: &[Plan<'_>], routing: &Routing) ->
     {
         for link in plan.lans.iter().filter_map(|link| routing.names.get(link)) {
             if is_strict(link) {
-                kernel.add(&set("ipv4/conf", link, "rp_filter", "2"))?;
+                kernel.add(&link_sysctl("ipv4/conf", link, "rp_filter", "2"))?;
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::kernel::nftables::{Element, ManagedTable, Table};
 use crate::kernel::tcp::Ends;
 use crate::kernel::tcp_sockets::{self, ESTABLISHED, LISTEN, Port, SYN_SENT, TcpSocket};
 use crate::model::error::Error;
-use table::{Seen, id};
+use table::{Activity, id};
 
 /// The `SO_PRIORITY` value that identifies the packets of Berth's own BGP sessions. Unlike a packet
 /// mark, it does not affect routing. Its low bits select the "interactive" class in queueing
@@ -64,11 +64,11 @@ impl Peering {
     fn other_sockets(self, states: u32) -> Vec<TcpSocket> {
         let mut all = tcp_sockets::list(states, Port::Peer(self.router.port()));
         all.extend(tcp_sockets::list(states, Port::Local(BGP_PORT)));
-        all.retain(|one| self.has(one.ends) && !one.is_own());
+        all.retain(|socket| self.matches_connection(socket.ends) && !socket.is_own());
         all
     }
 
-    fn has(self, ends: Ends) -> bool {
+    fn matches_connection(self, ends: Ends) -> bool {
         let is_accepted = ends.local.port() == BGP_PORT
             && ends.peer.ip() == self.router.ip()
             && !self.is_within_node();
@@ -112,7 +112,7 @@ impl SpeakerWatch {
     /// after that program's last packet, for a little longer than the usual BGP restart time of 120
     /// s.
     pub fn has_speaker(&mut self, peering: Peering) -> bool {
-        self.has(Seen::Speaking, peering)
+        self.has_activity(Activity::Speaking, peering)
     }
 
     /// Returns true if another program has just started to connect to the router.
@@ -120,29 +120,33 @@ impl SpeakerWatch {
     /// Berth drops that program's first SYN, which TCP retransmits after a second. If Berth closes
     /// its own session within that second, the router never sees two connections.
     pub fn has_dialer(&mut self, peering: Peering) -> bool {
-        self.has(Seen::Dialing, peering)
+        self.has_activity(Activity::Dialing, peering)
     }
 
     /// Returns the inode of the listening socket that would accept a BGP connection from the
     /// router, if there is one.
     pub fn listener(&self, peering: Peering) -> Option<u32> {
-        let fits = |one: &&TcpSocket| {
-            let address = one.ends.local.ip();
+        let fits = |socket: &&TcpSocket| {
+            let address = socket.ends.local.ip();
             address == peering.local
                 || address.is_unspecified() && (address.is_ipv6() || peering.local.is_ipv4())
         };
-        let inodes = self.listeners.iter().filter(fits).map(|one| one.inode);
+        let inodes = self
+            .listeners
+            .iter()
+            .filter(fits)
+            .map(|socket| socket.inode);
         inodes.min().filter(|_| !peering.is_within_node())
     }
 
-    fn has(&mut self, seen: Seen, peering: Peering) -> bool {
+    fn has_activity(&mut self, seen: Activity, peering: Peering) -> bool {
         if self.table.written().is_none() {
             return false;
         }
         let keys = self.read(&seen.name(peering.local.is_ipv6()));
         keys.iter()
             .filter_map(|key| table::read_key(key))
-            .any(|ends| peering.has(ends))
+            .any(|ends| peering.matches_connection(ends))
     }
 
     fn read(&mut self, set: &str) -> &[Vec<u8>] {
@@ -174,7 +178,7 @@ impl SpeakerWatch {
             && self
                 .table
                 .written()
-                .is_some_and(|it| it.chains == wanted.chains)
+                .is_some_and(|written| written.chains == wanted.chains)
         {
             return Ok(());
         }
@@ -190,14 +194,14 @@ impl SpeakerWatch {
         let sockets = Vec::from_iter(
             self.peerings
                 .values()
-                .flat_map(|one| one.other_sockets(ESTABLISHED)),
+                .flat_map(|peering| peering.other_sockets(ESTABLISHED)),
         );
         for set in &mut table.sets {
             let running = sockets
                 .iter()
-                .filter(|one| set.name == Seen::Speaking.name(one.ends.local.is_ipv6()));
+                .filter(|socket| set.name == Activity::Speaking.name(socket.ends.local.is_ipv6()));
             let keys = running
-                .map(|one| table::key(one.ends))
+                .map(|socket| table::key(socket.ends))
                 .chain(self.read(&set.name).to_vec());
             set.elements = Arc::new(keys.map(Element::from).collect());
         }

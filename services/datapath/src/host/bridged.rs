@@ -27,7 +27,7 @@ impl Bridges {
     /// Builds nftables rules that accept bridged frames, so that they skip the rest of a chain. A
     /// frame is bridged if its destination MAC is not the bridge's own. The rules work at the
     /// `prerouting` and `forward` hooks.
-    pub fn skip(&self) -> impl Iterator<Item = Rule> {
+    pub fn skip_rules(&self) -> impl Iterator<Item = Rule> {
         self.0.iter().map(|(name, mac)| {
             Rule::from([
                 Field::InputName.is_named(name),

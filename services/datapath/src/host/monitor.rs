@@ -99,7 +99,7 @@ impl Monitor {
                 }
             }
             if !in_pods.namespaces.is_empty() {
-                self.tell(Topic::Namespaces, &in_pods);
+                self.notify_listeners(Topic::Namespaces, &in_pods);
             }
         }
     }
@@ -135,15 +135,15 @@ impl Monitor {
                 }
                 Source::Routing => !message.is_some_and(is_pods_route),
                 Source::Ipsec => true,
-                Source::Nftables => self.rule_filter().matters(message),
+                Source::Nftables => self.rule_filter().is_relevant(message),
             }
         });
         if has_changed {
             *version += 1;
-            self.tell(topic_of(source), &changes);
+            self.notify_listeners(topic_of(source), &changes);
         }
         if source == Source::Nftables && std::mem::take(&mut self.rule_filter().has_nat_change) {
-            self.tell(Topic::Nat, &changes);
+            self.notify_listeners(Topic::Nat, &changes);
         }
         Some(*version)
     }
@@ -173,7 +173,7 @@ impl Monitor {
         Ok(socket)
     }
 
-    fn tell(&self, topic: Topic, changes: &HostChanges) {
+    fn notify_listeners(&self, topic: Topic, changes: &HostChanges) {
         for (wanted, listener) in locked(&self.listeners).iter() {
             if *wanted == topic {
                 listener(changes);

@@ -47,7 +47,7 @@ pub enum LinkKind {
 impl NodeNetworks {
     pub(super) fn read(host: &Host) -> Result<Self, Error> {
         let links = host.links()?;
-        let defaults = Kernel::open()?.default_ways();
+        let defaults = Kernel::open()?.default_routes();
         let network = |(index, address)| {
             let link = links.iter().find(|link| link.index == index);
             let link = link.filter(|link| !link.is_berths() && link.name != IPVS_LINK)?;

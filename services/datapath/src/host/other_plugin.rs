@@ -40,7 +40,7 @@ impl OtherPlugin {
     /// Returns true if the node has an interface of another CNI plugin. This check is cheap, and
     /// saves most nodes from having to read their routes.
     pub fn has_links(host: &Host) -> Result<bool, Error> {
-        Ok(host.links()?.iter().any(is_plugins))
+        Ok(host.links()?.iter().any(belongs_to_other_plugin))
     }
 
     /// Collects the address ranges of another CNI plugin from the plugin's interfaces, its routes,
@@ -51,10 +51,10 @@ impl OtherPlugin {
     /// Berth's `subnets`.
     pub fn read(host: &Host, subnets: &[IpNet]) -> Result<Self, Error> {
         let links = host.links()?;
-        let theirs = links.iter().filter(|link| is_plugins(link));
-        let theirs = BTreeMap::from_iter(theirs.map(|link| (link.index, link)));
+        let plugin_links = links.iter().filter(|link| belongs_to_other_plugin(link));
+        let plugin_links = BTreeMap::from_iter(plugin_links.map(|link| (link.index, link)));
         let on_link = |index: u32, range: IpNet| {
-            let link = theirs.get(&index)?;
+            let link = plugin_links.get(&index)?;
             // Ignore a bridge that has exactly one of Berth's subnets. It belongs to the
             // `host-local` IPAM plugin, whose pods Berth takes over.
             let is_inherited = link.is_bridge && subnets.contains(&range);
@@ -117,7 +117,7 @@ impl OtherPlugin {
     ///
     /// A range is ignored if none of Berth's `subnets` has its IP family, because the two networks
     /// cannot exchange traffic in that family.
-    pub fn outside(&self, cidrs: &[IpNet], subnets: &[IpNet]) -> Option<String> {
+    pub fn range_outside(&self, cidrs: &[IpNet], subnets: &[IpNet]) -> Option<String> {
         let cidrs = IpNet::aggregate(&cidrs.to_vec());
         let (range, place) = self.0.iter().find(|(range, _)| {
             let is_like = |own: &IpNet| own.addr().is_ipv6() == range.addr().is_ipv6();
@@ -149,7 +149,7 @@ impl OtherPlugin {
     }
 }
 
-fn is_plugins(link: &Link) -> bool {
+fn belongs_to_other_plugin(link: &Link) -> bool {
     link.is_up && LINKS.iter().any(|name| link.name.starts_with(name))
 }
 

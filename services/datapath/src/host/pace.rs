@@ -7,7 +7,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// After a run, a task must wait at least this many times as long as the CPU time that it used. So
 /// even if changes keep triggering the task, it uses at most a tenth of a core.
-const REST_FACTOR: u32 = 10;
+const MIN_WAIT_FACTOR: u32 = 10;
 /// If nothing changes, a task polls again after this many times the CPU time of its last run. So
 /// polling uses a fiftieth of a core. The wait is capped at `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 50;
@@ -30,29 +30,32 @@ impl Pace {
         let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let begun = now();
         let outcome = work();
-        self.note(now().saturating_sub(begun));
+        self.record_cost(now().saturating_sub(begun));
         outcome
     }
 
     /// Records the CPU time of a run that has just finished.
-    pub fn note(&mut self, cost: Duration) {
+    pub fn record_cost(&mut self, cost: Duration) {
         self.costs = [self.costs[1], cost];
         self.ended_at = Some(Instant::now());
     }
 
     /// Returns the minimum wait after the last run before the task may run again in response to a
     /// change.
-    pub fn rest(&self) -> Duration {
-        self.cost() * REST_FACTOR
+    pub fn min_wait(&self) -> Duration {
+        self.cost() * MIN_WAIT_FACTOR
     }
 
     /// Returns how long to wait after the last run before polling again if nothing has changed.
     pub fn pause(&self) -> Duration {
-        PAUSE_MAX.min(self.cost() * PAUSE_FACTOR).max(self.rest())
+        PAUSE_MAX
+            .min(self.cost() * PAUSE_FACTOR)
+            .max(self.min_wait())
     }
 
-    pub fn is_rested(&self) -> bool {
-        self.ended_at.is_none_or(|at| at.elapsed() >= self.rest())
+    pub fn has_waited_enough(&self) -> bool {
+        self.ended_at
+            .is_none_or(|at| at.elapsed() >= self.min_wait())
     }
 
     pub fn is_due(&self) -> bool {
@@ -73,7 +76,7 @@ mod tests {
     fn polling_yields_to_its_cost() {
         let mut pace = Pace::default();
         let pauses_ms = [1, 200, 200, 2_000, 2_000, 9_000, 9_000].map(|cost_ms| {
-            pace.note(Duration::from_millis(cost_ms));
+            pace.record_cost(Duration::from_millis(cost_ms));
             pace.pause().as_millis()
         });
         assert_eq!(pauses_ms, [0, 50, 10_000, 10_000, 60_000, 60_000, 90_000]);

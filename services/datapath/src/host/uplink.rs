@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::kernel::{IPV6_MTU_MIN, Kernel, Link, setting};
+use crate::kernel::{IPV6_MTU_MIN, Kernel, Link, read_sysctl};
 use crate::{Error, Settings};
 
 /// The interface that connects this node to the other nodes.
@@ -41,7 +41,10 @@ impl Uplink {
         let mut own = settings.node_ips.clone();
         if own.is_empty() && name.is_none() && settings.overlay.is_some() {
             let ways = settings.servers.iter().filter(|ip| !ip.is_loopback());
-            own.extend(ways.filter_map(|ip| kernel.way_to(*ip)?.source).take(1));
+            own.extend(
+                ways.filter_map(|ip| kernel.look_up_route(*ip)?.source)
+                    .take(1),
+            );
         }
         let mut holders = Vec::new();
         for (index, network) in all.iter().filter(|(_, net)| own.contains(&net.addr())) {
@@ -58,7 +61,7 @@ impl Uplink {
             .into_iter()
             .find(|(network, link)| own.first() == Some(&network.addr()) && !link.is_loopback);
         let link = match (name, primary) {
-            (Some(name), _) => named(kernel, name, &all)?.ok_or_else(|| {
+            (Some(name), _) => find_by_name(kernel, name, &all)?.ok_or_else(|| {
                 Error::Config(format!(
                     "the configured uplink is {name:?}, but the node has no such interface; `ip link` lists the node's interfaces"
                 ))
@@ -147,7 +150,7 @@ impl Uplink {
 /// Returns true if the interface uses strict reverse-path filtering. The kernel applies the higher
 /// of the interface's own setting and the `all` setting.
 pub(crate) fn is_strict(link: &str) -> bool {
-    let filters = ["all", link].map(|name| setting(&format!("ipv4/conf/{name}/rp_filter")));
+    let filters = ["all", link].map(|name| read_sysctl(&format!("ipv4/conf/{name}/rp_filter")));
     filters
         .iter()
         .flatten()
@@ -157,7 +160,7 @@ pub(crate) fn is_strict(link: &str) -> bool {
 
 /// Finds the interface called `name`. If it has no addresses and is a port of a bridge or bond,
 /// returns that bridge or bond instead, because the addresses have moved there.
-pub(crate) fn named(
+pub(crate) fn find_by_name(
     kernel: &mut Kernel,
     name: &str,
     addresses: &[(u32, IpNet)],

@@ -15,22 +15,22 @@ use super::{Item, Kernel};
 
 /// The longest time to wait for activation. The kernel's `linkwatch` worker delays an event by at
 /// most one second.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to check whether an interface or address has become active.
-const LOOK_EVERY: Duration = Duration::from_micros(200);
+const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 impl Kernel {
     /// Waits until the newly added interfaces and addresses in `items` can carry packets, or until
     /// the timeout. An interface without a carrier is not an error, because it may get one later.
     pub fn wait_until_active<'a>(&mut self, items: impl IntoIterator<Item = &'a Item>) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + ACTIVATION_TIMEOUT;
         for item in items {
             while self.is_pending(item) {
                 if Instant::now() > deadline {
                     tracing::info!(%item, "not active yet, so the pod's first packets may be lost; if that repeats, check `ip link`");
                     return;
                 }
-                sleep(LOOK_EVERY);
+                sleep(POLL_INTERVAL);
             }
         }
     }
@@ -40,7 +40,9 @@ impl Kernel {
             // On newer kernels, querying an interface also makes the kernel run its pending
             // `linkwatch` work immediately.
             Item::Up { link } => matches!(self.link_at(link), Ok(Some(link)) if !link.is_active),
-            Item::Address { link, address } => address.is_ipv6() && !self.receives(address, link),
+            Item::Address { link, address } => {
+                address.is_ipv6() && !self.delivers_locally(address, link)
+            }
             _ => false,
         }
     }

@@ -25,7 +25,8 @@ impl Kernel {
     /// kernel's three default rules do not count. Use this only in pods, because it lists all
     /// routes.
     pub fn has_foreign_routing(&mut self) -> Result<bool, Error> {
-        let is_added = |one: &RuleAttribute| matches!(one, RuleAttribute::Priority(1..32_766));
+        let is_added =
+            |attribute: &RuleAttribute| matches!(attribute, RuleAttribute::Priority(1..32_766));
         let is_foreign = |message| match message {
             Message::NewRoute(route) => !EXPECTED_PROTOCOLS.contains(&route.header.protocol.into()),
             Message::NewRule(rule) => rule.attributes.iter().any(is_added),
@@ -36,7 +37,7 @@ impl Kernel {
             Message::GetRoute(RouteMessage::default()),
         ] {
             if !self
-                .dump(question, |one| is_foreign(one).then_some(()))?
+                .dump(question, |message| is_foreign(message).then_some(()))?
                 .is_empty()
             {
                 return Ok(true);
@@ -53,11 +54,13 @@ fn local_network(route: RouteMessage, except: Option<u32>) -> Option<IpNet> {
     for attribute in route.attributes {
         match attribute {
             RouteAttribute::Oif(link) if Some(link) == except => return None,
-            RouteAttribute::Destination(RouteAddress::Inet(one)) => address = Some(one.into()),
-            RouteAttribute::Destination(RouteAddress::Inet6(one))
-                if !one.is_unicast_link_local() =>
+            RouteAttribute::Destination(RouteAddress::Inet(destination)) => {
+                address = Some(destination.into())
+            }
+            RouteAttribute::Destination(RouteAddress::Inet6(destination))
+                if !destination.is_unicast_link_local() =>
             {
-                address = Some(one.into())
+                address = Some(destination.into())
             }
             _ => {}
         }

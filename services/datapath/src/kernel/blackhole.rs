@@ -36,7 +36,7 @@ impl Kernel {
     }
 
     pub fn add_blackhole(&mut self, route: &Blackhole) -> Result<(), Error> {
-        let added = self.ask(
+        let added = self.send_request(
             Message::NewRoute(encode(route, self.protocol)),
             NLM_F_CREATE | NLM_F_REPLACE,
         );

@@ -79,7 +79,7 @@ pub fn allow_locked_memory() {
 
 /// Converts an error from the `aya` library to an `io::Error`, keeping the OS error code if there
 /// is one. If the verifier rejected a program, the last lines of its output are logged.
-pub fn cause(error: impl std::error::Error + 'static) -> io::Error {
+pub fn to_io_error(error: impl std::error::Error + 'static) -> io::Error {
     let first: &dyn std::error::Error = &error;
     let mut chain = std::iter::successors(Some(first), |error| error.source());
     if let Some(ProgramError::LoadError {
@@ -159,7 +159,10 @@ impl Object {
             loader.map_max_entries(name, *entries);
         }
         let loaded = loader.default_map_pin_directory(folder).load(bytes);
-        loaded.map(Self).map_err(cause).during("create eBPF maps")
+        loaded
+            .map(Self)
+            .map_err(to_io_error)
+            .during("create eBPF maps")
     }
 
     pub fn program(&mut self, name: &str) -> Result<&mut Program, Error> {
@@ -178,16 +181,16 @@ impl Object {
                 descriptor: program.fd()?.as_fd().as_raw_fd(),
             })
         };
-        let loaded = load(self.program(name)?).map_err(cause);
+        let loaded = load(self.program(name)?).map_err(to_io_error);
         loaded.during(format_args!("load the eBPF program {name}"))
     }
 }
 
 /// Builds an error that names the failed operation and the eBPF map.
-fn failed(step: &str, map: &str, error: MapError) -> Error {
+fn map_error(step: &str, map: &str, error: MapError) -> Error {
     Error::System {
         step: format!("{step} the eBPF map {map}"),
-        source: cause(error),
+        source: to_io_error(error),
     }
 }
 
@@ -209,7 +212,7 @@ impl<K: Layout, V: Layout> Pinned<K, V> {
             AnyMap::Array(data) | AnyMap::LpmTrie(data) => AnyMap::HashMap(data).try_into(),
             other => other.try_into(),
         });
-        let entries = entries.map_err(|error| failed("open", name, error))?;
+        let entries = entries.map_err(|error| map_error("open", name, error))?;
         Ok(Map { name, entries })
     }
 }
@@ -218,14 +221,14 @@ impl<K: Layout, V: Layout> Pinned<K, V> {
 impl<V: Layout> Pinned<u32, V> {
     pub fn read(&self, folder: &Path) -> Result<V, Error> {
         let bytes = self.open(folder)?.entries.get(&[0; 4], 0);
-        let bytes = bytes.map_err(|error| failed("read", self.name, error))?;
+        let bytes = bytes.map_err(|error| map_error("read", self.name, error))?;
         Ok(V::read(bytes.as_ref()))
     }
 
     pub fn write(&self, folder: &Path, value: V) -> Result<(), Error> {
         let mut array = self.open(folder)?.entries;
         let written = array.insert([0; 4], value.to_bytes(), 0);
-        written.map_err(|error| failed("write", self.name, error))
+        written.map_err(|error| map_error("write", self.name, error))
     }
 }
 
@@ -234,9 +237,9 @@ impl Pinned<u32, u64> {
     pub fn sums(&self, folder: &Path) -> Result<Vec<u64>, Error> {
         let map = self.untyped(folder);
         let array = map.and_then(PerCpuArray::<MapData, u64>::try_from);
-        let array = array.map_err(|error| failed("open", self.name, error))?;
+        let array = array.map_err(|error| map_error("open", self.name, error))?;
         let sums = array.iter().map(|values| Ok(values?.iter().sum()));
-        Result::from_iter(sums).map_err(|error| failed("read", self.name, error))
+        Result::from_iter(sums).map_err(|error| map_error("read", self.name, error))
     }
 }
 
@@ -260,13 +263,13 @@ impl<K: Layout, V: Layout> Map<K, V> {
     pub fn insert(&mut self, key: &K, value: &V) -> Result<(), Error> {
         let inserted = self.entries.insert(key.to_bytes(), value.to_bytes(), 0);
         let inserted = inserted.inspect_err(|_| count_refused_entry(self.name));
-        inserted.map_err(|error| failed("add an entry to", self.name, error))
+        inserted.map_err(|error| map_error("add an entry to", self.name, error))
     }
 
     /// Removes an entry. It is not an error if the key does not exist.
     pub fn remove(&mut self, key: &K) -> Result<(), Error> {
         let removed = self.entries.remove(&key.to_bytes());
-        match removed.map_err(|error| failed("remove an entry from", self.name, error)) {
+        match removed.map_err(|error| map_error("remove an entry from", self.name, error)) {
             Err(error) if error.is(rustix::io::Errno::NOENT) => Ok(()),
             removed => removed,
         }

@@ -95,9 +95,9 @@ fn translation(entry: &[u8]) -> Option<Translation> {
 
 /// Deletes the conntrack entries that match the given predicate. Connections with DNAT, such as
 /// those to Services and host ports, are never deleted.
-pub fn delete_flows(is_ipv6: bool, is_meant: impl Fn(&Flow) -> bool) -> io::Result<()> {
+pub fn delete_flows(is_ipv6: bool, should_delete: impl Fn(&Flow) -> bool) -> io::Result<()> {
     delete(is_ipv6, Attributes::new(), |entry| {
-        flow(entry).is_some_and(|flow| is_meant(&flow))
+        flow(entry).is_some_and(|flow| should_delete(&flow))
     })
 }
 
@@ -118,17 +118,21 @@ pub fn delete_unanswered(address: IpAddr) -> io::Result<()> {
 /// Deletes the conntrack entries of datagram flows (anything but TCP and SCTP) whose source address
 /// was changed by NAT.
 ///
-/// An entry is deleted only if `is_meant` returns true. That function receives the flow's real
+/// An entry is deleted only if `should_delete` returns true. That function receives the flow's real
 /// source and destination addresses.
 pub fn delete_translated_datagrams(
     is_ipv6: bool,
-    is_meant: impl Fn(IpAddr, IpAddr) -> bool,
+    should_delete: impl Fn(IpAddr, IpAddr) -> bool,
 ) -> io::Result<()> {
     let is_outdated = |entry: &[u8]| {
         let [source, _] = ends(entry, ORIGINAL)?;
         let [destination, seen_as] = ends(entry, REPLY)?;
         let protocol = find(entry, &[ORIGINAL, PORTS, PROTOCOL])?.first()?;
-        Some(source != seen_as && ![TCP, SCTP].contains(protocol) && is_meant(source, destination))
+        Some(
+            source != seen_as
+                && ![TCP, SCTP].contains(protocol)
+                && should_delete(source, destination),
+        )
     };
     delete(is_ipv6, Attributes::new(), |entry| {
         is_outdated(entry) == Some(true)
@@ -195,12 +199,12 @@ fn filter(direction: u16, tuple: Attributes, bits: u32) -> Attributes {
         .nested(FILTER, flags)
 }
 
-/// Deletes the conntrack entries for which `is_meant` returns true. `filter` is passed to the
+/// Deletes the conntrack entries for which `should_delete` returns true. `filter` is passed to the
 /// kernel only to shorten the listing.
 fn delete(
     is_ipv6: bool,
     filter: Attributes,
-    mut is_meant: impl FnMut(&[u8]) -> bool,
+    mut should_delete: impl FnMut(&[u8]) -> bool,
 ) -> io::Result<()> {
     let (socket, family) = (
         &mut Socket::open(NETLINK_NETFILTER)?,
@@ -208,7 +212,7 @@ fn delete(
     );
     let request = netfilter_message(GET, NLM_F_DUMP, family, &filter.0);
     let found = socket.exchange(&request, |message| {
-        let (_, entry) = netfilter_body(message).filter(|(_, entry)| is_meant(entry))?;
+        let (_, entry) = netfilter_body(message).filter(|(_, entry)| should_delete(entry))?;
         // Always include the entry's tuple in the delete request. A request without one would flush
         // the whole table.
         let tuple = Attributes(find(entry, &[ORIGINAL])?.to_vec());

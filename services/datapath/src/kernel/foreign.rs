@@ -120,34 +120,34 @@ impl Kernel {
         question.attributes = vec![RouteAttribute::Table(table)];
         // The overlay's table is too large to read in full. So ask the kernel only for routes with
         // the protocol `boot` or `static`, which is how manually added routes are tagged.
-        let makers: &[RouteProtocol] = if table == POD_TABLE {
+        let protocols: &[RouteProtocol] = if table == POD_TABLE {
             &[RouteProtocol::Boot, RouteProtocol::Static]
         } else {
             &[RouteProtocol::Unspec]
         };
-        for maker in makers {
-            question.header.protocol = *maker;
-            self.dump(Message::GetRoute(question.clone()), |one| {
-                read_route(as_route(one)?).map(&mut visit)
+        for protocol in protocols {
+            question.header.protocol = *protocol;
+            self.dump(Message::GetRoute(question.clone()), |message| {
+                read_route(as_route(message)?).map(&mut visit)
             })?;
         }
         Ok(())
     }
 
     /// Removes routes that other programs have added through the interface `link`. A route is
-    /// removed only if it uses no other interface, and `is_meant` returns true for its table and
+    /// removed only if it uses no other interface, and `should_remove` returns true for its table and
     /// destination.
     pub fn remove_foreign_routes(
         &mut self,
         link: u32,
-        is_meant: impl Fn(u32, IpNet) -> bool,
+        should_remove: impl Fn(u32, IpNet) -> bool,
     ) -> Result<(), Error> {
         let mut question = RouteMessage::default();
         question.attributes = vec![RouteAttribute::Oif(link)];
         let routes =
             self.dump_routes(question, |route| Some((read_route(route.clone())?, route)))?;
         for (route, mut message) in routes {
-            if route.links == [link] && is_meant(table(&message), route.to) {
+            if route.links == [link] && should_remove(table(&message), route.to) {
                 // Keep only the attributes that identify the route. A listed route has some flags
                 // and attributes that the kernel would reject in a delete request.
                 message.header.flags = RouteFlags::empty();
@@ -287,10 +287,10 @@ pub(super) fn table(route: &RouteMessage) -> u32 {
 }
 
 fn links(route: &RouteMessage) -> Vec<u32> {
-    let of = |attribute: &RouteAttribute| match attribute {
+    let links_of = |attribute: &RouteAttribute| match attribute {
         RouteAttribute::Oif(link) => vec![*link],
         RouteAttribute::MultiPath(hops) => hops.iter().map(|hop| hop.interface_index).collect(),
         _ => Vec::new(),
     };
-    route.attributes.iter().flat_map(of).collect()
+    route.attributes.iter().flat_map(links_of).collect()
 }

@@ -122,13 +122,13 @@ pub enum Selector {
 }
 
 /// Reads a sysctl below `/proc/sys/net` in the calling thread's network namespace.
-pub fn setting(path: &str) -> Option<String> {
+pub fn read_sysctl(path: &str) -> Option<String> {
     let text = fs::read_to_string(format!("/proc/sys/net/{path}")).ok()?;
     Some(text.trim().to_owned())
 }
 
 /// Builds the item for a per-interface sysctl. `link` is an interface name or "all".
-pub fn set(folder: &str, link: &str, key: &str, value: &'static str) -> Item {
+pub fn link_sysctl(folder: &str, link: &str, key: &str, value: &'static str) -> Item {
     let path = format!("{folder}/{link}/{key}");
     Item::Setting { path, value }
 }
@@ -159,7 +159,7 @@ impl Kernel {
         let flags = match *item {
             // Do not write a sysctl that already has the value, because a write can have side
             // effects even if nothing changes.
-            Item::Setting { ref path, value } if setting(path).as_deref() == Some(value) => {
+            Item::Setting { ref path, value } if read_sysctl(path).as_deref() == Some(value) => {
                 return Ok(());
             }
             Item::Setting { ref path, value } => {
@@ -186,7 +186,7 @@ impl Kernel {
         let Some(message) = encode(item, self.protocol, true) else {
             return Ok(());
         };
-        let added = self.ask(message, NLM_F_CREATE | flags);
+        let added = self.send_request(message, NLM_F_CREATE | flags);
         match added.during(format_args!("add {item}")) {
             Err(error) if !error.is(Errno::EXIST) => Err(error),
             _ => Ok(()),
@@ -211,7 +211,10 @@ impl Kernel {
         what: impl fmt::Display,
     ) -> Result<(), Error> {
         let gone = [Errno::NOENT, Errno::SRCH, Errno::NODEV, Errno::ADDRNOTAVAIL];
-        match self.ask(message, 0).during(format_args!("remove {what}")) {
+        match self
+            .send_request(message, 0)
+            .during(format_args!("remove {what}"))
+        {
             Err(error) if !gone.iter().any(|errno| error.is(*errno)) => Err(error),
             _ => Ok(()),
         }
@@ -243,7 +246,7 @@ impl Item {
 
     pub fn is_among(&self, present: &std::collections::BTreeSet<Self>) -> bool {
         match self {
-            Self::Setting { path, value } => setting(path).as_deref() == Some(value),
+            Self::Setting { path, value } => read_sysctl(path).as_deref() == Some(value),
             item => present.contains(item),
         }
     }

@@ -76,7 +76,7 @@ pub enum Stacked {
 }
 
 impl Link {
-    fn of(message: Message) -> Option<Self> {
+    fn from_message(message: Message) -> Option<Self> {
         let Message::NewLink(message) = message else {
             return None;
         };
@@ -112,7 +112,7 @@ impl Link {
                     link.is_stacked = infos.iter().any(is_stacked);
                     link.is_physical = !infos.iter().any(is_virtual);
                     link.is_bridge = infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
-                    link.vxlan = infos.iter().find_map(Vxlan::of);
+                    link.vxlan = infos.iter().find_map(Vxlan::from_info);
                 }
                 _ => {}
             }
@@ -127,7 +127,7 @@ impl Link {
     /// Returns true if Berth created this interface. Such an interface may have a copy of the
     /// node's address.
     pub fn is_berths(&self) -> bool {
-        self.mac.marks(&self.name) || self.name == DEVICE
+        self.mac.matches_veth_name(&self.name) || self.name == DEVICE
     }
 
     /// Returns true if this is a veth that Berth has taken over from Terway, the previous CNI
@@ -142,7 +142,7 @@ impl Link {
 }
 
 impl Vxlan {
-    fn of(info: &LinkInfo) -> Option<Self> {
+    fn from_info(info: &LinkInfo) -> Option<Self> {
         let LinkInfo::Data(InfoData::Vxlan(infos)) = info else {
             return None;
         };
@@ -190,13 +190,13 @@ fn kind(kind: InfoKind, data: InfoData) -> Attribute {
     Attribute::LinkInfo(vec![LinkInfo::Kind(kind), LinkInfo::Data(data)])
 }
 
-fn within(namespace: &Namespace) -> Attribute {
+fn namespace_attribute(namespace: &Namespace) -> Attribute {
     Attribute::NetNsFd(namespace.file.as_raw_fd())
 }
 
 impl Kernel {
     pub fn links(&mut self) -> Result<Vec<Link>, Error> {
-        self.dump(Message::GetLink(LinkMessage::default()), Link::of)
+        self.dump(Message::GetLink(LinkMessage::default()), Link::from_message)
     }
 
     pub fn link(&mut self, name: &str) -> Result<Option<Link>, Error> {
@@ -209,11 +209,11 @@ impl Kernel {
 
     fn find(&mut self, wanted: LinkMessage) -> Result<Option<Link>, Error> {
         match self
-            .ask(Message::GetLink(wanted), 0)
+            .send_request(Message::GetLink(wanted), 0)
             .during("look up a network interface")
         {
             Err(error) if error.is(Errno::NODEV) => Ok(None),
-            found => Ok(found?.into_iter().find_map(Link::of)),
+            found => Ok(found?.into_iter().find_map(Link::from_message)),
         }
     }
 
@@ -244,7 +244,7 @@ impl Kernel {
                 ],
             )
         };
-        let peer = InfoVeth::Peer(end(&veth.pod_name, veth.pod_mac, within(pod)));
+        let peer = InfoVeth::Peer(end(&veth.pod_name, veth.pod_mac, namespace_attribute(pod)));
         let mut pair = end(
             &veth.node_name,
             veth.node_mac,
@@ -264,7 +264,7 @@ impl Kernel {
         let mut attributes = vec![
             Attribute::IfName(name.to_owned()),
             Attribute::Link(eni.index),
-            within(pod),
+            namespace_attribute(pod),
         ];
         match stacked {
             Stacked::Ipvlan => attributes.push(kind(
@@ -316,11 +316,11 @@ impl Kernel {
 
     fn set_link(&mut self, index: u32, attributes: Vec<Attribute>) -> std::io::Result<()> {
         let change = Message::SetLink(message(index, attributes));
-        self.ask(change, 0).map(drop)
+        self.send_request(change, 0).map(drop)
     }
 
     fn create(&mut self, link: LinkMessage, name: &str) -> Result<(), Error> {
-        let made = self.ask(Message::NewLink(link), NLM_F_CREATE | NLM_F_EXCL);
+        let made = self.send_request(Message::NewLink(link), NLM_F_CREATE | NLM_F_EXCL);
         made.map(drop)
             .during(format_args!("create interface {name}"))
     }
@@ -330,7 +330,7 @@ impl Kernel {
     pub fn move_link(&mut self, link: &Link, to: &Namespace, name: &str) -> Result<(), Error> {
         self.set_link(
             link.index,
-            vec![within(to), Attribute::IfName(name.to_owned())],
+            vec![namespace_attribute(to), Attribute::IfName(name.to_owned())],
         )
         .during(format_args!(
             "move interface {} to another network namespace",
@@ -350,7 +350,7 @@ impl Kernel {
         let mut change = message(index, Vec::new());
         change.header.change_mask = LinkFlags::Up;
         change.header.flags.set(LinkFlags::Up, is_up);
-        self.ask(Message::SetLink(change), 0)
+        self.send_request(Message::SetLink(change), 0)
             .map(drop)
             .during(format_args!(
                 "set the interface with index {index} up or down"
@@ -358,7 +358,7 @@ impl Kernel {
     }
 
     pub fn delete_link(&mut self, link: &Link) -> Result<(), Error> {
-        let deleted = self.ask(Message::DelLink(message(link.index, Vec::new())), 0);
+        let deleted = self.send_request(Message::DelLink(message(link.index, Vec::new())), 0);
         match deleted.during(format_args!("delete interface {}", link.name)) {
             Err(error) if !error.is(Errno::NODEV) => Err(error),
             _ => Ok(()),

@@ -29,7 +29,7 @@ pub const FAR_AWAY: [IpAddr; 2] = [
 
 /// The result of a route lookup: how the node would send a packet.
 #[derive(Clone, Copy, Debug)]
-pub struct Way {
+pub struct RouteLookup {
     pub link: u32,
     pub source: Option<IpAddr>,
     /// The route's gateway. It is `None` if the route has no gateway, or has one of the other IP
@@ -41,13 +41,13 @@ impl Kernel {
     /// Returns the routes, rules and proxy entries that have this socket's routing protocol number.
     /// The result also includes all addresses, and all interfaces that are up.
     pub fn items(&mut self) -> Result<BTreeSet<Item>, Error> {
-        let mut items = self.small_items()?;
+        let mut items = self.items_except_routes()?;
         items.extend(self.routes(|_| true)?);
         Ok(items)
     }
 
     /// Returns the same items as `items`, except for the routes, which can be very numerous.
-    pub fn small_items(&mut self) -> Result<BTreeSet<Item>, Error> {
+    pub fn items_except_routes(&mut self) -> Result<BTreeSet<Item>, Error> {
         let mut items = self.proxies()?;
         items.extend(self.rules()?);
         let addresses = self.scoped_addresses(None)?.into_iter();
@@ -72,7 +72,9 @@ impl Kernel {
     pub fn proxies(&mut self) -> Result<BTreeSet<Item>, Error> {
         let (own, mut question) = (self.protocol, NeighbourMessage::default());
         question.header.flags = NeighbourFlags::Proxy;
-        let found = self.dump(Message::GetNeighbour(question), |one| read(one, own))?;
+        let found = self.dump(Message::GetNeighbour(question), |message| {
+            read(message, own)
+        })?;
         Ok(BTreeSet::from_iter(found))
     }
 
@@ -109,7 +111,9 @@ impl Kernel {
         (fdb.header.family, fdb.header.ifindex) = (AddressFamily::Bridge, link);
         let (own, mut items) = (self.protocol, Vec::new());
         for question in [neighbours, fdb] {
-            items.extend(self.dump(Message::GetNeighbour(question), |one| read(one, own))?);
+            items.extend(self.dump(Message::GetNeighbour(question), |message| {
+                read(message, own)
+            })?);
         }
         items.retain(|item| matches!(item, Item::Fdb { link: at, .. } | Item::Neighbour { link: at, .. } if *at == link));
         Ok(items)
@@ -165,12 +169,12 @@ impl Kernel {
 
     /// Looks up the route to `address`, without sending a packet. Returns `None` if there is no
     /// route.
-    pub fn way_to(&mut self, address: IpAddr) -> Option<Way> {
-        way(self.route_to(address, None)?)
+    pub fn look_up_route(&mut self, address: IpAddr) -> Option<RouteLookup> {
+        to_route_lookup(self.route_to(address, None)?)
     }
 
     /// Returns true if the kernel delivers packets for `address` on the interface `link` locally.
-    pub(super) fn receives(&mut self, address: IpAddr, link: u32) -> bool {
+    pub(super) fn delivers_locally(&mut self, address: IpAddr, link: u32) -> bool {
         self.route_to(address, Some(link))
             .is_some_and(|route| route.header.kind == RouteType::Local)
     }
@@ -183,14 +187,14 @@ impl Kernel {
 
     /// Returns whether the node has a default route, for IPv4 and for IPv6.
     pub fn has_default_routes(&mut self) -> [bool; 2] {
-        FAR_AWAY.map(|address| self.way_to(address).is_some())
+        FAR_AWAY.map(|address| self.look_up_route(address).is_some())
     }
 
     /// Returns the node's default routes: at most one for IPv4 and one for IPv6.
-    pub fn default_ways(&mut self) -> Vec<Way> {
+    pub fn default_routes(&mut self) -> Vec<RouteLookup> {
         FAR_AWAY
             .into_iter()
-            .filter_map(|address| self.way_to(address))
+            .filter_map(|address| self.look_up_route(address))
             .collect()
     }
 
@@ -214,19 +218,19 @@ impl Kernel {
         let first = Self::open()?
             .socket
             .first_part(&request, |bytes| match decode(bytes)? {
-                Message::NewRoute(route) if is_default(&route) => way(route),
+                Message::NewRoute(route) if is_default(&route) => to_route_lookup(route),
                 _ => None,
             });
         let first = first.during("list the default routes")?.into_iter().next();
         Ok(first
-            .or_else(|| self.way_to(FAR_AWAY[1]))
+            .or_else(|| self.look_up_route(FAR_AWAY[1]))
             .map(|way| way.link))
     }
 }
 
 /// Extracts the interface, source address and gateway from a route. For a multipath route, it uses
 /// the first path's interface.
-fn way(route: RouteMessage) -> Option<Way> {
+fn to_route_lookup(route: RouteMessage) -> Option<RouteLookup> {
     let mut link = None;
     let mut source = None;
     let mut gateway = None;
@@ -239,7 +243,7 @@ fn way(route: RouteMessage) -> Option<Way> {
             _ => {}
         }
     }
-    link.map(|link| Way {
+    link.map(|link| RouteLookup {
         link,
         source,
         gateway,

@@ -231,7 +231,7 @@ pub fn is_pods_route(message: &[u8]) -> bool {
 impl RuleFilter {
     /// Returns true if a notification from [`Source::Nftables`] is relevant. `None` stands for a
     /// lost notification, which counts as a change to the base chains.
-    pub fn matters(&mut self, message: Option<&[u8]>) -> bool {
+    pub fn is_relevant(&mut self, message: Option<&[u8]>) -> bool {
         let Some(message) = message else {
             self.bases_version += 1;
             self.has_nat_change = true;
@@ -248,7 +248,8 @@ impl RuleFilter {
             0 | 2 | 26 => true,
             // `NFT_MSG_NEWCHAIN`. Ignore it if it only repeats a base chain that is already known.
             3 => {
-                let new = ForeignChain::of(family, body).filter(|new| !self.bases.contains(new))?;
+                let new = ForeignChain::from_message(family, body)
+                    .filter(|new| !self.bases.contains(new))?;
                 self.bases
                     .retain(|known| known.table != table || known.name != new.name);
                 self.bases.push(new);

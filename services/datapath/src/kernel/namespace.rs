@@ -49,7 +49,7 @@ impl Namespace {
 
     /// Runs `work` inside this network namespace like `run`, and passes it an rtnetlink socket for
     /// that namespace.
-    pub(crate) fn inside<T: Send>(
+    pub(crate) fn run_with_kernel<T: Send>(
         &self,
         work: impl FnOnce(&mut Kernel) -> Result<T, Error> + Send,
     ) -> Result<T, Error> {

@@ -81,7 +81,7 @@ pub enum Hook {
 }
 
 impl Family {
-    pub fn of(address: IpAddr) -> Self {
+    pub fn for_address(address: IpAddr) -> Self {
         if address.is_ipv6() {
             Self::Ip6
         } else {

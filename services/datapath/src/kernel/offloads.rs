@@ -18,7 +18,7 @@ const BITS: u16 = 3;
 const BIT_NAME: u16 = 2;
 /// The offloads that a new veth or VXLAN device has by default. If one is off, the kernel computes
 /// checksums or segments packets before the interface sends them.
-const USUAL: [&str; 3] = [
+const DEFAULT_OFFLOADS: [&str; 3] = [
     "tx-checksum-ip-generic",
     "tx-tcp-segmentation",
     "tx-tcp6-segmentation",
@@ -36,7 +36,7 @@ impl Offloads {
     pub fn open() -> Option<Self> {
         let mut socket = Socket::open(NETLINK_GENERIC).ok()?;
         let name = Attributes::new().text(FAMILY_NAME, "ethtool");
-        let found = socket.exchange(&question(CONTROLLER, GET_FAMILY, &name), |message| {
+        let found = socket.exchange(&build_request(CONTROLLER, GET_FAMILY, &name), |message| {
             find(body(message)?, &[FAMILY_ID])?.first_chunk().copied()
         });
         let family = u16::from_ne_bytes(found.ok()?.pop()?);
@@ -45,22 +45,25 @@ impl Offloads {
 
     /// Returns the name of a default offload that is switched off on this interface, if there is
     /// one.
-    pub fn missing(&mut self, link: u32) -> Option<&'static str> {
+    pub fn missing_offload(&mut self, link: u32) -> Option<&'static str> {
         let index = Attributes::new().bytes(LINK_INDEX, &link.to_ne_bytes());
         let header = Attributes::new().nested(HEADER, index);
-        let found =
-            self.socket
-                .exchange(&question(self.family, GET_FEATURES, &header), |message| {
-                    let bits = attributes(find(body(message)?, &[ACTIVE, BITS])?);
-                    let active =
-                        Vec::from_iter(bits.filter_map(|(_, bit)| find_text(bit, &[BIT_NAME])));
-                    USUAL.into_iter().find(|name| !active.contains(name))
-                });
+        let found = self.socket.exchange(
+            &build_request(self.family, GET_FEATURES, &header),
+            |message| {
+                let bits = attributes(find(body(message)?, &[ACTIVE, BITS])?);
+                let active =
+                    Vec::from_iter(bits.filter_map(|(_, bit)| find_text(bit, &[BIT_NAME])));
+                DEFAULT_OFFLOADS
+                    .into_iter()
+                    .find(|name| !active.contains(name))
+            },
+        );
         found.ok()?.pop()
     }
 }
 
-fn question(family: u16, command: u8, attributes: &Attributes) -> Vec<u8> {
+fn build_request(family: u16, command: u8, attributes: &Attributes) -> Vec<u8> {
     request(
         family,
         NLM_F_ACK,

@@ -96,7 +96,7 @@ impl Kernel {
                 .attributes
                 .push(RouteAttribute::MultiPath(hops.iter().map(encode).collect()));
         }
-        self.ask(Message::NewRoute(route), NLM_F_CREATE | NLM_F_REPLACE)
+        self.send_request(Message::NewRoute(route), NLM_F_CREATE | NLM_F_REPLACE)
             .map(drop)
             .during(format_args!("add route {to} table {table}"))
     }

@@ -36,7 +36,7 @@ impl Reachability {
 
 impl Kernel {
     pub fn reachability(&mut self, neighbour: Neighbour) -> Reachability {
-        let answer = self.ask(Message::GetNeighbour(message(neighbour)), 0);
+        let answer = self.send_request(Message::GetNeighbour(message(neighbour)), 0);
         let Some(Message::NewNeighbour(entry)) = answer.unwrap_or_default().pop() else {
             return Reachability::default();
         };
@@ -69,23 +69,29 @@ impl Kernel {
         // the neighbour then simply stays unconfirmed.
         //
         // Do not use `NLM_F_REPLACE`, because it would clear the entry's `router` flag.
-        drop(self.ask(Message::NewNeighbour(request), NLM_F_CREATE));
+        drop(self.send_request(Message::NewNeighbour(request), NLM_F_CREATE));
     }
 }
 
 fn read_mac(entry: &NeighbourMessage) -> Option<Mac> {
-    entry.attributes.iter().find_map(|one| match one {
-        NeighbourAttribute::LinkLayerAddress(bytes) => bytes[..].try_into().ok().map(Mac),
-        _ => None,
-    })
+    entry
+        .attributes
+        .iter()
+        .find_map(|attribute| match attribute {
+            NeighbourAttribute::LinkLayerAddress(bytes) => bytes[..].try_into().ok().map(Mac),
+            _ => None,
+        })
 }
 
 fn read_address(entry: &NeighbourMessage) -> Option<IpAddr> {
-    entry.attributes.iter().find_map(|one| match one {
-        NeighbourAttribute::Destination(NeighbourAddress::Inet(at)) => Some((*at).into()),
-        NeighbourAttribute::Destination(NeighbourAddress::Inet6(at)) => Some((*at).into()),
-        _ => None,
-    })
+    entry
+        .attributes
+        .iter()
+        .find_map(|attribute| match attribute {
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(at)) => Some((*at).into()),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet6(at)) => Some((*at).into()),
+            _ => None,
+        })
 }
 
 fn message(Neighbour { link, address }: Neighbour) -> NeighbourMessage {

@@ -24,22 +24,22 @@ const ID_OFFSET: usize = 4;
 /// Checks that the kernel can disconnect UDP sockets. This fails without the module `udp_diag`, or
 /// without `CONFIG_INET_DIAG_DESTROY`.
 pub fn check_support() -> io::Result<()> {
-    let (mut socket, nobody) = (Socket::open(NETLINK_SOCK_DIAG)?, [0; ID_BYTES]);
-    let list = request(LIST, NLM_F_DUMP, FAMILIES[0], &nobody);
+    let (mut socket, empty_id) = (Socket::open(NETLINK_SOCK_DIAG)?, [0; ID_BYTES]);
+    let list = request(LIST, NLM_F_DUMP, FAMILIES[0], &empty_id);
     socket.exchange(&list, |_| None::<()>)?;
-    destroy(&mut socket, FAMILIES[0], &nobody).map(drop)
+    destroy(&mut socket, FAMILIES[0], &empty_id).map(drop)
 }
 
 /// Disconnects the UDP sockets in the calling thread's network namespace whose cookie matches the
 /// given predicate. Returns how many it disconnected.
-pub fn disconnect_udp(is_meant: impl Fn(u64) -> bool) -> io::Result<usize> {
+pub fn disconnect_udp(should_disconnect: impl Fn(u64) -> bool) -> io::Result<usize> {
     let (mut socket, mut count) = (Socket::open(NETLINK_SOCK_DIAG)?, 0);
     for family in FAMILIES {
         let list = request(LIST, NLM_F_DUMP, family, &[0; ID_BYTES]);
         let found = socket.exchange(&list, |message| {
             let id: &[u8; ID_BYTES] = message.get(HEADER_BYTES + ID_OFFSET..)?.first_chunk()?;
             let [low, high] = id.as_chunks().0.last_chunk()?.map(u32::from_ne_bytes);
-            is_meant(u64::from(high) << 32 | u64::from(low)).then_some(*id)
+            should_disconnect(u64::from(high) << 32 | u64::from(low)).then_some(*id)
         })?;
         for id in found {
             count += usize::from(destroy(&mut socket, family, &id)?);

@@ -5,7 +5,7 @@ use std::fs;
 
 use tracing::{info, warn};
 
-use crate::kernel::{Item, Kernel, set, setting};
+use crate::kernel::{Item, Kernel, link_sysctl, read_sysctl};
 use crate::model::attachment::is_veth_name;
 
 /// The neighbour table limits that Berth sets. The kernel's default of 1,024 entries is too low.
@@ -25,11 +25,11 @@ pub fn keep_router_advertisements(kernel: &mut Kernel) {
         .flatten()
         .flatten();
     for link in links.map(|entry| entry.file_name().to_string_lossy().into_owned()) {
-        let accepts = setting(&format!("ipv6/conf/{link}/accept_ra")).as_deref() == Some("1");
+        let accepts = read_sysctl(&format!("ipv6/conf/{link}/accept_ra")).as_deref() == Some("1");
         if accepts
             && link != "all"
             && !is_veth_name(&link)
-            && let Err(reason) = kernel.add(&set("ipv6/conf", &link, "accept_ra", "2"))
+            && let Err(reason) = kernel.add(&link_sysctl("ipv6/conf", &link, "accept_ra", "2"))
         {
             warn!(%reason, link, "cannot set accept_ra=2, so this interface will ignore IPv6 router advertisements once forwarding is on; \
                 run `sysctl -w net/ipv6/conf/{link}/accept_ra=2` on the node");
@@ -43,7 +43,7 @@ pub fn enlarge_neighbour_tables(kernel: &mut Kernel) {
     for family in ["ipv4", "ipv6"] {
         for (key, value) in NEIGHBOUR_LIMITS {
             let path = format!("{family}/neigh/default/{key}");
-            if !is_below(setting(&path).as_deref(), value) {
+            if !is_below(read_sysctl(&path).as_deref(), value) {
                 continue;
             }
             let item = Item::Setting { path, value };

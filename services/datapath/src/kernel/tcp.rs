@@ -35,7 +35,7 @@ pub struct Ends {
 
 /// The current state of a TCP connection, as the kernel reports it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Progress {
+pub struct TcpStatus {
     pub is_closed_by_peer: bool,
     pub has_unread_data: bool,
     /// True if a retransmission, a keepalive or a window probe is still unanswered.
@@ -55,7 +55,7 @@ impl Inspector {
 
     /// Returns the state of the TCP connection between `ends`. Returns `None` if that connection no
     /// longer exists, or no longer belongs to the socket with this `cookie`.
-    pub fn progress(&mut self, ends: Ends, cookie: u64) -> io::Result<Option<Progress>> {
+    pub fn progress(&mut self, ends: Ends, cookie: u64) -> io::Result<Option<TcpStatus>> {
         // Build a `struct inet_diag_req_v2` that asks for the socket's `tcp_info`.
         let mut body = vec![ends.family().as_raw() as u8, TCP, 1 << (INFO - 1), 0];
         body.extend(u32::MAX.to_ne_bytes());
@@ -79,7 +79,7 @@ impl Inspector {
 
 /// Decodes a connection's state from a reply that contains `struct inet_diag_msg` and
 /// `struct tcp_info`.
-fn read_progress(message: &[u8]) -> Option<Progress> {
+fn read_progress(message: &[u8]) -> Option<TcpStatus> {
     let (head, attributes) = message
         .get(HEADER_BYTES..)?
         .split_at_checked(MESSAGE_BYTES)?;
@@ -89,7 +89,7 @@ fn read_progress(message: &[u8]) -> Option<Progress> {
     let [state, _, retransmits, probes] = *info.first_chunk()?;
     let last_data_ms = number(info, 52)?;
     let last_ack_ms = number(info, 56)?;
-    Some(Progress {
+    Some(TcpStatus {
         is_closed_by_peer: CLOSED_BY_PEER.contains(&state),
         has_unread_data: number(head, 56)? > 0,
         is_retrying: retransmits > 0 || probes > 0,

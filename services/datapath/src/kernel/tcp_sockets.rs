@@ -49,9 +49,9 @@ impl TcpSocket {
 
 pub fn list(states: u32, port: Port) -> Vec<TcpSocket> {
     let mut all = by_netlink(TCP, states, port).unwrap_or_else(|_| from_proc(TCP, states));
-    all.retain(|one| match port {
-        Port::Local(port) => one.ends.local.port() == port,
-        Port::Peer(port) => one.ends.peer.port() == port,
+    all.retain(|socket| match port {
+        Port::Local(port) => socket.ends.local.port() == port,
+        Port::Peer(port) => socket.ends.peer.port() == port,
     });
     all
 }
@@ -62,7 +62,7 @@ pub fn listeners(protocol: u8) -> Vec<SocketAddr> {
     let states = if protocol == TCP { LISTEN } else { CLOSE };
     let all = by_netlink(protocol, states, Port::Local(0))
         .unwrap_or_else(|_| from_proc(protocol, states));
-    all.iter().map(|one| one.ends.local).collect()
+    all.iter().map(|socket| socket.ends.local).collect()
 }
 
 /// Lists sockets through `sock_diag`, which needs the kernel module `tcp_diag` or `udp_diag`. Port
@@ -104,7 +104,7 @@ fn read_message(message: &[u8]) -> Option<TcpSocket> {
 /// because the kernel scans the connection table of the whole machine.
 fn from_proc(protocol: u8, states: u32) -> Vec<TcpSocket> {
     let name = if protocol == TCP { "tcp" } else { "udp" };
-    let is_wanted = |one: &TcpSocket| states & 1 << one.state != 0;
+    let is_wanted = |socket: &TcpSocket| states & 1 << socket.state != 0;
     let mut all = Vec::new();
     for suffix in ["", "6"] {
         let file = File::open(format!("/proc/thread-self/net/{name}{suffix}"));
@@ -118,7 +118,7 @@ fn from_proc(protocol: u8, states: u32) -> Vec<TcpSocket> {
         // listeners first, and the rest of the file may be long.
         all.extend(
             sockets
-                .take_while(|one| states != LISTEN || is_wanted(one))
+                .take_while(|socket| states != LISTEN || is_wanted(socket))
                 .filter(is_wanted),
         );
     }

@@ -48,12 +48,11 @@ impl Wiring {
         let mut question = NsidMessage::default();
         question.attributes = vec![NsidAttribute::Fd(node.file.as_raw_fd().cast_unsigned())];
         let answer = kernel
-            .ask(Message::GetNsId(question), 0)
+            .send_request(Message::GetNsId(question), 0)
             .during("identify the node's network namespace")?;
-        let is_node = |id| matches!(answer.last(), Some(Message::NewNsId(one)) if one.attributes.contains(&NsidAttribute::Id(id)));
+        let is_node = |id| matches!(answer.last(), Some(Message::NewNsId(reply)) if reply.attributes.contains(&NsidAttribute::Id(id)));
         let mut wiring = Self::default();
-        let is_to_node =
-            |one: &LinkAttribute| matches!(one, LinkAttribute::LinkNetNsId(id) if is_node(*id));
+        let is_to_node = |attribute: &LinkAttribute| matches!(attribute, LinkAttribute::LinkNetNsId(id) if is_node(*id));
         let mut outer_bridges = Vec::new();
         for link in &links {
             let leads_to_node = link.attributes.iter().any(is_to_node);
@@ -87,18 +86,23 @@ impl Wiring {
 }
 
 fn name(link: &LinkMessage) -> Option<String> {
-    link.attributes.iter().find_map(|one| match one {
-        LinkAttribute::IfName(name) => Some(name.clone()),
-        _ => None,
-    })
+    link.attributes
+        .iter()
+        .find_map(|attribute| match attribute {
+            LinkAttribute::IfName(name) => Some(name.clone()),
+            _ => None,
+        })
 }
 
 /// Returns the type of a virtual interface, or `None` for a physical device.
 fn kind(link: &LinkMessage) -> Option<&InfoKind> {
-    let infos = link.attributes.iter().find_map(|one| match one {
-        LinkAttribute::LinkInfo(infos) => Some(infos),
-        _ => None,
-    })?;
+    let infos = link
+        .attributes
+        .iter()
+        .find_map(|attribute| match attribute {
+            LinkAttribute::LinkInfo(infos) => Some(infos),
+            _ => None,
+        })?;
     infos.iter().find_map(|info| match info {
         LinkInfo::Kind(kind) => Some(kind),
         _ => None,

@@ -39,7 +39,7 @@ pub const NODE_LOCAL_DNS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 20, 10));
 
 /// Returns the pod's gateway address in the same IP family as `like`. The gateway is the host-side
 /// end of the pod's veth.
-pub fn node_hop(like: IpAddr) -> IpAddr {
+pub fn gateway_for(like: IpAddr) -> IpAddr {
     match like {
         IpAddr::V4(_) => GATEWAY_IPV4.into(),
         IpAddr::V6(_) => Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1).into(),
@@ -251,7 +251,7 @@ impl Mac {
     ///
     /// The MAC address is a hash of the name. So it does not have to be stored, and it stays the
     /// same after a restore from backup.
-    pub fn of_claim(name: &str) -> Self {
+    pub fn for_claim(name: &str) -> Self {
         let [a, b, c, d, e, ..] = *blake3::hash(name.as_bytes()).as_bytes();
         Self([POD_END, a, b, c, d, e])
     }
@@ -273,7 +273,7 @@ impl Mac {
 
     /// Returns true if an interface with this MAC address and `name` was created by Berth. No other
     /// software derives an interface's name from its MAC in this way.
-    pub(crate) fn marks(self, name: &str) -> bool {
+    pub(crate) fn matches_veth_name(self, name: &str) -> bool {
         self.0[0] == NODE_END
             && [MAIN_PREFIX, SIDE_PREFIX]
                 .iter()
@@ -317,7 +317,7 @@ impl Mode {
 
     /// Returns the MAC address of the pod's interface if its packets bypass the node's routing, and
     /// `None` otherwise.
-    pub fn direct(self) -> Option<Mac> {
+    pub fn direct_mac(self) -> Option<Mac> {
         match self {
             Self::Routed | Self::Overlay | Self::Shared(_) => None,
             Self::Ipvlan(mac) | Self::Exclusive(mac) | Self::Trunk { trunk: mac, .. } => Some(mac),
@@ -328,7 +328,7 @@ impl Mode {
 impl Owner {
     /// Returns true if this is the pod's primary interface, `eth0`. That interface gets the default
     /// route and, if needed, an extra veth to the node.
-    pub fn is_first(&self) -> bool {
+    pub fn is_primary(&self) -> bool {
         self.interface == FIRST_INTERFACE
     }
 
@@ -354,7 +354,9 @@ impl Owner {
 impl Request {
     /// Returns the pod's addresses without their prefix lengths.
     pub fn ips(&self) -> impl Iterator<Item = IpAddr> {
-        self.addresses.iter().map(|one| one.address.addr())
+        self.addresses
+            .iter()
+            .map(|assigned| assigned.address.addr())
     }
 
     pub(crate) fn policy_pod(&self) -> Option<PolicyPod> {
@@ -374,7 +376,7 @@ impl Request {
     }
 
     pub fn mac(&self) -> Mac {
-        self.mode.direct().unwrap_or_else(|| self.pod_mac())
+        self.mode.direct_mac().unwrap_or_else(|| self.pod_mac())
     }
 
     fn pod_mac(&self) -> Mac {
@@ -396,20 +398,20 @@ impl Request {
     /// Returns the host-side name of the pod's side link, if it has one. A side link is the extra
     /// veth to the node that a pod gets if its main interface leads directly to the VPC.
     pub(crate) fn side_link(&self) -> Option<String> {
-        self.mode.direct()?;
+        self.mode.direct_mac()?;
         self.veth().map(|veth| veth.node_name)
     }
 
     /// Returns the gateway to which the pod sends packets from `address`.
     pub fn next_hop(&self, address: &Address) -> IpAddr {
-        let direct = self.mode.direct().and(address.gateway);
-        direct.unwrap_or_else(|| node_hop(address.address.addr()))
+        let direct = self.mode.direct_mac().and(address.gateway);
+        direct.unwrap_or_else(|| gateway_for(address.address.addr()))
     }
 
     pub(crate) fn veth(&self) -> Option<Veth> {
-        let (prefix, pod_name) = match self.mode.direct() {
+        let (prefix, pod_name) = match self.mode.direct_mac() {
             None => (MAIN_PREFIX, self.owner.interface.as_str()),
-            Some(_) if self.owner.is_first() && !self.vlan_only => (SIDE_PREFIX, SIDE_LINK),
+            Some(_) if self.owner.is_primary() && !self.vlan_only => (SIDE_PREFIX, SIDE_LINK),
             Some(_) => return None,
         };
         let node_mac = self.node_mac();

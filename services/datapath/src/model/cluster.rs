@@ -127,7 +127,11 @@ impl ClusterState {
 
     /// Sets the location of an address, or removes the address if `location` is `None`. Returns its
     /// previous location.
-    pub fn locate(&mut self, address: IpAddr, location: Option<Location>) -> Option<Location> {
+    pub fn set_location(
+        &mut self,
+        address: IpAddr,
+        location: Option<Location>,
+    ) -> Option<Location> {
         match location.is_some_and(|location| location.is_static) {
             true => self.statics.insert(address),
             false => self.statics.remove(&address),
@@ -162,14 +166,14 @@ impl ClusterState {
     }
 
     /// Returns the nodes that have at least one pod address in `subnet`.
-    pub fn holders(&self, subnet: IpNet) -> BTreeSet<NodeId> {
+    pub fn nodes_with_addresses_in(&self, subnet: IpNet) -> BTreeSet<NodeId> {
         let inside = self.locations.range(subnet.network()..=subnet.broadcast());
         inside.map(|(_, location)| location.node).collect()
     }
 
     /// Returns whether `address` is on this node, or `None` if it is not on any node.
     pub fn is_local(&self, address: IpAddr) -> Option<bool> {
-        Some(self.holder(address)?.name == self.own_name)
+        Some(self.node_of(address)?.name == self.own_name)
     }
 
     /// Returns the addresses in `subnet` that are located on some node.
@@ -188,12 +192,12 @@ impl ClusterState {
     pub(crate) fn announce(&self, subnet: IpNet) -> Announce {
         self.outside
             .get(&subnet)
-            .map_or(Announce::None, |it| it.announce)
+            .map_or(Announce::None, |outside| outside.announce)
     }
 
     pub(crate) fn statics(&self) -> impl Iterator<Item = (IpAddr, &Peer)> {
         let all = self.statics.iter();
-        all.filter_map(|address| Some((*address, self.holder(*address)?)))
+        all.filter_map(|address| Some((*address, self.node_of(*address)?)))
     }
 
     /// Returns this node's own entry, which describes it as the other nodes see it.
@@ -222,7 +226,7 @@ impl ClusterState {
             |other: &Peer| other.name != peer.name && other.tunnel_mac() == peer.tunnel_mac();
         let mut sources = Vec::from_iter(peer.fenced.values().flatten().copied());
         if self.nodes.values().any(is_replacement) {
-            let is_in_use = |address: &IpAddr| self.holder(*address).is_some_and(is_replacement);
+            let is_in_use = |address: &IpAddr| self.node_of(*address).is_some_and(is_replacement);
             sources.retain(|address| !is_in_use(address));
         } else {
             sources.extend(&peer.addresses);
@@ -231,7 +235,7 @@ impl ClusterState {
         sources
     }
 
-    fn holder(&self, address: IpAddr) -> Option<&Peer> {
+    fn node_of(&self, address: IpAddr) -> Option<&Peer> {
         self.nodes.get(&self.location(address)?.node)
     }
 }

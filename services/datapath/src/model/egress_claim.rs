@@ -9,7 +9,7 @@ use ipnet::IpNet;
 
 /// An egress claim: a fixed source address that selected pods share for their outgoing connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EgressIp {
+pub struct EgressClaim {
     /// The claim's name, for use in messages.
     pub name: String,
     /// The claim's addresses: at most one IPv4 and one IPv6 address.
@@ -26,7 +26,7 @@ pub struct EgressIp {
     pub pods: BTreeMap<IpAddr, String>,
 }
 
-impl EgressIp {
+impl EgressClaim {
     /// Returns the claim's address in the given IP family.
     pub fn address(&self, is_ipv6: bool) -> Option<IpAddr> {
         let mut all = self.addresses.iter().copied();

@@ -68,6 +68,6 @@ impl Settings {
     }
 }
 
-pub(crate) fn overlap(one: IpNet, other: IpNet) -> bool {
-    one.contains(&other) || other.contains(&one)
+pub(crate) fn overlap(first: IpNet, second: IpNet) -> bool {
+    first.contains(&second) || second.contains(&first)
 }

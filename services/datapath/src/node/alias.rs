@@ -96,7 +96,7 @@ pub(super) fn write(kernel: &mut Kernel, request: &Request, links: &NodeLinks) {
 impl Node {
     /// Writes any missing or outdated veth aliases. This is needed for pods that an older release
     /// started.
-    pub(super) fn keep_up_aliases(&self, kernel: &mut Kernel) {
+    pub(super) fn repair_aliases(&self, kernel: &mut Kernel) {
         for request in self.requests() {
             if let Some(links) = self.links.get(&request.owner) {
                 write(kernel, request, links);

@@ -12,14 +12,14 @@ use crate::{OwnSources, Request, Transport};
 
 /// Deletes the conntrack entries of a pod that has ended, so that the next pod with this address
 /// does not receive its packets.
-pub fn forget_connections(request: &Request) {
+pub fn delete_conntrack_entries(request: &Request) {
     if let Err(reason) = request.ips().try_for_each(conntrack::delete_address) {
         warn!(%reason, pod = request.pod, "cannot delete the pod's conntrack entries, which stay until they expire; load the kernel module \
             nf_conntrack_netlink");
     }
 }
 
-pub fn forget_udp_flows(request: &Request) {
+pub fn delete_host_port_udp_entries(request: &Request) {
     let ports = request.host_ports.iter();
     for port in ports.filter(|port| port.transport == Transport::Udp) {
         let forget = |ip: IpAddr| conntrack::delete_udp_port(ip.is_ipv6(), port.host_port);
@@ -35,7 +35,7 @@ pub fn forget_udp_flows(request: &Request) {
 /// While an address was on another node, this node may have forwarded its packets, and tracked only
 /// one direction of each connection. Now that the address is here, those entries would make packets
 /// look invalid, or make the pod's requests look like replies.
-pub fn forget_transit(request: &Request) {
+pub fn delete_transit_entries(request: &Request) {
     if let Err(reason) = request.ips().try_for_each(conntrack::delete_unanswered) {
         warn!(%reason, pod = request.pod, "cannot delete older conntrack entries for the pod's address, so its connections to outside hosts \
             may stall for two minutes; load the kernel module nf_conntrack_netlink");
@@ -45,7 +45,7 @@ pub fn forget_transit(request: &Request) {
 /// Deletes the conntrack entries of datagram flows that another program masqueraded before Berth's
 /// rules were installed. Such flows may never end by themselves, so they would keep the wrong
 /// source address.
-pub fn forget_foreign_sources(sources: &OwnSources) {
+pub fn delete_foreign_nat_entries(sources: &OwnSources) {
     let forget = |is_ipv6| {
         conntrack::delete_translated_datagrams(is_ipv6, |pod, to| sources.enforces(pod, to))
     };
@@ -58,12 +58,16 @@ pub fn forget_foreign_sources(sources: &OwnSources) {
 /// Deletes the conntrack entries of datagram flows whose masquerading has changed. Such a flow may
 /// never end, so it must switch to its new source address immediately. TCP and SCTP connections
 /// keep their old source, because a change would break them.
-pub fn forget_old_sources(pods: &BTreeSet<IpAddr>, old: &Masquerading, new: &Masquerading) {
+pub fn delete_outdated_nat_entries(
+    pods: &BTreeSet<IpAddr>,
+    old: &Masquerading,
+    new: &Masquerading,
+) {
     let is_outdated = |flow: &Flow| {
         let (from, to) = (flow.source, flow.destination);
         ![TCP, SCTP].contains(&flow.protocol)
             && pods.contains(&from)
-            && old.hides(from, to) != new.hides(from, to)
+            && old.is_masqueraded(from, to) != new.is_masqueraded(from, to)
     };
     let mut families = BTreeSet::from_iter(pods.iter().map(IpAddr::is_ipv6)).into_iter();
     if let Err(reason) =

@@ -18,11 +18,14 @@ impl Node {
     /// The preparation enables connection tracking inside a pod. So it is done only if some pod on
     /// this node has its own security groups.
     pub(super) fn prepare_detours(&self, new: &Attachment) -> Result<(), Error> {
-        let has_groups = |one: &Request| one.has_own_groups && one.side_link().is_some();
+        let has_groups =
+            |request: &Request| request.has_own_groups && request.side_link().is_some();
         let others = self
             .attachments()
-            .filter(|one| one.request.owner != new.request.owner);
-        let are_prepared = others.clone().any(|one| has_groups(&one.request));
+            .filter(|attachment| attachment.request.owner != new.request.owner);
+        let are_prepared = others
+            .clone()
+            .any(|attachment| has_groups(&attachment.request));
         if !are_prepared && !has_groups(&new.request) {
             return Ok(());
         }
@@ -55,10 +58,10 @@ fn prepare(pod: &Attachment) -> Result<Option<Nftables>, Error> {
         chains: detour::in_pod(false),
         ..Table::empty(netfilter::id())
     };
-    namespace.inside(|_| {
+    namespace.run_with_kernel(|_| {
         let mut owner = ManagedTable::default();
         owner.write(table)?;
         detour::enable_forwarding(&Vec::from_iter(request.ips()))?;
-        Ok(owner.close())
+        Ok(owner.take_socket())
     })
 }

@@ -12,14 +12,17 @@ use tracing::warn;
 
 use super::{Node, terway};
 use crate::kernel::foreign::LOCAL_TABLE;
-use crate::kernel::{Item, Kernel, Link, MAIN, set, setting};
+use crate::kernel::{Item, Kernel, Link, MAIN, link_sysctl, read_sysctl};
 use crate::{Error, Mac};
 
 impl Node {
     /// Removes DHCP configuration from the ENIs in `macs`, and from all ENIs that have pods. An
     /// error on one ENI does not keep the others from being cleared.
     pub fn clear_enis(&self, mut macs: BTreeSet<Mac>) -> Result<(), Error> {
-        macs.extend(self.requests().filter_map(|one| one.mode.eni_on_node()));
+        macs.extend(
+            self.requests()
+                .filter_map(|request| request.mode.eni_on_node()),
+        );
         if macs.is_empty() {
             return Ok(());
         }
@@ -53,15 +56,15 @@ impl Node {
                 configuring secondary ENIs: on Alibaba Cloud Linux run `systemctl disable --now eni.service`; elsewhere check NetworkManager \
                 or the DHCP client");
         }
-        if setting(&format!("ipv6/conf/{}/accept_ra", eni.name)).is_some() {
-            kernel.add(&set("ipv6/conf", &eni.name, "accept_ra", "0"))?;
+        if read_sysctl(&format!("ipv6/conf/{}/accept_ra", eni.name)).is_some() {
+            kernel.add(&link_sysctl("ipv6/conf", &eni.name, "accept_ra", "0"))?;
         }
         // The ENI may also have routes outside the main table, for routing rules that match the
         // ENI's addresses. Those routes would misroute Berth's pods, but another CNI plugin may
         // need them. So remove them only if Berth's pods use this ENI.
         let has_pods = self
             .requests()
-            .any(|one| one.mode.eni() == Some(eni.mac) && !one.vlan_only);
+            .any(|request| request.mode.eni() == Some(eni.mac) && !request.vlan_only);
         // Keep Terway's table for this ENI, because Terway's pods need it until Berth has taken
         // them over.
         let spared = [LOCAL_TABLE, terway::TABLES + eni.index];
@@ -73,7 +76,7 @@ impl Node {
     fn is_configured_uplink(&self, eni: &Link, leases: &[IpNet]) -> bool {
         let mut names = self
             .requests()
-            .flat_map(|one| &one.uplink)
+            .flat_map(|request| &request.uplink)
             .chain(&self.settings.uplink);
         names.any(|name| *name == eni.name)
             || leases
@@ -100,16 +103,16 @@ impl Node {
 /// Terway, the previous CNI plugin, also copies the node's address to each ENI. That copy is not
 /// included. It is harmless, and removing it would also delete the routes of Terway's pods.
 fn leases(all: &[(u32, IpNet)], eni: &Link) -> Vec<IpNet> {
-    let is_copy = |one: IpNet| {
-        !is_network(one)
+    let is_copy = |network: IpNet| {
+        !is_network(network)
             && all
                 .iter()
-                .any(|(link, own)| *link != eni.index && own.addr() == one.addr())
+                .any(|(link, own)| *link != eni.index && own.addr() == network.addr())
     };
     let own = all
         .iter()
-        .filter(|(link, one)| *link == eni.index && !is_copy(*one));
-    own.map(|(_, one)| *one).collect()
+        .filter(|(link, network)| *link == eni.index && !is_copy(*network));
+    own.map(|(_, network)| *network).collect()
 }
 
 /// Returns true if `prefix` is a real network: not a single address, and not the IPv6 link-local

@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use super::Node;
 use crate::pods::egress_nat::GUARD_CHAIN;
 use crate::pods::netfilter;
-use crate::{EgressIp, EgressNat, Error, Request};
+use crate::{EgressClaim, EgressNat, Error, Request};
 
 #[derive(Debug, Default)]
 pub(super) struct State {
-    claims: Vec<EgressIp>,
+    claims: Vec<EgressClaim>,
     /// The addresses of all nodes. Connections to them stay inside the cluster, so they do not use
     /// an egress address.
     nodes: BTreeSet<IpAddr>,
@@ -24,8 +24,8 @@ pub(super) struct State {
 impl Node {
     /// Replaces the egress claims. The change takes effect when the nftables table `inet berth` is
     /// next written.
-    pub fn set_egress(&mut self, claims: Vec<EgressIp>, nodes: BTreeSet<IpAddr>) {
-        self.egress = State {
+    pub fn set_egress_claims(&mut self, claims: Vec<EgressClaim>, nodes: BTreeSet<IpAddr>) {
+        self.egress_claims = State {
             claims,
             nodes,
             is_unrecorded: false,
@@ -33,44 +33,49 @@ impl Node {
     }
 
     /// Protects the NAT rules that an earlier agent process wrote for egress claims, if this
-    /// process knows no claims yet. The rules then stay untouched until [`Self::set_egress`] is
+    /// process knows no claims yet. The rules then stay untouched until [`Self::set_egress_claims`] is
     /// called. Returns true if there are such rules.
-    pub fn keep_unrecorded_egress(&mut self) -> bool {
-        self.egress.is_unrecorded = self.egress.claims.is_empty()
+    pub fn keep_unrecorded_egress_claims(&mut self) -> bool {
+        self.egress_claims.is_unrecorded = self.egress_claims.claims.is_empty()
             && self.table.socket().is_ok_and(|socket| {
                 let guard = socket.rules(&netfilter::id(), Some(GUARD_CHAIN));
                 guard.is_ok_and(|rules| !rules.is_empty())
             });
-        self.egress.is_unrecorded
+        self.egress_claims.is_unrecorded
     }
 
     /// Writes the nftables table `inet berth`, which includes the NAT rules for egress claims.
     /// Returns false if the table had to be left unchanged because some pods' records are lost.
-    pub fn write_egress(&mut self) -> Result<bool, Error> {
+    pub fn write_egress_claims(&mut self) -> Result<bool, Error> {
         self.write_table()?;
         Ok(self.table.written().is_some())
     }
 
     /// Returns the source NAT that the current egress claims require for this node's pods.
     pub fn egress_nat(&self) -> EgressNat {
-        if self.egress.claims.is_empty() {
+        if self.egress_claims.claims.is_empty() {
             return EgressNat::default();
         }
         let requests = Vec::from_iter(self.requests());
-        let mut pods = self.peers();
+        let mut pods = self.peer_ranges();
         pods.exclusive.extend(&self.settings.beside_cidrs);
         let nodes = self
-            .egress
+            .egress_claims
             .nodes
             .iter()
             .copied()
             .chain(self.own_addresses());
-        EgressNat::new(&self.egress.claims, &requests, &pods, nodes.collect())
+        EgressNat::new(
+            &self.egress_claims.claims,
+            &requests,
+            &pods,
+            nodes.collect(),
+        )
     }
 
     pub(super) fn is_selected(&self, request: &Request) -> bool {
         let mut pods = self
-            .egress
+            .egress_claims
             .claims
             .iter()
             .flat_map(|claim| claim.pods.values());

@@ -28,13 +28,13 @@ impl Node {
     /// Returns true if the ENI exists, either on the node or inside the pod that uses it
     /// exclusively.
     pub fn has_eni(&mut self, mac: Mac) -> Result<bool, Error> {
-        let lent = self
+        let in_pods = self
             .attachments
             .values()
-            .filter(|one| one.before.is_some() && one.request.mac() == mac);
-        for pod in lent.filter_map(Attachment::namespace) {
+            .filter(|attachment| attachment.before.is_some() && attachment.request.mac() == mac);
+        for pod in in_pods.filter_map(Attachment::namespace) {
             if pod
-                .inside(Kernel::links)?
+                .run_with_kernel(Kernel::links)?
                 .iter()
                 .any(|link| link.is_eni(mac))
             {

@@ -51,7 +51,7 @@ impl Node {
             let kernel = &mut Kernel::open()?;
             let replaced = (self.fast_path.loaded.iter())
                 .try_for_each(|loaded| loaded.hooks.replace_egress_filters(kernel));
-            self.hook_all(kernel).and(replaced)
+            self.attach_all_programs(kernel).and(replaced)
         };
         if let Err(reason) = fast_path::take_over(bpf_dir, attach) {
             warn!(%reason, "cannot attach the eBPF programs of DataPath V2; retrying");
@@ -78,7 +78,7 @@ impl Node {
     /// Moves new pods to the fast path once they are older than
     /// [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER).
     pub fn hook_new_pods(&mut self) -> Result<(), Error> {
-        self.hook(&mut Kernel::open()?, &ChangedLinks::default())?;
+        self.attach_programs(&mut Kernel::open()?, &ChangedLinks::default())?;
         self.write_fast_path()
     }
 
@@ -89,25 +89,32 @@ impl Node {
         if !loaded.any(|loaded| loaded.hooks.observes_any(changed)) {
             return Ok(());
         }
-        let hooked = self.hook(&mut Kernel::open()?, changed);
+        let hooked = self.attach_programs(&mut Kernel::open()?, changed);
         self.write_fast_path().and(hooked)
     }
 
-    pub(super) fn keep_up_fast_path(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
-        self.fast_path.loaded.iter_mut().for_each(FastPath::keep_up);
-        let hooked = self.hook_all(kernel);
+    pub(super) fn repair_fast_path(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
+        self.fast_path
+            .loaded
+            .iter_mut()
+            .for_each(FastPath::run_maintenance);
+        let hooked = self.attach_all_programs(kernel);
         self.write_fast_path().and(hooked)
     }
 
-    fn hook_all(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
-        self.hook(kernel, &ChangedLinks::all())?;
+    fn attach_all_programs(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
+        self.attach_programs(kernel, &ChangedLinks::all())?;
         self.fast_path
             .loaded
             .iter()
             .try_for_each(|loaded| loaded.hooks.remove_outdated(kernel))
     }
 
-    fn hook(&mut self, kernel: &mut Kernel, changed: &ChangedLinks) -> Result<(), Error> {
+    fn attach_programs(
+        &mut self,
+        kernel: &mut Kernel,
+        changed: &ChangedLinks,
+    ) -> Result<(), Error> {
         if self.has_fast_path() && self.settings.overlay.is_some() {
             self.fast_path.device = kernel.link(DEVICE)?;
         }
@@ -146,7 +153,7 @@ impl Node {
         };
         for request in self.requests() {
             if let Some(links) = self.links.get(&request.owner)
-                && let Some((veth, out)) = way(request.mode, links)
+                && let Some((veth, out)) = veth_and_outgoing_link(request.mode, links)
             {
                 add(veth, Role::Pod);
                 if self.is_always_tunnelled(request.mode) {
@@ -174,20 +181,20 @@ impl Node {
             return Ok(());
         };
         self.check_steering_of_new_traffic(self.fast_path.device.clone());
-        let exceptions = self.obey_foreign_rules(self.fast_path.device.clone());
+        let exceptions = self.apply_foreign_rules(self.fast_path.device.clone());
         let (mut pods, mut lists) = (BTreeMap::new(), Lists::default());
-        for one in self.attachments() {
-            let mut pod = self.fast_pod(&mut loaded, one, &mut lists);
+        for attachment in self.attachments() {
+            let mut pod = self.fast_pod(&mut loaded, attachment, &mut lists);
             if exceptions.is_none()
-                && !one
+                && !attachment
                     .request
                     .ips()
                     .all(|address| loaded.is_fast(address, pod.link))
             {
                 pod.mode = PodMode::Ordinary;
             }
-            for address in &one.request.addresses {
-                let mtu = self.fast_mtu(&loaded, one, address.address);
+            for address in &attachment.request.addresses {
+                let mtu = self.fast_mtu(&loaded, attachment, address.address);
                 pods.insert(
                     address.address.addr(),
                     Pod {
@@ -230,17 +237,18 @@ impl Node {
         }
     }
 
-    fn fast_pod(&self, loaded: &mut FastPath, one: &Attachment, lists: &mut Lists) -> Pod {
-        let request = &one.request;
+    fn fast_pod(&self, loaded: &mut FastPath, attachment: &Attachment, lists: &mut Lists) -> Pod {
+        let request = &attachment.request;
         let mut pod = Pod {
             name: request.pod.clone(),
             ..Pod::default()
         };
         let links = self.links.get(&request.owner);
-        let Some((veth, out)) = links.and_then(|links| way(request.mode, links)) else {
+        let Some((veth, out)) = links.and_then(|links| veth_and_outgoing_link(request.mode, links))
+        else {
             return pod;
         };
-        loaded.hooks.note(veth.index);
+        loaded.hooks.record_first_seen(veth.index);
         let device = self
             .fast_path
             .device
@@ -250,7 +258,7 @@ impl Node {
         (pod.link, pod.link_mac, pod.out) = (veth.index, veth.mac, out.index);
         if self.settings.policy.is_some() {
             let policies = &self.filters.policies;
-            let isolation = policies.link(one, String::new()).isolation;
+            let isolation = policies.link(attachment, String::new()).isolation;
             pod.ingress = lists.add(policies, isolation.ingress);
             pod.egress = lists.add(policies, isolation.egress);
         }
@@ -266,7 +274,7 @@ impl Node {
         let is_limited = request.ips().any(|address| self.limits.has_pod(address))
             || used().any(|link| self.limits.has(Traffic::Link(link.index)));
         if is_held && !is_limited && used().all(|link| loaded.hooks.is_usable(link)) {
-            pod.mode = self.fast_mode(one);
+            pod.mode = self.fast_mode(attachment);
         }
         pod
     }
@@ -274,36 +282,36 @@ impl Node {
     /// Returns the size of the largest packet that the fast path forwards for a pod's address.
     /// Larger packets go through the kernel's network stack, which fragments or rejects them as
     /// usual.
-    fn fast_mtu(&self, loaded: &FastPath, one: &Attachment, address: IpNet) -> u32 {
-        let mode = one.request.mode;
+    fn fast_mtu(&self, loaded: &FastPath, attachment: &Attachment, address: IpNet) -> u32 {
+        let mode = attachment.request.mode;
         let Some((veth, out)) = self
             .links
-            .get(&one.request.owner)
-            .and_then(|links| way(mode, links))
+            .get(&attachment.request.owner)
+            .and_then(|links| veth_and_outgoing_link(mode, links))
         else {
             return 0;
         };
-        let of = |link: &Link| loaded.hooks.mtu(link, address.addr().is_ipv6());
+        let mtu_of = |link: &Link| loaded.hooks.mtu(link, address.addr().is_ipv6());
         let outside = match &self.fast_path.device {
             Some(device) if mode == Mode::Overlay => {
-                of(device).min(of(out).saturating_sub(HEADERS_BYTES))
+                mtu_of(device).min(mtu_of(out).saturating_sub(HEADERS_BYTES))
             }
-            _ => of(out),
+            _ => mtu_of(out),
         };
         let of_routes = self.steering.found.mtus.get(&address.trunc()).copied();
-        [of(veth), outside]
+        [mtu_of(veth), outside]
             .into_iter()
             .chain(of_routes)
-            .fold(one.mtu, u32::min)
+            .fold(attachment.mtu, u32::min)
     }
 
-    fn fast_mode(&self, one: &Attachment) -> PodMode {
-        let has_gateways = one
+    fn fast_mode(&self, attachment: &Attachment) -> PodMode {
+        let has_gateways = attachment
             .request
             .addresses
             .iter()
             .all(|own| own.gateway.is_some());
-        match one.request.mode {
+        match attachment.request.mode {
             // An overlay pod can use the fast path only if this node has the overlay enabled.
             // Otherwise the eBPF map of routes is not kept up to date.
             Mode::Overlay if self.settings.overlay.is_some() => PodMode::Overlay,
@@ -324,7 +332,7 @@ fn with_address(pod: &Pod, address: &Address) -> Pod {
 
 /// Returns the pod's veth and the interface through which its packets leave the node. Returns
 /// `None` if the pod's packets bypass the node's network stack.
-pub(super) fn way(mode: Mode, links: &NodeLinks) -> Option<(&Link, &Link)> {
+pub(super) fn veth_and_outgoing_link(mode: Mode, links: &NodeLinks) -> Option<(&Link, &Link)> {
     let out = match mode {
         Mode::Routed | Mode::Overlay => &links.uplink,
         Mode::Shared(_) => &links.eni,

@@ -65,11 +65,16 @@ impl Node {
     /// If it stayed set, these pods would be blocked again the next time that state is missing,
     /// such as after policies are switched off and on.
     fn forget_closed_starts(&mut self) -> Result<(), Error> {
-        let closed = self.attachments().filter(|one| one.starts_closed).cloned();
-        Vec::from_iter(closed).into_iter().try_for_each(|mut one| {
-            one.starts_closed = false;
-            self.remember(one)
-        })
+        let closed = self
+            .attachments()
+            .filter(|attachment| attachment.starts_closed)
+            .cloned();
+        Vec::from_iter(closed)
+            .into_iter()
+            .try_for_each(|mut attachment| {
+                attachment.starts_closed = false;
+                self.save_attachment(attachment)
+            })
     }
 
     pub(super) fn has_written_policy_table(&self) -> bool {
@@ -96,7 +101,7 @@ impl Node {
 
     /// Restores policy tables that another program has changed or removed. If policies are switched
     /// off, removes the tables of an earlier agent process instead.
-    pub fn keep_up_filters(&mut self) -> Result<(), Error> {
+    pub fn repair_filters(&mut self) -> Result<(), Error> {
         if self.settings.policy.is_none() {
             return self.remove_filters();
         }
@@ -136,11 +141,14 @@ impl Node {
     }
 
     fn why_unenforced(&self, owner: &Owner, pod: &PolicyPod) -> Option<String> {
-        let link = self.attachments.get(owner).map(|one| &one.request);
+        let link = self
+            .attachments
+            .get(owner)
+            .map(|attachment| &attachment.request);
         if link.is_none() && self.filters.detached.contains(owner) {
             return None;
         }
-        if owner.is_first() && !self.has_unrecorded && link.is_none_or(|link| link.vlan_only) {
+        if owner.is_primary() && !self.has_unrecorded && link.is_none_or(|link| link.vlan_only) {
             return Some("Berth is only the IPAM plugin of the pod's network, so it cannot enforce policies there. Use the main plugin's \
                 policy engine and set the Helm value network.policy=off, or make berth-cni the main plugin and re-create the pod".into());
         }
@@ -149,7 +157,7 @@ impl Node {
             Kernel::open().ok()?.link(&side_link).ok()??;
             return Some("berth-agent has lost its state directory, and can no longer update the rules inside this pod; re-create the pod".into());
         };
-        link.mode.direct()?;
+        link.mode.direct_mac()?;
         let cause = self.filters.policies.unconfined(pod)?;
         Some(format!(
             "the pod's traffic bypasses the node, and the pod can evade the rules in its own network namespace: {cause}. Run it in a pool \
@@ -167,10 +175,10 @@ impl Node {
         let Some(mode) = self.settings.policy else {
             return Ok(());
         };
-        if new.request.mode.direct().is_some() {
+        if new.request.mode.direct_mac().is_some() {
             // Give the pod's interface its final name first, because most kernels can attach a
             // `netdev` chain only to an interface that already exists.
-            pod.inside(|pod| links::name_interface(pod, new))?;
+            pod.run_with_kernel(|pod| links::name_interface(pod, new))?;
         }
         let written = match self.knows_the_kernels_rules() {
             true => self.write_all(mode, Some(&new.request.owner.container_id)),
@@ -178,7 +186,10 @@ impl Node {
                 resend it; check that berth-operator is running, and try again".into())),
         };
         match written {
-            Err(reason) if mode == PolicyMode::Audit || !self.filters.policies.exist() => {
+            Err(reason)
+                if mode == PolicyMode::Audit
+                    || !self.filters.policies.any_pod_may_be_isolated() =>
+            {
                 warn!(%reason, pod = new.request.pod, "cannot install the pod's NetworkPolicy rules; starting it anyway, because policies \
                     are only audited or none exists");
                 Ok(())
@@ -188,14 +199,16 @@ impl Node {
     }
 
     pub(super) fn knows_the_kernels_rules(&self) -> bool {
-        self.settings.policy.is_none() || self.knows_all_rules() || !self.has_rules_to_lose()
+        self.settings.policy.is_none() || self.can_recreate_rules() || !self.has_rules_to_lose()
     }
 
     /// Returns true if the kernel has policy rules from an earlier agent process that this process
     /// could not recreate.
     fn has_rules_to_lose(&self) -> bool {
-        let has_older_pods =
-            self.has_unrecorded || self.attachments().any(|one| !one.starts_closed);
+        let has_older_pods = self.has_unrecorded
+            || self
+                .attachments()
+                .any(|attachment| !attachment.starts_closed);
         let has_rules =
             || Nftables::open().is_ok_and(|mut nftables| policy::has_rules(&mut nftables));
         has_older_pods && !self.filters.node.is_written() && has_rules()
@@ -210,7 +223,7 @@ impl Node {
         let mode = self
             .settings
             .policy
-            .filter(|_| self.knows_all_rules() || is_own);
+            .filter(|_| self.can_recreate_rules() || is_own);
         let written = mode.map_or(Ok(()), |mode| self.write_all(mode, None));
         // Update the fast path last. When the fast path no longer allows a connection, it leaves
         // the packets to nftables. If nftables still had the old rules, it would accept them, and
@@ -218,7 +231,7 @@ impl Node {
         written.and(self.write_fast_path())
     }
 
-    fn knows_all_rules(&self) -> bool {
+    fn can_recreate_rules(&self) -> bool {
         self.filters.policies.is_known() && (!self.has_unrecorded || self.filters.bound.is_some())
     }
 
@@ -246,17 +259,18 @@ impl Node {
 
     fn node_table(&self, mode: PolicyMode) -> Table {
         let policies = &self.filters.policies;
-        let recorded = self.attachments().filter_map(|one| {
-            let (name, _) = one.request.node_link()?;
-            Some(policies.link(one, name))
+        let recorded = self.attachments().filter_map(|attachment| {
+            let (name, _) = attachment.request.node_link()?;
+            Some(policies.link(attachment, name))
         });
         let links: Vec<Link<'_>> = recorded.chain(self.unrecorded_links()).collect();
         let mut table = policies.table(Place::Node, mode, &links);
         let sandboxes = self.filters.pods.values();
         if mode == PolicyMode::Enforce && sandboxes.len() > 0 {
             let side_links = Vec::from_iter(sandboxes.filter_map(SandboxFilter::detour_link));
-            let has_detour = |one: &&Request| {
-                one.node_link()
+            let has_detour = |request: &&Request| {
+                request
+                    .node_link()
                     .is_some_and(|(name, _)| side_links.contains(&name))
             };
             let pods = Vec::from_iter(self.requests().filter(has_detour).flat_map(Request::ips));
@@ -290,15 +304,16 @@ impl Node {
         let living = self
             .attachments
             .values()
-            .filter(|one| one.ended_at_ms.is_none());
-        for one in living.filter(|one| one.request.mode.direct().is_some()) {
-            let id = &one.request.owner.container_id;
-            sandboxes.entry(id).or_default().push(one);
+            .filter(|attachment| attachment.ended_at_ms.is_none());
+        for attachment in living.filter(|attachment| attachment.request.mode.direct_mac().is_some())
+        {
+            let id = &attachment.request.owner.container_id;
+            sandboxes.entry(id).or_default().push(attachment);
             let pod = pods
                 .entry(id.clone())
-                .or_insert_with(|| SandboxFilter::new(one));
-            if !pod.is_of(one) {
-                *pod = SandboxFilter::new(one);
+                .or_insert_with(|| SandboxFilter::new(attachment));
+            if !pod.is_of(attachment) {
+                *pod = SandboxFilter::new(attachment);
             }
         }
         let mut outcome = Ok(());

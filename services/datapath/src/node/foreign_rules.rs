@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use ipnet::IpNet;
 
 use super::Node;
-use super::fast_path::way;
+use super::fast_path::veth_and_outgoing_link;
 use crate::features::fast_path::foreign_rules::{Bypass, Group, Tunnel, Unproven};
 use crate::features::fast_path::limits::{Exception, Limit, Source, Traffic};
 use crate::kernel::{DEVICE, Link};
 use crate::model::attachment::{MAIN_PREFIX, TERWAY_PREFIX};
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 use crate::{Error, Mode};
 
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl Node {
     ///
     /// Returns `None` if the last check does not cover all current pods. In that case, no more
     /// traffic may move to the fast path until the next check.
-    pub(super) fn obey_foreign_rules(
+    pub(super) fn apply_foreign_rules(
         &mut self,
         device: Option<Link>,
     ) -> Option<BTreeSet<Exception>> {
@@ -71,14 +71,14 @@ impl Node {
             .filter_map(|veth| Some((Traffic::Link(veth.index), unproven.veths.get(&veth.name)?)))
             .chain(
                 unproven
-                    .widest(&proven.groups)
-                    .map(|(one, cause)| (Traffic::Flows(*one), cause)),
+                    .broadest_exception(&proven.groups)
+                    .map(|(exception, cause)| (Traffic::Flows(*exception), cause)),
             )
             .chain(unproven.tunnel.iter().map(|cause| (Traffic::Tunnel, cause)));
         self.limits.set(
             Source::Netfilter,
             limits
-                .map(|(traffic, cause)| Limit::to_obey(traffic, cause))
+                .map(|(traffic, cause)| Limit::for_setting(traffic, cause))
                 .collect(),
         );
         Some(unproven.flows.keys().copied().collect())
@@ -90,7 +90,7 @@ impl Node {
             let Some((veth, out)) = self
                 .links
                 .get(&request.owner)
-                .and_then(|links| way(request.mode, links))
+                .and_then(|links| veth_and_outgoing_link(request.mode, links))
             else {
                 continue;
             };
@@ -131,7 +131,7 @@ impl Node {
             group.peers.extend(&subnets);
             group
                 .peers
-                .retain(|peer| is_like(peer.addr(), group.subnet.addr()));
+                .retain(|peer| is_same_family(peer.addr(), group.subnet.addr()));
             group
         };
         bypass.groups = bypass.groups.into_iter().map(with_neighbours).collect();

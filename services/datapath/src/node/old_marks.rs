@@ -19,10 +19,10 @@ impl Node {
             return;
         }
         let added = Kernel::open().and_then(|mut kernel| {
-            let present = kernel.small_items()?;
+            let present = kernel.items_except_routes()?;
             present
                 .iter()
-                .filter_map(successor)
+                .filter_map(rule_with_new_mark)
                 .try_for_each(|rule| kernel.add(&rule))
         });
         if let Err(reason) = added {
@@ -34,14 +34,16 @@ impl Node {
     /// needed. The old policy table keeps setting that mark until the agent has received the
     /// policies and replaced the table.
     pub(super) fn old_rules_in_use(&self, present: &Items) -> Items {
-        let old = present.iter().filter(|item| successor(item).is_some());
+        let old = present
+            .iter()
+            .filter(|item| rule_with_new_mark(item).is_some());
         old.filter(|_| !self.has_written_policy_table())
             .cloned()
             .collect()
     }
 }
 
-fn successor(item: &Item) -> Option<Item> {
+fn rule_with_new_mark(item: &Item) -> Option<Item> {
     let Item::Rule {
         priority,
         selector: Selector::FromMarked(pod, OLD_MARK),

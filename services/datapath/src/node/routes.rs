@@ -18,10 +18,10 @@ impl Node {
 
     /// Returns the pod addresses that the kernel does not route to their pod's veth, each with the
     /// pod's name. Call this after the periodic repair.
-    pub fn unrouted(&self) -> Result<Vec<(IpAddr, String)>, Error> {
+    pub fn unrouted_addresses(&self) -> Result<Vec<(IpAddr, String)>, Error> {
         let mut kernel = Kernel::open()?;
         let mut unrouted = Vec::new();
-        for request in self.requests().filter(|one| self.is_routed(one)) {
+        for request in self.requests().filter(|request| self.is_routed(request)) {
             let Some(veth) = self
                 .links
                 .get(&request.owner)
@@ -31,7 +31,7 @@ impl Node {
             };
             let astray = request.ips().filter(|address| {
                 kernel
-                    .way_to(*address)
+                    .look_up_route(*address)
                     .is_none_or(|way| way.link != veth.index)
             });
             unrouted.extend(astray.map(|address| (address, request.pod.clone())));

@@ -26,15 +26,15 @@ impl Node {
         let qdiscs = Kernel::open()?.qdiscs()?;
         let own = self
             .requests()
-            .filter(|one| one.owner.is_first() && one.adopted_veth.is_none());
+            .filter(|request| request.owner.is_primary() && request.adopted_veth.is_none());
         let found = own.filter_map(|request| {
             let veth = self.links.get(&request.owner)?.veth.as_ref()?;
-            let bypasses_node = request.mode.direct().is_some();
+            let bypasses_node = request.mode.direct_mac().is_some();
             let has = |kind: &str| {
                 !bypasses_node
                     && qdiscs
                         .iter()
-                        .any(|one| one.link == veth.index && one.kind == kind)
+                        .any(|qdisc| qdisc.link == veth.index && qdisc.kind == kind)
             };
             let shaping = Shaping {
                 limits_ingress: has("tbf") || has("htb"),

@@ -5,12 +5,12 @@
 use ipnet::IpNet;
 
 use super::Node;
-use super::fast_path::way;
+use super::fast_path::veth_and_outgoing_link;
 use crate::features::fast_path::steering::tunnel::Tunnel;
 use crate::features::fast_path::steering::{FastTraffic, Scope, Steering};
 use crate::features::overlay;
 use crate::kernel::{DEVICE, Link};
-use crate::pods::plan::{self, is_like};
+use crate::pods::plan::{self, is_same_family};
 use crate::{Address, Error, Mode, Source};
 
 #[derive(Debug, Default)]
@@ -49,18 +49,18 @@ impl Node {
     /// overlay's VXLAN device.
     pub(super) fn check_steering_of_new_traffic(&mut self, device: Option<Link>) {
         let mut traffic = FastTraffic::default();
-        for one in self.attachments() {
-            let mode = one.request.mode;
-            let Some(links) = self.links.get(&one.request.owner) else {
+        for attachment in self.attachments() {
+            let mode = attachment.request.mode;
+            let Some(links) = self.links.get(&attachment.request.owner) else {
                 continue;
             };
-            let Some((_, out)) = way(mode, links) else {
+            let Some((_, out)) = veth_and_outgoing_link(mode, links) else {
                 continue;
             };
             traffic
                 .links
                 .extend(links.uplink.iter().chain(&links.eni).map(|link| link.index));
-            for own in &one.request.addresses {
+            for own in &attachment.request.addresses {
                 traffic.scopes.extend(self.scopes(mode, own, out));
             }
             if mode == Mode::Overlay
@@ -73,7 +73,7 @@ impl Node {
                     vxlan,
                     pod_mtu: 0,
                 });
-                tunnel.pod_mtu = tunnel.pod_mtu.max(one.mtu.min(device.mtu));
+                tunnel.pod_mtu = tunnel.pod_mtu.max(attachment.mtu.min(device.mtu));
             }
         }
         if traffic != self.steering.traffic {
@@ -123,7 +123,7 @@ impl Node {
                     .iter()
                     .chain(&self.settings.pod_cidrs)
                     .chain([&from]);
-                let same = all.filter(|to| is_like(to.addr(), from.addr()));
+                let same = all.filter(|to| is_same_family(to.addr(), from.addr()));
                 let both_ways = same.flat_map(|&other| [[from, other], [other, from]]);
                 both_ways
                     .map(|[from, to]| Scope {

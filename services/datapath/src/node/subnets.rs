@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use super::Node;
 use crate::host::uplink::is_strict;
-use crate::kernel::{Kernel, Link, set};
+use crate::kernel::{Kernel, Link, link_sysctl};
 use crate::model::settings::overlap;
 use crate::pods::{plan, survey};
 use crate::{Error, Mode, Request, Uplink};
@@ -30,7 +30,7 @@ impl Node {
             // have accepted.
             let stored = self.cluster.networks.keys().copied();
             all = stored
-                .filter(|one| all.iter().any(|named| overlap(*named, *one)))
+                .filter(|subnet| all.iter().any(|named| overlap(*named, *subnet)))
                 .collect();
         }
         all.retain(|subnet| subnet.addr().is_ipv4() || super::has_ipv6());
@@ -58,7 +58,7 @@ impl Node {
                     .into_iter()
                     .filter(|link| is_strict(link));
                 self.subnets
-                    .extend(strict.map(|link| set("ipv4/conf", link, "rp_filter", "2")));
+                    .extend(strict.map(|link| link_sysctl("ipv4/conf", link, "rp_filter", "2")));
             }
         }
         Ok(())
@@ -71,7 +71,7 @@ impl Node {
     ///
     /// Returns true if the pod's subnet is allowed to overlap a network of the node. That is the
     /// case if the subnet's vSwitch has settings for outside hosts.
-    pub(super) fn join_lan(&self, request: &mut Request) -> Result<bool, Error> {
+    pub(super) fn prepare_lan_request(&self, request: &mut Request) -> Result<bool, Error> {
         let subnets = Vec::from_iter(request.addresses.iter().map(|own| own.address.trunc()));
         let Some(outside) = subnets
             .iter()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use super::Node;
-use super::connections::{forget_foreign_sources, forget_old_sources};
+use super::connections::{delete_foreign_nat_entries, delete_outdated_nat_entries};
 use crate::features::fast_path::reused;
 use crate::features::nat_bypass::Scope;
 use crate::host::bridged::Bridges;
@@ -42,10 +42,13 @@ impl Node {
             return Ok(());
         }
         let is_side_link = |link: &Link| link.name.starts_with(SIDE_PREFIX);
-        let has_side_links = self.requests().any(|one| one.mode.direct().is_some())
+        let has_side_links = self
+            .requests()
+            .any(|request| request.mode.direct_mac().is_some())
             || self.has_unrecorded && self.host.links()?.iter().any(is_side_link);
         let policies = &self.filters.policies;
-        let may_have_policies = policies.exist() || self.has_unrecorded && !policies.is_known();
+        let may_have_policies =
+            policies.any_pod_may_be_isolated() || self.has_unrecorded && !policies.is_known();
         let requests = Vec::from_iter(self.requests());
         let mut ranges = self.cluster.ranges.clone();
         let named = self.settings.pod_cidrs.iter();
@@ -54,7 +57,7 @@ impl Node {
             .extend(named.filter(|cidr| !self.cluster.ranges.shared.contains(*cidr)));
         let check = SourceCheck {
             has_overlay: self.settings.overlay.is_some()
-                || requests.iter().any(|one| one.mode == Mode::Overlay),
+                || requests.iter().any(|request| request.mode == Mode::Overlay),
             requests: &requests,
             ranges,
             has_side_links,
@@ -62,7 +65,7 @@ impl Node {
                 .cluster
                 .outside
                 .values()
-                .any(|one| one.announce != Announce::None),
+                .any(|outside| outside.announce != Announce::None),
             has_unrecorded: self.has_unrecorded,
             has_policies: self.settings.enforces_policies() && may_have_policies,
             has_other_network: !self.settings.beside_cidrs.is_empty(),
@@ -73,7 +76,7 @@ impl Node {
 
     fn write_pod_table(&mut self) -> Result<(), Error> {
         let requests: Vec<&Request> = self.requests().collect();
-        let peers = self.peers();
+        let peers = self.peer_ranges();
         let masquerading = Masquerading::new(&requests, &self.cluster.outside, peers.clone());
         let mut wanted = netfilter::table(
             &requests,
@@ -106,9 +109,10 @@ impl Node {
         }
         // A pod whose record is lost may depend on any rule in the existing table. So leave that
         // table alone, unless a known pod needs it to be written.
-        let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));
+        let must_stay =
+            self.has_unrecorded && !requests.iter().any(|request| self.needs_table(request));
         let was_unknown = self.table.written().is_none();
-        if !must_stay && !self.egress.is_unrecorded {
+        if !must_stay && !self.egress_claims.is_unrecorded {
             // If the chains have changed, replace the whole table. That also empties the sets that
             // record translated connections.
             if self.table.written().map(|known| &known.chains) != Some(&wanted.chains) {
@@ -116,8 +120,8 @@ impl Node {
             }
             self.table.write(wanted)?;
         }
-        self.follow_own_sources(own_sources, was_unknown);
-        self.follow_settings(peers);
+        self.update_own_sources(own_sources, was_unknown);
+        self.apply_masquerade_changes(peers);
         Ok(())
     }
 
@@ -129,7 +133,7 @@ impl Node {
     ///
     /// The deletion is skipped if the only change is a new pod. That pod has no flows yet, and
     /// reading conntrack would delay the announcement of its address.
-    fn follow_own_sources(&mut self, current: OwnSources, was_unknown: bool) {
+    fn update_own_sources(&mut self, current: OwnSources, was_unknown: bool) {
         let mut earlier = std::mem::replace(&mut self.own_sources, Arc::new(current));
         let applied = self.applied_outside.as_ref().map(|(settings, _)| settings);
         if was_unknown {
@@ -139,7 +143,7 @@ impl Node {
         }
         if self.own_sources.enforces_more_than(&earlier) {
             let current = self.own_sources();
-            std::thread::spawn(move || forget_foreign_sources(&current));
+            std::thread::spawn(move || delete_foreign_nat_entries(&current));
         }
     }
 
@@ -160,7 +164,7 @@ impl Node {
             .chain(via_node)
             .filter(|cidr| cidr.prefix_len() < cidr.max_prefix_len());
         let mut scope = Scope {
-            pods: self.peers(),
+            pods: self.peer_ranges(),
             service_cidrs: Vec::from_iter(BTreeSet::from_iter(services)),
             tunnel_port: self.settings.overlay.as_ref().map(|overlay| overlay.port),
             ..Scope::default()
@@ -180,15 +184,15 @@ impl Node {
 
     /// Returns the address ranges of the pods that have a route back to this node's pods. Traffic
     /// to these ranges does not need to be masqueraded.
-    pub(super) fn peers(&self) -> PodRanges {
+    pub(super) fn peer_ranges(&self) -> PodRanges {
         let (cluster, named) = (&self.cluster, &self.settings.pod_cidrs);
         let mut peers = cluster.ranges.clone();
         if named.is_empty() && self.settings.overlay.is_none() {
             // Without `--pod-cidr` or an overlay, a node has routes only for the subnets of its own
             // pods. So keep only the subnets of this node's pods, because pods in other subnets may
             // have no route back.
-            let own = self.requests().flat_map(|one| &one.addresses);
-            let own = BTreeSet::from_iter(own.map(|one| one.address.trunc()));
+            let own = self.requests().flat_map(|request| &request.addresses);
+            let own = BTreeSet::from_iter(own.map(|assigned| assigned.address.trunc()));
             peers.exclusive.retain(|subnet| own.contains(subnet));
             peers
                 .pods
@@ -216,7 +220,7 @@ impl Node {
     ///
     /// Masquerading changes if the subnets' settings change, or if a pod gets an address in a
     /// subnet that also contains other hosts.
-    fn follow_settings(&mut self, peers: PodRanges) {
+    fn apply_masquerade_changes(&mut self, peers: PodRanges) {
         let current = &self.cluster.outside;
         let Some((earlier, known_pods)) = self
             .applied_outside
@@ -236,7 +240,7 @@ impl Node {
             let pods = BTreeSet::from_iter(self.requests().flat_map(Request::ips));
             // Use a background thread, because reading a large conntrack table takes too long to do
             // during a CNI ADD.
-            std::thread::spawn(move || forget_old_sources(&pods, &old, &new));
+            std::thread::spawn(move || delete_outdated_nat_entries(&pods, &old, &new));
         }
     }
 
@@ -251,7 +255,7 @@ impl Node {
     }
 
     /// Returns the subnets of the local pods whose outgoing traffic is masqueraded.
-    pub fn masqueraded(&self) -> BTreeSet<IpNet> {
+    pub fn masqueraded_subnets(&self) -> BTreeSet<IpNet> {
         let mut masqueraded = BTreeSet::new();
         for request in self.requests() {
             let addresses = request.addresses.iter();
@@ -272,20 +276,20 @@ impl Node {
     fn service_source(&self, mut peers: PodRanges) -> Vec<Chain> {
         let shared = Vec::from_iter(
             self.requests()
-                .filter(|one| matches!(one.mode, Mode::Shared(_))),
+                .filter(|request| matches!(request.mode, Mode::Shared(_))),
         );
         // A node that has pods on shared ENIs never has routed or overlay pods as well, so only the
         // shared pods matter here.
         if !shared.is_empty() {
             return service_source::to_anywhere(&shared, &self.cluster.services);
         }
-        let callers = Vec::from_iter(self.requests().filter(|one| self.keeps_source(one)));
+        let callers = Vec::from_iter(self.requests().filter(|request| self.keeps_source(request)));
         // A routed pod that is not masqueraded also keeps its source address when it connects to
         // other subnets of its CNI network. This includes subnets that `--pod-cidr` does not list.
         let routed = callers
             .iter()
-            .filter(|one| one.mode == Mode::Routed && !self.masquerades(one));
-        let own = BTreeSet::from_iter(routed.map(|one| &one.network));
+            .filter(|request| request.mode == Mode::Routed && !self.masquerades(request));
+        let own = BTreeSet::from_iter(routed.map(|request| &request.network));
         for (subnet, networks) in &self.cluster.networks {
             if networks.iter().any(|network| own.contains(network))
                 && !peers.is_shared(subnet.addr())
@@ -302,10 +306,11 @@ impl Node {
     /// Berth pods, because the other plugin may have pods here.
     fn add_peer_sources(&self, table: &mut Table, peers: &PodRanges) {
         let beside = &self.settings.beside_cidrs;
-        if beside.is_empty() && !self.requests().any(|one| self.keeps_source(one)) {
+        if beside.is_empty() && !self.requests().any(|request| self.keeps_source(request)) {
             return;
         }
-        let is_forwarded = |one: &&Request| matches!(one.mode, Mode::Routed | Mode::Overlay);
+        let is_forwarded =
+            |request: &&Request| matches!(request.mode, Mode::Routed | Mode::Overlay);
         let sources = PeerSources {
             pods: peers.clone(),
             beside,
@@ -353,7 +358,7 @@ impl Node {
         let (mut marked, mut enis) = (BTreeMap::new(), BTreeSet::new());
         for request in self
             .requests()
-            .filter(|one| matches!(one.mode, Mode::Shared(_)))
+            .filter(|request| matches!(request.mode, Mode::Shared(_)))
         {
             let Some(links) = self.links.get(&request.owner) else {
                 continue;

@@ -42,9 +42,9 @@ pub fn terway_veths() -> Result<BTreeMap<IpAddr, (String, Mac)>, Error> {
             table: MAIN,
             ..
         } => {
-            let veth = links
-                .iter()
-                .find(|one| one.index == link && one.name.starts_with(TERWAY_PREFIX))?;
+            let veth = links.iter().find(|candidate| {
+                candidate.index == link && candidate.name.starts_with(TERWAY_PREFIX)
+            })?;
             Some((to.addr(), (veth.name.clone(), veth.mac)))
         }
         _ => None,
@@ -73,7 +73,7 @@ pub fn remove_terways_rules(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
                 if kernel
                     .filters(link, side)?
                     .iter()
-                    .any(|one| one.priority == priority)
+                    .any(|filter| filter.priority == priority)
                 {
                     kernel.delete_filters_at(link, side, priority)?;
                 }
@@ -114,17 +114,17 @@ impl Node {
         }
         let find = |mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac));
         let eni = request.mode.eni().map(find).transpose()?;
-        let pod = survey::sandbox(&request.netns, &[])?;
+        let pod = survey::open_sandbox(&request.netns, &[])?;
         let uplink = Uplink::choose(kernel, &self.settings, request.uplink.as_deref())?;
         survey::check_subnets(kernel, &request, &uplink.link, false)?;
         let mut attachment = survey::accept(request, (uplink, eni.as_ref()), &pod)?;
         if let Some(veth) = self.links(kernel, &attachment)?.veth {
             attachment.mtu = veth.mtu;
         }
-        self.remember(attachment.clone())?;
+        self.save_attachment(attachment.clone())?;
         self.configure(kernel, &attachment, &pod)?;
         let (terway, request) = (&mut Kernel::open_as(Protocol::Terway)?, &attachment.request);
-        for item in terway.small_items()? {
+        for item in terway.items_except_routes()? {
             if pod_of(&item).is_some_and(|(pod, _)| request.ips().any(|own| own == pod)) {
                 terway.remove(&item)?;
             }

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use tracing::{info, warn};
 
 use super::Node;
-use super::connections::forget_transit;
+use super::connections::delete_transit_entries;
 use crate::host::bridged::Bridges;
 use crate::kernel::{Item, Kernel, Link, sysctls};
 use crate::model::attachment::{Attachment, Mac, Mode, Owner, Request};
@@ -18,7 +18,7 @@ use crate::{Error, Outside, PodRanges};
 
 /// The attachments that have addresses on this node according to the servers. The value is true if
 /// the attachment is allowed to send from its addresses.
-pub type Held = BTreeMap<Owner, bool>;
+pub type HeldAttachments = BTreeMap<Owner, bool>;
 
 /// The cluster-wide subnet information that affects this node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,12 +51,12 @@ impl Node {
     /// `held` lists the attachments that have addresses on this node according to the servers. It
     /// is `None` until the servers have reported them. Until then, leftover interfaces and routes
     /// are not removed.
-    pub fn keep_up(&mut self, held: Option<&Held>) -> Result<(), Error> {
+    pub fn repair(&mut self, held: Option<&HeldAttachments>) -> Result<(), Error> {
         let kernel = &mut Kernel::open()?;
         let links = self.plan_all(kernel)?;
         sysctls::enlarge_neighbour_tables(kernel);
-        self.end_lost(kernel, &links);
-        self.keep_up_aliases(kernel);
+        self.end_vanished_attachments(kernel, &links);
+        self.repair_aliases(kernel);
         let (mut wanted, mut withdrawn) = (self.subnets.clone(), Items::new());
         for request in self.requests() {
             let items = self
@@ -65,7 +65,7 @@ impl Node {
                 .into_iter()
                 .flatten()
                 .cloned();
-            let has_left = held.is_some_and(|held| has_left(request, held));
+            let has_left = held.is_some_and(|held| may_have_moved(request, held));
             if has_left {
                 withdrawn.extend(items)
             } else if held.is_some() || !request.is_static {
@@ -76,30 +76,30 @@ impl Node {
         }
         let left = self
             .requests()
-            .filter(|one| held.is_some_and(|held| has_left(one, held)));
-        let left = left.map(|one| one.owner.clone()).collect();
+            .filter(|request| held.is_some_and(|held| may_have_moved(request, held)));
+        let left = left.map(|request| request.owner.clone()).collect();
         let were_withdrawn = std::mem::replace(&mut self.withdrawn, left);
         self.fast_path.is_confirmed = held.is_some();
         // Restore the nftables table before the interfaces' sysctls. The sysctl `route_localnet`
         // would let a pod reach the node's loopback addresses unless the table blocks that.
-        let written = self.restore_table().and(self.keep_up_fast_path(kernel));
+        let written = self.restore_table().and(self.repair_fast_path(kernel));
         let present = kernel.items()?;
         wanted.extend(self.old_rules_in_use(&present));
         for item in wanted.iter().filter(|item| !item.is_among(&present)) {
-            tell(kernel.add(item), "restored", item);
+            log_repair(kernel.add(item), "restored", item);
         }
         let arrived = were_withdrawn.difference(&self.withdrawn);
         arrived
             .filter_map(|owner| self.attachments.get(owner))
-            .for_each(|one| forget_transit(&one.request));
-        for item in self.unwanted().filter(|item| present.contains(item)) {
-            tell(kernel.remove(&item), "removed", &item);
+            .for_each(|attachment| delete_transit_entries(&attachment.request));
+        for item in self.obsolete_items().filter(|item| present.contains(item)) {
+            log_repair(kernel.remove(&item), "removed", &item);
         }
         let knows_all = held.is_some_and(|held| self.delete_orphans(kernel, &links, held));
         let own = present.iter().rev().filter(|item| item.has_protocol());
         for item in own.filter(|item| !wanted.contains(item)) {
             if knows_all || withdrawn.contains(item) {
-                tell(kernel.remove(item), "removed", item);
+                log_repair(kernel.remove(item), "removed", item);
             }
         }
         written
@@ -107,9 +107,12 @@ impl Node {
 
     /// Returns the outdated kernel objects that an earlier release created for pods that are still
     /// running. They must now be removed.
-    fn unwanted(&self) -> impl Iterator<Item = Item> {
-        self.attachments().filter_map(|one| {
-            plan::unwanted_gateway(one, self.links.get(&one.request.owner)?.veth.as_ref()?)
+    fn obsolete_items(&self) -> impl Iterator<Item = Item> {
+        self.attachments().filter_map(|attachment| {
+            plan::unwanted_gateway(
+                attachment,
+                self.links.get(&attachment.request.owner)?.veth.as_ref()?,
+            )
         })
     }
 
@@ -121,10 +124,10 @@ impl Node {
             (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let addresses = self.host.addresses()?.to_vec();
         let (mut subnets, has_ipv6) = (BTreeSet::new(), super::has_ipv6());
-        for one in self.attachments() {
-            let request = &one.request;
-            if !uplinks.contains_key(&one.uplink) {
-                uplinks.insert(&one.uplink, self.uplink_of(kernel, one)?);
+        for attachment in self.attachments() {
+            let request = &attachment.request;
+            if !uplinks.contains_key(&attachment.uplink) {
+                uplinks.insert(&attachment.uplink, self.uplink_of(kernel, attachment)?);
             }
             let (eni, veth) = (request.mode.eni_on_node(), request.veth());
             let own = NodeLinks {
@@ -135,12 +138,12 @@ impl Node {
                         .cloned()
                 }),
                 eni: eni.and_then(|mac| links.iter().find(|link| link.is_eni(mac)).cloned()),
-                uplink: uplinks[&one.uplink].clone(),
+                uplink: uplinks[&attachment.uplink].clone(),
                 has_ipv6,
                 enforces_policies: self.settings.enforces_policies(),
             };
             subnets.extend(on_link(request, &own, &addresses));
-            planned.insert(request.owner.clone(), plan::on_node(one, &own));
+            planned.insert(request.owner.clone(), plan::on_node(attachment, &own));
             found.insert(request.owner.clone(), own);
         }
         (self.planned, self.on_link) = (planned, subnets);
@@ -157,7 +160,7 @@ impl Node {
         let recorded: BTreeSet<Mac> = self.attachments.keys().map(Owner::node_mac).collect();
         self.has_unrecorded = links
             .iter()
-            .any(|link| link.mac.marks(&link.name) && !recorded.contains(&link.mac));
+            .any(|link| link.mac.matches_veth_name(&link.name) && !recorded.contains(&link.mac));
         if let Err(reason) = self.plan_subnets(kernel, &links) {
             warn!(%reason, "cannot set up the node's routes to the pod subnets in berth-agent's --pod-cidr; retrying");
         }
@@ -172,20 +175,21 @@ impl Node {
 
     /// Removes the attachments of sandboxes that disappeared without a CNI DEL. A sandbox counts as
     /// gone only if its veth is gone too, because a namespace can lose its path and still exist.
-    fn end_lost(&mut self, kernel: &mut Kernel, links: &[Link]) {
+    fn end_vanished_attachments(&mut self, kernel: &mut Kernel, links: &[Link]) {
         let macs: BTreeSet<Mac> = links.iter().map(|link| link.mac).collect();
-        let is_lost = |one: &&Attachment| {
-            one.ended_at_ms.is_some()
-                || !macs.contains(&one.request.node_mac()) && one.namespace().is_none()
+        let is_lost = |attachment: &&Attachment| {
+            attachment.ended_at_ms.is_some()
+                || !macs.contains(&attachment.request.node_mac())
+                    && attachment.namespace().is_none()
         };
         let lost: Vec<Owner> = self
             .attachments
             .values()
             .filter(is_lost)
-            .map(|one| one.request.owner.clone())
+            .map(|attachment| attachment.request.owner.clone())
             .collect();
         for owner in lost {
-            if let Err(reason) = self.end(kernel, &owner) {
+            if let Err(reason) = self.end_attachment(kernel, &owner) {
                 warn!(%reason, container = owner.container_id, "cannot remove the interfaces of a pod that is gone; retrying");
             }
         }
@@ -196,20 +200,23 @@ impl Node {
     ///
     /// Returns false if a pod is running whose record was lost. The caller must then not remove any
     /// orphaned routes or rules, because they might belong to that pod.
-    fn delete_orphans(&self, kernel: &mut Kernel, links: &[Link], held: &Held) -> bool {
+    fn delete_orphans(&self, kernel: &mut Kernel, links: &[Link], held: &HeldAttachments) -> bool {
         let recorded: BTreeSet<Mac> = self.attachments.keys().map(Owner::node_mac).collect();
-        let is_recorded = |link: &Link| self.requests().any(|one| one.node_mac() == link.mac);
+        let is_recorded = |link: &Link| {
+            self.requests()
+                .any(|request| request.node_mac() == link.mac)
+        };
         let mut knows_all = links
             .iter()
             .filter(|link| link.is_adopted())
             .all(is_recorded);
         for link in links
             .iter()
-            .filter(|link| link.mac.marks(&link.name) && !recorded.contains(&link.mac))
+            .filter(|link| link.mac.matches_veth_name(&link.name) && !recorded.contains(&link.mac))
         {
             match held.keys().any(|owner| owner.node_mac() == link.mac) {
                 true => knows_all = false,
-                false => tell(kernel.delete_link(link), "removed", &link.name),
+                false => log_repair(kernel.delete_link(link), "removed", &link.name),
             }
         }
         knows_all
@@ -218,7 +225,7 @@ impl Node {
 
 /// Returns true if the pod's static address may have moved to another node. This node must then
 /// stop attracting the address's traffic.
-fn has_left(request: &Request, held: &Held) -> bool {
+fn may_have_moved(request: &Request, held: &HeldAttachments) -> bool {
     request.is_static && held.get(&request.owner) != Some(&true)
 }
 
@@ -240,14 +247,17 @@ pub(super) fn on_link(
     else {
         return Vec::new();
     };
-    let subnets = request.addresses.iter().map(|one| one.address.trunc());
+    let subnets = request
+        .addresses
+        .iter()
+        .map(|assigned| assigned.address.trunc());
     let apart = subnets.filter(|subnet| !own.iter().any(|(_, own)| survey::overlap(*own, *subnet)));
     apart.map(|subnet| (uplink.name.clone(), subnet)).collect()
 }
 
-fn tell(outcome: Result<(), Error>, done: &str, what: &impl std::fmt::Display) {
+fn log_repair(outcome: Result<(), Error>, action: &str, what: &impl std::fmt::Display) {
     match outcome {
-        Ok(()) => info!("{done} {what}"),
+        Ok(()) => info!("{action} {what}"),
         Err(reason) => {
             warn!(%reason, "cannot repair a route, rule or interface of the pod network; retrying")
         }

@@ -20,7 +20,7 @@
 use std::net::IpAddr;
 
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
-use crate::kernel::{Kernel, VIA_POD_MARK, set};
+use crate::kernel::{Kernel, VIA_POD_MARK, link_sysctl};
 use crate::model::attachment::SIDE_LINK;
 use crate::pods::netfilter::{DNAT, LOCAL, NEW, REPLY, SIDE_LINKS, SNAT};
 use crate::{Error, Request};
@@ -44,7 +44,7 @@ const NEIGHBOURS: &str = "services_neighbours";
 ///
 /// This happens if the node routed the request back into the pod, to be sent through the pod's ENI.
 /// The reply then takes the same path in reverse.
-pub fn is_answer() -> Vec<Step> {
+pub fn is_backend_reply() -> Vec<Step> {
     vec![
         Field::InputName.is_named(SIDE_LINKS),
         Field::ConnectionMark.has_any(DETOUR),
@@ -66,15 +66,18 @@ pub fn for_policies(side_links: &[String], pods: &[IpAddr]) -> [Chain; 2] {
     };
     let stays = Rule::from([Field::OutputName.is_named(SIDE_LINKS), Step::Accept]);
     let mut by_ipvs = vec![stays];
-    by_ipvs.extend(pods.iter().copied().map(begin));
+    by_ipvs.extend(pods.iter().copied().map(start_detour_rule));
     let mut by_nat = Vec::from_iter(side_links.iter().map(|link| if_new(leaves_node(link))));
     // A reply has the backend's address as its source, so the usual anti-spoofing check cannot
     // apply. Instead, require that the reply is addressed to the same pod that passed it to the
     // node. The route lookup uses the packet's mark, so that it skips the routing rule of a backend
     // on a shared ENI.
-    let is_for_another = vec![Field::HasMarkedPathBack.is(&[0; 4]), Step::Drop];
-    by_nat.push([is_answer(), is_for_another].concat().into());
-    [on_node(PRIORITY, by_nat), behind_ipvs(by_ipvs)]
+    let is_for_another = vec![
+        Field::RoutesBackThroughInputWithMark.is(&[0; 4]),
+        Step::Drop,
+    ];
+    by_nat.push([is_backend_reply(), is_for_another].concat().into());
+    [prerouting_chain(PRIORITY, by_nat), ipvs_chain(by_ipvs)]
 }
 
 /// Builds the chains that route Service connections back through their pod, so that security groups
@@ -85,7 +88,7 @@ pub fn for_policies(side_links: &[String], pods: &[IpAddr]) -> [Chain; 2] {
 pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
     let mut by_nat = Vec::new();
     let mut by_ipvs = Vec::new();
-    for pod in requests.iter().filter(|one| one.has_own_groups) {
+    for pod in requests.iter().filter(|request| request.has_own_groups) {
         let Some(link) = pod.side_link() else {
             continue;
         };
@@ -94,7 +97,7 @@ pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
                 Field::InputName.is_named(&link),
                 Step::AddConnectionMark(DETOUR),
             ]));
-            by_ipvs.extend(pod.ips().map(begin));
+            by_ipvs.extend(pod.ips().map(start_detour_rule));
         }
         let jump = || Step::Jump(NEIGHBOURS.into());
         by_nat.push(if_new(vec![Field::RouteOutputName.is_named(&link), jump()]));
@@ -105,8 +108,10 @@ pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
     }
     let neighbours = requests
         .iter()
-        .filter(|one| one.can_detour && one.side_link().is_some());
-    let neighbours = neighbours.flat_map(|one| one.ips()).map(begin);
+        .filter(|request| request.can_detour && request.side_link().is_some());
+    let neighbours = neighbours
+        .flat_map(|request| request.ips())
+        .map(start_detour_rule);
     // Give the connection a different source port. If the backend is a local pod on a shared ENI,
     // the connection passes through the node a second time. With the original port, IPVS would
     // recognise the reply on that pass, and wrongly translate it back.
@@ -119,8 +124,8 @@ pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
         // Run after the corresponding chain in the NetworkPolicy table, because the mark that is
         // set here would change that chain's route lookup. These pods cannot pass replies to other
         // pods, because routing rule 510 sends the replies back to the same pod.
-        on_node(PRIORITY + 1, by_nat),
-        behind_ipvs(by_ipvs),
+        prerouting_chain(PRIORITY + 1, by_nat),
+        ipvs_chain(by_ipvs),
         Chain::regular(NEIGHBOURS, neighbours.collect()),
         // Priority 98 makes this chain run before kube-proxy's masquerading.
         Chain::nat("services_port", Hook::Postrouting, 98, vec![other_port]),
@@ -139,7 +144,7 @@ fn if_new(steps: Vec<Step>) -> Rule {
 
 /// Builds the prerouting chain that marks packets so that the node routes them back into their pod.
 /// The rules in `begins` select the Service connections that get this treatment.
-fn on_node(priority: i32, begins: Vec<Rule>) -> Chain {
+fn prerouting_chain(priority: i32, begins: Vec<Rule>) -> Chain {
     let is_other = !Field::InputName.is_named(SIDE_LINKS);
     // Test for SNAT as well as DNAT. IPVS does not set the DNAT status, so its connections can be
     // recognised only by their masquerading.
@@ -156,7 +161,7 @@ fn on_node(priority: i32, begins: Vec<Rule>) -> Chain {
 ///
 /// The packets have already been routed at this point. But the NAT hook runs right after this
 /// chain, and routes marked packets again.
-fn behind_ipvs(begins: Vec<Rule>) -> Chain {
+fn ipvs_chain(begins: Vec<Rule>) -> Chain {
     let is_open = !Field::ConnectionState.has_any(NEW);
     let mut rules = vec![Rule::from([is_open, Step::Accept])];
     rules.extend(begins);
@@ -165,7 +170,7 @@ fn behind_ipvs(begins: Vec<Rule>) -> Chain {
 
 /// Builds the rule that marks a connection from `pod` to be routed back through that pod. It
 /// matches by source address, because packets from IPVS have no input interface.
-fn begin(pod: IpAddr) -> Rule {
+fn start_detour_rule(pod: IpAddr) -> Rule {
     Rule::from([
         Step::family(pod.is_ipv6()),
         Step::source(pod.into()),
@@ -211,6 +216,6 @@ pub fn enable_forwarding(addresses: &[IpAddr]) -> Result<(), Error> {
         } else {
             "ipv4/conf"
         };
-        Kernel::open()?.add(&set(family, "all", "forwarding", "1"))
+        Kernel::open()?.add(&link_sysctl(family, "all", "forwarding", "1"))
     })
 }

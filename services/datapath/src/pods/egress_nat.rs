@@ -14,7 +14,7 @@ use crate::kernel::conntrack::{TCP, Translation, UDP};
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Set, Step, Table};
 use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, POD_LINKS, REPLY};
 use crate::pods::service_source::KUBE_PROXY_MARK;
-use crate::{DEVICE, EgressIp, PodRanges, Request};
+use crate::{DEVICE, EgressClaim, PodRanges, Request};
 
 /// The name of the chain that drops a selected pod's outgoing packets if they do not have the
 /// egress claim's address as their source.
@@ -34,7 +34,7 @@ pub const ICMP: [u8; 2] = [1, 58];
 /// translated.
 #[derive(Clone, Debug, Default)]
 pub struct EgressNat {
-    claims: Vec<EgressIp>,
+    claims: Vec<EgressClaim>,
     peers: PodRanges,
     nodes: BTreeSet<IpAddr>,
 }
@@ -49,7 +49,7 @@ pub struct Selection {
 impl Selection {
     /// Builds the sets for a claim in one IP family. Returns `None` if no connection from this node
     /// can match. `name` is the prefix of the sets' names, and must be unique in the table.
-    pub fn of(claim: &EgressIp, name: &str, is_ipv6: bool) -> Option<Self> {
+    pub fn for_claim(claim: &EgressClaim, name: &str, is_ipv6: bool) -> Option<Self> {
         let pods = Set::of_addresses(&format!("{name}_pods"), is_ipv6, claim.pods.keys());
         let destinations = (!claim.destinations.is_empty())
             .then(|| Set::of_networks(&format!("{name}_to"), is_ipv6, &claim.destinations));
@@ -80,8 +80,8 @@ impl Selection {
 
 /// Returns the name prefix for the chains and sets of one egress claim, given the claim's index in
 /// the list.
-pub fn stem(place: usize, is_ipv6: bool) -> String {
-    format!("egress{place}_ipv{}", if is_ipv6 { 6 } else { 4 })
+pub fn name_prefix(claim_index: usize, is_ipv6: bool) -> String {
+    format!("egress{claim_index}_ipv{}", if is_ipv6 { 6 } else { 4 })
 }
 
 /// Returns the link-local range of an IP family. Routers do not forward packets to these addresses.
@@ -98,7 +98,7 @@ impl EgressNat {
     /// different sandbox. That keeps a new pod from inheriting the claim of the previous pod with
     /// that address.
     pub(crate) fn new(
-        claims: &[EgressIp],
+        claims: &[EgressClaim],
         requests: &[&Request],
         peers: &PodRanges,
         nodes: BTreeSet<IpAddr>,
@@ -147,8 +147,8 @@ impl EgressNat {
         let mut strangers = Vec::new();
         for (place, claim) in self.claims.iter().enumerate() {
             for is_ipv6 in [false, true] {
-                let name = stem(place, is_ipv6);
-                let Some(selection) = Selection::of(claim, &name, is_ipv6) else {
+                let name = name_prefix(place, is_ipv6);
+                let Some(selection) = Selection::for_claim(claim, &name, is_ipv6) else {
                     continue;
                 };
                 let source = Field::Source { is_ipv6 };
@@ -240,7 +240,7 @@ impl EgressNat {
 ///
 /// Only TCP, UDP and ICMP are translated, and other protocols are dropped. Those have no port or
 /// identifier by which their replies could be routed to this node.
-fn translation(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
+fn translation(claim: &EgressClaim, name: &str, is_ipv6: bool) -> Chain {
     let mut rules = Vec::new();
     if let Some((address, ports)) = claim.address(is_ipv6).zip(claim.own_ports.as_ref()) {
         rules.extend([TCP, UDP, ICMP[usize::from(is_ipv6)]].map(|protocol| {

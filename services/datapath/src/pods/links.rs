@@ -28,7 +28,7 @@ impl Attachment {
     /// The namespace is identified by its inode number. That is safe as long as the pod's veth
     /// exists, because the namespace then exists too, and its number cannot have been reused.
     fn leaked_namespace(&self, node: &mut Kernel) -> Option<Namespace> {
-        self.request.mode.direct()?;
+        self.request.mode.direct_mac()?;
         node.link(&self.request.veth()?.node_name).ok()??;
         let processes = std::fs::read_dir("/proc").ok()?.flatten();
         let mut all =
@@ -38,7 +38,7 @@ impl Attachment {
 
     /// Returns a temporary name for an interface that is being moved into or out of the pod. The
     /// name is unused both on the node and in the pod.
-    fn passing_name(&self) -> String {
+    fn temporary_name(&self) -> String {
         self.request.owner.node_mac().name("bmove")
     }
 }
@@ -49,11 +49,13 @@ pub fn make(
     eni: Option<&Link>,
     pod: &Namespace,
 ) -> Result<(), Error> {
-    let name = attachment.passing_name();
+    let name = attachment.temporary_name();
     match (attachment.request.mode, eni) {
         (Mode::Exclusive(_), Some(eni)) => node.move_link(eni, pod, &name)?,
-        (Mode::Ipvlan(_), Some(eni)) => stack(node, Stacked::Ipvlan, &name, eni, pod)?,
-        (Mode::Trunk { vlan, .. }, Some(eni)) => stack(node, Stacked::Vlan(vlan), &name, eni, pod)?,
+        (Mode::Ipvlan(_), Some(eni)) => add_stacked_link(node, Stacked::Ipvlan, &name, eni, pod)?,
+        (Mode::Trunk { vlan, .. }, Some(eni)) => {
+            add_stacked_link(node, Stacked::Vlan(vlan), &name, eni, pod)?
+        }
         _ => {}
     }
     let is_overlay = attachment.request.mode == Mode::Overlay;
@@ -64,7 +66,7 @@ pub fn make(
     }
 }
 
-fn stack(
+fn add_stacked_link(
     node: &mut Kernel,
     stacked: Stacked,
     name: &str,
@@ -89,11 +91,11 @@ fn stack(
 
 pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
     name_interface(pod, attachment)?;
-    let items = wanted(pod, attachment)?;
+    let items = wanted_items(pod, attachment)?;
     items.iter().try_for_each(|item| pod.add(item))?;
     // Do not wait for the kernel to report the veth as up. The pod's end is brought up second, so
     // it can send immediately. Older kernels may take a second to report that.
-    let has_only_veth = attachment.request.mode.direct().is_none();
+    let has_only_veth = attachment.request.mode.direct_mac().is_none();
     let may_be_late = |item: &&Item| !(has_only_veth && matches!(item, Item::Up { .. }));
     pod.wait_until_active(items.iter().filter(may_be_late));
     Ok(())
@@ -101,7 +103,7 @@ pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error>
 
 /// Returns the addresses, routes and other settings that the pod should have, for the interfaces
 /// that it has now.
-pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error> {
+pub fn wanted_items(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error> {
     let mut find = |name: &str| {
         pod.link(name)?
             .ok_or_else(|| Error::Broken(vec![format!("the pod lacks the interface {name}")]))
@@ -119,7 +121,7 @@ pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error>
 ///
 /// CNI plugins that run after Berth may move its routes to another table, or replace the default
 /// route. Neither counts as missing.
-pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
+pub fn missing_items(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
     let (present, has_default) = (pod.items()?, pod.has_default_routes());
     let destination = |item: &Item| match *item {
         Item::Route { to, link, .. } => Some((to, link)),
@@ -139,7 +141,7 @@ pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, E
         Item::Route { .. } | Item::Neighbour { .. } | Item::Setting { .. } => false,
         _ => !present.contains(item),
     };
-    Ok(wanted(pod, attachment)?
+    Ok(wanted_items(pod, attachment)?
         .into_iter()
         .filter(is_lacking)
         .collect())
@@ -147,13 +149,13 @@ pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, E
 
 /// Removes whatever remains of an attachment's interfaces. An exclusive ENI is moved back to the
 /// node.
-pub fn unmake(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
+pub fn remove(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
     if let Some(pod) = attachment
         .namespace()
         .or_else(|| attachment.leaked_namespace(node))
     {
         let home = Namespace::current().during("open the node's network namespace")?;
-        pod.inside(|pod| leave(pod, attachment, &home))?;
+        pod.run_with_kernel(|pod| clean_up_in_pod(pod, attachment, &home))?;
     }
     let veth = attachment
         .request
@@ -164,16 +166,20 @@ pub fn unmake(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
         .map_or(Ok(()), |link| node.delete_link(&link))
 }
 
-fn leave(pod: &mut Kernel, attachment: &Attachment, home: &Namespace) -> Result<(), Error> {
+fn clean_up_in_pod(
+    pod: &mut Kernel,
+    attachment: &Attachment,
+    home: &Namespace,
+) -> Result<(), Error> {
     let request = &attachment.request;
     // Remove the pod's routing rules explicitly, because the kernel does not delete them together
     // with their interface.
-    let items = wanted(pod, attachment).unwrap_or_default();
+    let items = wanted_items(pod, attachment).unwrap_or_default();
     items
         .iter()
         .filter(|item| matches!(item, Item::Rule { .. }))
         .try_for_each(|rule| pod.remove(rule))?;
-    let passing = attachment.passing_name();
+    let passing = attachment.temporary_name();
     let is_named = |link: &Link| [&passing, &request.interface()].contains(&&link.name);
     let is_it = |link: &Link| match request.mode {
         Mode::Routed | Mode::Overlay | Mode::Shared(_) => false,
@@ -208,7 +214,7 @@ pub fn restore(node: &mut Kernel, eni: &Link, before: &LinkState) -> Result<(), 
 /// Gives the pod's interface its final name, if it still has the temporary name under which it
 /// entered the namespace. `pod` must be a socket in the pod's namespace.
 pub fn name_interface(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
-    let Some(link) = pod.link(&attachment.passing_name())? else {
+    let Some(link) = pod.link(&attachment.temporary_name())? else {
         return Ok(());
     };
     // Set the interface down first. A VLAN interface comes up together with its trunk, and before

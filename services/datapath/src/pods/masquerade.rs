@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::kernel::nftables::{Chain, Field, Rule, Step};
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 use crate::{Address, DEVICE, Mode, Outside, PodRanges, Request};
 
 const CHAIN: &str = "to_outside";
@@ -64,7 +64,7 @@ impl Masquerading {
 
     /// Returns true if a new connection from `pod` to `to` is masqueraded, assuming that it does
     /// not go through the tunnel.
-    pub fn hides(&self, pod: IpAddr, to: IpAddr) -> bool {
+    pub fn is_masqueraded(&self, pod: IpAddr, to: IpAddr) -> bool {
         let mut subnets = self.subnets.iter();
         !self.peers.is_pod(to)
             && subnets.any(|(subnet, exempt)| {
@@ -103,7 +103,10 @@ impl Masquerading {
             }
         }
         for (&subnet, exempt) in &self.subnets {
-            for &to in exempt.iter().filter(|to| is_like(to.addr(), subnet.addr())) {
+            for &to in exempt
+                .iter()
+                .filter(|to| is_same_family(to.addr(), subnet.addr()))
+            {
                 let family = Step::family(subnet.addr().is_ipv6());
                 rules.push(Rule::from([
                     family,

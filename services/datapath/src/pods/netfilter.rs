@@ -12,7 +12,7 @@ use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, Tab
 use crate::kernel::{FAST_MARK, MARK};
 use crate::model::attachment::{HostPort, Mode, Request};
 use crate::pods::masquerade::Masquerading;
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 
 /// The name of the chain that holds the DNAT rules for host ports, with one rule for each port and
 /// pod address.
@@ -69,7 +69,10 @@ pub fn table(
         source.extend(hairpins(requests));
         to_ports = to_host_ports(port_addresses);
     }
-    if requests.iter().any(|one| one.mode.direct().is_some()) {
+    if requests
+        .iter()
+        .any(|request| request.mode.direct_mac().is_some())
+    {
         // Masquerade translated connections to and from pods that have a direct interface to the
         // VPC. Otherwise the replies would bypass the node, and would not be translated back.
         for is_translated in [
@@ -142,7 +145,7 @@ fn if_routed(bridges: &Bridges, rules: Vec<Rule>) -> Vec<Rule> {
     if rules.is_empty() {
         return rules;
     }
-    bridges.skip().chain(rules).collect()
+    bridges.skip_rules().chain(rules).collect()
 }
 
 /// Builds the rule that disables conntrack for packets that this node only forwards to pods on
@@ -188,7 +191,7 @@ pub fn lan_transit(subnets: &OnLink, bridges: &Bridges) -> Option<Chain> {
 fn marks(requests: &[&Request]) -> Vec<Rule> {
     if !requests
         .iter()
-        .any(|one| matches!(one.mode, Mode::Shared(_)))
+        .any(|request| matches!(request.mode, Mode::Shared(_)))
     {
         return Vec::new();
     }
@@ -220,7 +223,7 @@ fn marks(requests: &[&Request]) -> Vec<Rule> {
 /// Veths that were taken over from Terway have names starting with `cali`, like Calico's. To avoid
 /// matching Calico's veths, that pattern is included only if there is such a pod.
 pub fn veth_names<'a>(mut requests: impl Iterator<Item = &'a Request>) -> &'static [&'static str] {
-    match requests.any(|one| one.adopted_veth.is_some()) {
+    match requests.any(|request| request.adopted_veth.is_some()) {
         true => &[POD_LINKS, TERWAY_LINKS],
         false => &[POD_LINKS],
     }
@@ -247,11 +250,14 @@ fn to_host_ports(addresses: Option<&BTreeSet<IpAddr>>) -> Vec<Rule> {
 /// the same port is being shut down.
 fn host_ports(requests: &[&Request]) -> Vec<Rule> {
     let mut requests = requests.to_vec();
-    requests.sort_by_key(|one| std::cmp::Reverse(one.invoked_at_ms));
+    requests.sort_by_key(|request| std::cmp::Reverse(request.invoked_at_ms));
     let mut rules = Vec::new();
     for request in requests {
         for port in &request.host_ports {
-            let fits = |pod: &_| port.host_address.is_none_or(|host| is_like(host, *pod));
+            let fits = |pod: &_| {
+                port.host_address
+                    .is_none_or(|host| is_same_family(host, *pod))
+            };
             let targets = request.ips().filter(fits);
             rules.extend(targets.map(|pod| host_port(port, (pod, port.pod_port).into())));
         }
@@ -280,8 +286,10 @@ fn host_port(port: &HostPort, pod: SocketAddr) -> Rule {
 /// Builds the rules that masquerade host port connections from the pod itself or from 127.0.0.1.
 /// The pod could not send its replies to those addresses back through the node.
 fn hairpins(requests: &[&Request]) -> Vec<Rule> {
-    let pods = requests.iter().filter(|one| !one.host_ports.is_empty());
-    let rules = pods.flat_map(|one| one.ips()).flat_map(|pod| {
+    let pods = requests
+        .iter()
+        .filter(|request| !request.host_ports.is_empty());
+    let rules = pods.flat_map(|request| request.ips()).flat_map(|pod| {
         let sources = [Some(pod.into()), pod.is_ipv4().then_some(LOOPBACK)];
         sources.into_iter().flatten().map(move |source| {
             let to_pod = Step::destination(pod.into());

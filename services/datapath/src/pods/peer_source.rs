@@ -46,7 +46,11 @@ pub struct PeerSources<'a> {
 
 impl PeerSources<'_> {
     pub fn add_to(mut self, table: &mut Table) {
-        for own in self.local_pods.iter().flat_map(|one| &one.addresses) {
+        for own in self
+            .local_pods
+            .iter()
+            .flat_map(|request| &request.addresses)
+        {
             self.pods.add_pod(own.address);
         }
         if self.families().next().is_none() {
@@ -68,7 +72,7 @@ impl PeerSources<'_> {
             ),
             Chain::regular(FROM_POD, from_pod),
             Chain::regular(BETWEEN_PODS, self.between_pods()),
-            Chain::regular(KEEP, self.keep()),
+            Chain::regular(KEEP, self.keep_source_rules()),
         ]);
         if !self.beside.is_empty() {
             // Do not preserve the source of the node's own packets. They may come from an address
@@ -138,7 +142,7 @@ impl PeerSources<'_> {
     /// host port, and may need masquerading so that their replies return through this node. Other
     /// Service addresses do not need that. They are translated on the client's node, and the
     /// replies pass through that node anyway.
-    fn keep(&self) -> Vec<Rule> {
+    fn keep_source_rules(&self) -> Vec<Rule> {
         let rule = |is_ipv6| {
             Rule::from([
                 Step::family(is_ipv6),

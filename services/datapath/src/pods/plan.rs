@@ -8,8 +8,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 pub use crate::kernel::POD_TABLE;
-use crate::kernel::{IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_POD_MARK, set};
-use crate::model::attachment::{Address, Attachment, GATEWAY_IPV4, Mode, Request, node_hop};
+use crate::kernel::{
+    IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_POD_MARK, link_sysctl,
+};
+use crate::model::attachment::{Address, Attachment, GATEWAY_IPV4, Mode, Request, gateway_for};
 use crate::pods::eni_marks;
 
 /// The priority of the routing rules that match marked Service packets by the veth on which they
@@ -63,7 +65,7 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
     {
         // Ignore router advertisements even from a pod without an IPv6 address. Otherwise that pod
         // could make itself the node's router.
-        items.insert(set("ipv6/conf", &veth.name, "accept_ra", "0"));
+        items.insert(link_sysctl("ipv6/conf", &veth.name, "accept_ra", "0"));
     }
     if let Some(eni) = links.eni.as_ref().filter(|eni| eni.mtu < attachment.mtu) {
         let (link, mtu) = (eni.index, attachment.mtu);
@@ -74,7 +76,9 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
         if let Some(veth) = &links.veth {
             to_pod(&mut items, attachment, ip, veth);
             let request = &attachment.request;
-            if request.mode.direct().is_some() && (links.enforces_policies || request.can_detour) {
+            if request.mode.direct_mac().is_some()
+                && (links.enforces_policies || request.can_detour)
+            {
                 via_pod(&mut items, request, ip, veth);
             }
         }
@@ -113,7 +117,7 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
     // machines may change the pod's MAC address, or move its IP address to another interface.
     let gateway = Item::Address {
         link,
-        address: node_hop(address),
+        address: gateway_for(address),
     };
     if unwanted_gateway(attachment, veth).as_ref() != Some(&gateway) {
         items.insert(gateway);
@@ -122,18 +126,18 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
     if address.is_ipv6() {
         enable_ipv6(items, veth);
     } else {
-        items.insert(set("ipv4/conf", &veth.name, "rp_filter", "1"));
-        items.insert(set("ipv4/conf", &veth.name, "arp_ignore", "0"));
+        items.insert(link_sysctl("ipv4/conf", &veth.name, "rp_filter", "1"));
+        items.insert(link_sysctl("ipv4/conf", &veth.name, "arp_ignore", "0"));
         if !attachment.request.host_ports.is_empty() {
-            items.insert(set("ipv4/conf", &veth.name, "route_localnet", "1"));
+            items.insert(link_sysctl("ipv4/conf", &veth.name, "route_localnet", "1"));
         }
     }
-    if attachment.request.mode.direct().is_some() {
+    if attachment.request.mode.direct_mac().is_some() {
         if address.is_ipv4() {
             // Make the reverse-path filter take the packet's mark into account. Otherwise it drops
             // Service traffic to a local pod on a shared ENI, because the route back appears to use
             // that ENI.
-            items.insert(set("ipv4/conf", &veth.name, "src_valid_mark", "1"));
+            items.insert(link_sysctl("ipv4/conf", &veth.name, "src_valid_mark", "1"));
         }
         // Put the node's address on the veth. The node's packets to the pod then use it as their
         // source, and the pod routes the replies back through this veth.
@@ -152,7 +156,7 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
 /// node. Instead, the pod gets a permanent neighbour entry for the gateway.
 pub fn unwanted_gateway(attachment: &Attachment, veth: &Link) -> Option<Item> {
     let (link, address) = (veth.index, GATEWAY_IPV4.into());
-    attachment.request.mode.direct()?;
+    attachment.request.mode.direct_mac()?;
     node_address(attachment, address).map(|_| Item::Address { link, address })
 }
 
@@ -217,7 +221,7 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
             // Make the reverse-path filter take the packet's mark into account. The filter looks up
             // the route that the pod's reply would take. Without the mark, that lookup would have
             // to evaluate every pod's rule.
-            items.insert(set("ipv4/conf", &eni.name, "src_valid_mark", "1"));
+            items.insert(link_sysctl("ipv4/conf", &eni.name, "src_valid_mark", "1"));
         }
     }
     for link in links.eni.iter().chain(&links.uplink) {
@@ -227,7 +231,7 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
         // Use loose reverse-path filtering. A packet for a host port arrives on the uplink, while
         // the route back from the pod points to its ENI.
         let both = links.eni.iter().chain(&links.uplink);
-        items.extend(both.map(|link| set("ipv4/conf", &link.name, "rp_filter", "2")));
+        items.extend(both.map(|link| link_sysctl("ipv4/conf", &link.name, "rp_filter", "2")));
     }
 }
 
@@ -247,14 +251,14 @@ pub fn proxy(items: &mut Items, ip: IpAddr, link: &Link) {
     // Disable the delay of proxy replies, which is up to 0.8 s by default.
     if ip.is_ipv6() {
         items.extend([
-            set("ipv6/neigh", &link.name, "proxy_delay", "0"),
-            set("ipv6/conf", &link.name, "proxy_ndp", "1"),
+            link_sysctl("ipv6/neigh", &link.name, "proxy_delay", "0"),
+            link_sysctl("ipv6/conf", &link.name, "proxy_ndp", "1"),
         ]);
         // Also enable `proxy_ndp` globally. Neighbours confirm an entry with a unicast request,
         // which the kernel would otherwise forward instead of answering.
-        items.insert(set("ipv6/conf", "all", "proxy_ndp", "1"));
+        items.insert(link_sysctl("ipv6/conf", "all", "proxy_ndp", "1"));
     } else {
-        items.insert(set("ipv4/neigh", &link.name, "proxy_delay", "0"));
+        items.insert(link_sysctl("ipv4/neigh", &link.name, "proxy_delay", "0"));
     }
 }
 
@@ -268,7 +272,7 @@ pub fn subnet(subnet: IpNet, uplink: &Link) -> Item {
 /// pod's end of its veth. They are the same interface, unless the pod's traffic bypasses the node.
 pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items {
     let request = &attachment.request;
-    let is_first = request.owner.is_first();
+    let is_first = request.owner.is_primary();
     let usual = METRIC
         + if is_first && !request.vlan_only {
             0
@@ -290,7 +294,9 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
         } else {
             // Reset `arp_ignore`. A new namespace inherits the node's value, which might keep the
             // pod from answering the node's ARP requests.
-            items.extend(["all", &own.name].map(|link| set("ipv4/conf", link, "arp_ignore", "0")));
+            items.extend(
+                ["all", &own.name].map(|link| link_sysctl("ipv4/conf", link, "arp_ignore", "0")),
+            );
         }
         if ip.is_ipv4() {
             // Add a direct route to the gateway. `sbr`, Multus, Kata and KubeVirt need it, because
@@ -300,7 +306,7 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
         for route in request
             .routes
             .iter()
-            .filter(|route| !route.via_node && is_like(route.to.addr(), ip))
+            .filter(|route| !route.via_node && is_same_family(route.to.addr(), ip))
         {
             let metric = if route.metric == 0 {
                 usual
@@ -335,7 +341,7 @@ fn destinations(request: &Request, to: IpNet, address: &Address) -> Vec<IpNet> {
 }
 
 fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Link) {
-    let (request, link, hop) = (&attachment.request, veth.index, node_hop(address));
+    let (request, link, hop) = (&attachment.request, veth.index, gateway_for(address));
     items.extend([
         Item::Up { link },
         // Add a permanent neighbour entry for the gateway, because the node does not always answer
@@ -347,7 +353,7 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
             mac: request.node_mac(),
         },
     ]);
-    if !request.owner.is_first() {
+    if !request.owner.is_primary() {
         return;
     }
     if address.is_ipv6() {
@@ -359,7 +365,7 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
     let routes = request
         .routes
         .iter()
-        .filter(|route| route.via_node && is_like(route.to.addr(), address));
+        .filter(|route| route.via_node && is_same_family(route.to.addr(), address));
     // Add explicit routes to the overlay's subnet, so that other pods stay reachable if another
     // interface takes over the default route.
     let subnets = request.addresses.iter().map(|own| own.address.trunc());
@@ -425,7 +431,7 @@ pub fn rule(priority: u32, selector: Selector, table: u32) -> Item {
 pub fn enable_ipv6(items: &mut Items, link: &Link) {
     items.extend(
         ["accept_dad", "accept_ra", "disable_ipv6"]
-            .map(|key| set("ipv6/conf", &link.name, key, "0")),
+            .map(|key| link_sysctl("ipv6/conf", &link.name, key, "0")),
     );
 }
 
@@ -435,10 +441,10 @@ pub fn enable_ipv6(items: &mut Items, link: &Link) {
 /// packet's input interface, and the node's sysctl files may have turned that off.
 pub fn forwarding(items: &mut Items, is_ipv6: bool, link: &Link) {
     match is_ipv6 {
-        true => items.extend([set("ipv6/conf", "all", "forwarding", "1")]),
-        false => {
-            items.extend(["all", &link.name].map(|link| set("ipv4/conf", link, "forwarding", "1")))
-        }
+        true => items.extend([link_sysctl("ipv6/conf", "all", "forwarding", "1")]),
+        false => items.extend(
+            ["all", &link.name].map(|link| link_sysctl("ipv4/conf", link, "forwarding", "1")),
+        ),
     }
 }
 
@@ -447,18 +453,18 @@ fn node_address(attachment: &Attachment, like: IpAddr) -> Option<IpAddr> {
         .node_addresses
         .iter()
         .copied()
-        .find(|own| is_like(*own, like))
+        .find(|own| is_same_family(*own, like))
 }
 
-pub fn is_like(one: IpAddr, other: IpAddr) -> bool {
-    one.is_ipv6() == other.is_ipv6()
+pub fn is_same_family(first: IpAddr, second: IpAddr) -> bool {
+    first.is_ipv6() == second.is_ipv6()
 }
 
 impl Request {
     /// Returns true if `item` must not be installed yet, because the pod is the target of a live
     /// migration. The item would attract traffic for a virtual machine that may still be running on
     /// another node.
-    pub(crate) fn defers(&self, item: &Item) -> bool {
+    pub(crate) fn should_defer(&self, item: &Item) -> bool {
         self.is_standby && self.ips().any(|address| item.is_for(address))
     }
 }

@@ -14,7 +14,7 @@ use crate::{DEVICE, Error, Host, Mode, Settings, Uplink};
 
 /// How long after a boot to wait for the other CNI plugin to set up its address range. After that,
 /// the plugin is assumed to be gone.
-const STARTS_WITHIN_MS: u64 = 180_000;
+const PLUGIN_START_TIMEOUT_MS: u64 = 180_000;
 const UPGRADE: &str = "helm upgrade berth deploy/chart --namespace berth --reuse-values";
 
 /// Describes the first pod that Berth would create on this node, in routed or overlay mode. The
@@ -87,19 +87,19 @@ impl FirstPod {
             else {
                 continue;
             };
-            let theirs = IpNet::aggregate(&[&estimate[..], beside].concat());
-            let used = [&theirs[..], &self.subnets, &self.node_cidrs, lans].concat();
+            let other_ranges = IpNet::aggregate(&[&estimate[..], beside].concat());
+            let used = [&other_ranges[..], &self.subnets, &self.node_cidrs, lans].concat();
             // Do not change the first words of this message. The servers look for those words, and
             // if they find them, they keep the other nodes from switching to Berth.
-            let remedy = remedy(subnet, &self.subnets, &theirs, &used);
+            let remedy = remedy(subnet, &self.subnets, &other_ranges, &used);
             return Err(Error::Config(format!(
                 "the subnet {subnet} overlaps {range}. Check these ranges against your network, and {remedy}"
             )));
         }
-        match other.outside(beside, &self.subnets) {
+        match other.range_outside(beside, &self.subnets) {
             Some(range) if !beside.is_empty() => Err(Error::Config(format!(
                 "network.beside.cidrs lacks that plugin's {range}. Check these ranges against your network, and run `{}`",
-                upgrade(&estimate)
+                upgrade_command(&estimate)
             ))),
             _ => Ok(()),
         }
@@ -107,7 +107,7 @@ impl FirstPod {
 }
 
 fn check_started(other: &OtherPlugin, uptime_ms: u64) -> Result<(), Error> {
-    if uptime_ms < STARTS_WITHIN_MS && other.cidrs(&[]).is_empty() {
+    if uptime_ms < PLUGIN_START_TIMEOUT_MS && other.cidrs(&[]).is_empty() {
         return Err(Error::Config(
             "that plugin has shown no range since the node booted; wait up to 3 minutes".into(),
         ));
@@ -117,8 +117,8 @@ fn check_started(other: &OtherPlugin, uptime_ms: u64) -> Result<(), Error> {
 
 /// Returns instructions for replacing the `refused` subnet with a free range. The Helm command sets
 /// both IP families, because Helm replaces a list as a whole.
-fn remedy(refused: IpNet, subnets: &[IpNet], theirs: &[IpNet], used: &[IpNet]) -> String {
-    let mut command = upgrade(theirs);
+fn remedy(refused: IpNet, subnets: &[IpNet], other_ranges: &[IpNet], used: &[IpNet]) -> String {
+    let mut command = upgrade_command(other_ranges);
     for &subnet in subnets {
         let key = if subnet.addr().is_ipv6() {
             "ipv6Cidr"
@@ -126,15 +126,16 @@ fn remedy(refused: IpNet, subnets: &[IpNet], theirs: &[IpNet], used: &[IpNet]) -
             "cidr"
         };
         if command.contains(&format!("].{key}=")) {
-            let free = free(refused, used);
-            let command = upgrade(theirs);
+            let free = free_range(refused, used);
+            let command = upgrade_command(other_ranges);
             return format!(
                 "replace {refused} with {free} in your values file's subnets; then run `{command} --values FILE`"
             );
         }
-        let is_taken = subnet == refused || theirs.iter().any(|range| overlap(*range, subnet));
+        let is_taken =
+            subnet == refused || other_ranges.iter().any(|range| overlap(*range, subnet));
         let range = if is_taken {
-            free(subnet, used)
+            free_range(subnet, used)
         } else {
             subnet.to_string()
         };
@@ -143,15 +144,15 @@ fn remedy(refused: IpNet, subnets: &[IpNet], theirs: &[IpNet], used: &[IpNet]) -
     format!("run `{command}`. Repeat all else that you have set in subnets, such as a name")
 }
 
-fn upgrade(theirs: &[IpNet]) -> String {
-    if theirs.is_empty() {
+fn upgrade_command(other_ranges: &[IpNet]) -> String {
+    if other_ranges.is_empty() {
         return UPGRADE.into();
     }
-    let theirs = Vec::from_iter(theirs.iter().map(IpNet::to_string)).join(",");
-    format!("{UPGRADE} --set 'network.beside.cidrs={{{theirs}}}'")
+    let other_ranges = Vec::from_iter(other_ranges.iter().map(IpNet::to_string)).join(",");
+    format!("{UPGRADE} --set 'network.beside.cidrs={{{other_ranges}}}'")
 }
 
-fn free(subnet: IpNet, used: &[IpNet]) -> String {
+fn free_range(subnet: IpNet, used: &[IpNet]) -> String {
     let is_ipv6 = subnet.addr().is_ipv6();
     (144..=239u8)
         .map(|number| {
@@ -235,7 +236,7 @@ mod tests {
     fn a_booting_plugin_is_awaited() {
         let mut other = OtherPlugin::default();
         assert!(check_started(&other, 0).is_err());
-        assert!(check_started(&other, STARTS_WITHIN_MS).is_ok());
+        assert!(check_started(&other, PLUGIN_START_TIMEOUT_MS).is_ok());
         other.add(nets("10.244.1.0/24")[0], Some("on cni0".into()));
         assert!(check_started(&other, 0).is_ok());
     }

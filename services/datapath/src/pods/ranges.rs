@@ -11,7 +11,7 @@ use crate::host::networks::LinkKind;
 use crate::kernel::nftables::{Field, Key, Set, SetKind, Step};
 use crate::kernel::octets;
 use crate::model::settings::overlap;
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 use crate::{Announce, ClusterState, NodeNetworks, Settings};
 
 /// The names of the IPv4 and IPv6 nftables sets that hold the addresses in [`PodRanges::pods`].
@@ -37,12 +37,12 @@ impl PodRanges {
         let mut subnets = settings.pod_cidrs.clone();
         subnets.extend(match settings.overlay {
             Some(_) => overlay_subnets(state, settings),
-            None => later_subnets(state, settings),
+            None => unlisted_subnets(state, settings),
         });
-        Self::of(&subnets, state, settings, own)
+        Self::for_subnets(&subnets, state, settings, own)
     }
 
-    pub(crate) fn of(
+    pub(crate) fn for_subnets(
         subnets: &[IpNet],
         state: &ClusterState,
         settings: &Settings,
@@ -51,7 +51,7 @@ impl PodRanges {
         let is_shared = |subnet: &IpNet| {
             let mut others = subnets
                 .iter()
-                .filter(|other| *other != subnet && is_like(other.addr(), subnet.addr()));
+                .filter(|other| *other != subnet && is_same_family(other.addr(), subnet.addr()));
             // In the simplest setup, pods are routed, this is their only subnet in its IP family,
             // and no special settings apply. All addresses in the subnet are then treated the same,
             // so there is no need to list its pods.
@@ -201,7 +201,7 @@ pub fn overlay_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> 
 /// Returns the subnets of routed pods that `--pod-cidr` does not list. A subnet qualifies if it is
 /// in the same CNI network as a listed subnet. If that cannot be determined, it qualifies if it has
 /// settings for outside hosts.
-fn later_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
+fn unlisted_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     let (named, mut later): (Vec<_>, Vec<_>) = state.subnets.iter().partition(|(subnet, _)| {
         settings
             .pod_cidrs
@@ -232,7 +232,8 @@ fn has_other_hosts(subnet: IpNet, state: &ClusterState, own: &NodeNetworks) -> b
     let mut lans = state.nodes.values().flat_map(|node| &node.networks);
     own.link_of(subnet).is_some()
         || lans.any(|lan| lan.contains(&subnet))
-        || settings.any(|(range, it)| it.announce == Announce::Link && overlap(*range, subnet))
+        || settings
+            .any(|(range, outside)| outside.announce == Announce::Link && overlap(*range, subnet))
         || state.outside.contains_key(&subnet)
             && own
                 .all

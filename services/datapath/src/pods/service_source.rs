@@ -24,14 +24,14 @@ pub const KUBE_PROXY_MARK: u32 = 0x4000;
 /// The source is preserved only if the backend is in a client's own subnet or in `peers`. Other
 /// backends are not known to have a route back to the pod.
 pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNet]) -> Vec<Chain> {
-    for own in callers.iter().flat_map(|one| &one.addresses) {
+    for own in callers.iter().flat_map(|request| &request.addresses) {
         peers.add_pod(own.address);
     }
     let mut all = Vec::new();
     let mut remote = Vec::new();
     for is_ipv6 in [false, true] {
         for to_pod in peers.matches(is_ipv6, Field::Destination { is_ipv6 }) {
-            for mut call in calls(callers, service_cidrs, is_ipv6) {
+            for mut call in service_matches(callers, service_cidrs, is_ipv6) {
                 call.push(to_pod.clone());
                 remote.push(keep_source(&call, is_ipv6));
                 all.push(call);
@@ -49,7 +49,7 @@ pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNe
 pub fn to_anywhere(callers: &[&Request], service_cidrs: &[IpNet]) -> Vec<Chain> {
     let (mut all, mut remote) = (Vec::new(), Vec::new());
     for is_ipv6 in [false, true] {
-        for mut call in calls(callers, service_cidrs, is_ipv6) {
+        for mut call in service_matches(callers, service_cidrs, is_ipv6) {
             all.push(call.clone());
             // Preserve the source only if another program has marked the packet, as kube-proxy does
             // to request masquerading. Unmarked packets are left to `ipMasq` and other masquerading
@@ -78,11 +78,11 @@ fn chains(calls: Vec<Vec<Step>>, late_rules: Vec<Rule>) -> Vec<Chain> {
 
 /// Returns the nftables matches for connections from these pods to cluster IPs. If the Service
 /// CIDRs are unknown, the result matches every destination.
-fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Vec<Step>> {
+fn service_matches(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Vec<Step>> {
     if callers.is_empty() {
         return Vec::new();
     }
-    let routes = callers.iter().flat_map(|one| &one.routes);
+    let routes = callers.iter().flat_map(|request| &request.routes);
     let cidrs = routes.filter(|route| route.via_node).map(|route| route.to);
     let cidrs = cidrs.chain(service_cidrs.iter().map(IpNet::trunc));
     // Leave out routes to single addresses. Such a route leads to a node-local DNS cache, not to a
@@ -113,7 +113,7 @@ fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Ve
 fn unmark(calls: Vec<Vec<Step>>) -> Chain {
     let others = [
         !Field::Mark.has_any(KUBE_PROXY_MARK),
-        !Field::HasPathBack.is(&[0; 4]),
+        !Field::RoutesBackThroughInput.is(&[0; 4]),
     ];
     let mut rules = Vec::from(others.map(|is| Rule::from([is, Step::Accept])));
     for mut call in calls {

@@ -49,10 +49,10 @@ pub fn id() -> TableId {
 impl SourceCheck<'_> {
     /// Builds the anti-spoofing table. It has no chains if the node needs no source checks.
     pub fn table(mut self) -> Table {
-        for own in self.requests.iter().flat_map(|one| &one.addresses) {
+        for own in self.requests.iter().flat_map(|request| &request.addresses) {
             self.ranges.add_pod(own.address);
         }
-        let rules = self.by_link();
+        let rules = self.rules_by_link();
         let mut table = Table::empty(id());
         if rules.is_empty() {
             return table;
@@ -66,21 +66,27 @@ impl SourceCheck<'_> {
                 .push(Chain::regular(NO_PATH, self.without_path()));
         }
         if self.has_other_network || self.has_other_modes() && !self.has_policies {
-            table.chains.push(Chain::regular(OURS, self.ours()));
+            table
+                .chains
+                .push(Chain::regular(OURS, self.drop_pod_sources()));
             table.sets.extend(self.ranges.sets());
         }
         table
     }
 
     fn has_other_modes(&self) -> bool {
-        self.has_unrecorded || self.requests.iter().any(|one| one.mode != Mode::Overlay)
+        self.has_unrecorded
+            || self
+                .requests
+                .iter()
+                .any(|request| request.mode != Mode::Overlay)
     }
 
-    fn by_link(&self) -> Vec<Rule> {
+    fn rules_by_link(&self) -> Vec<Rule> {
         let mut rules = Vec::new();
         if self.has_side_links {
             rules.push(Rule::from(
-                [detour::is_answer(), vec![Step::Accept]].concat(),
+                [detour::is_backend_reply(), vec![Step::Accept]].concat(),
             ));
         }
         if self.has_overlay {
@@ -112,10 +118,10 @@ impl SourceCheck<'_> {
     /// source in Berth's pod ranges are dropped.
     fn without_path(&self) -> Vec<Rule> {
         let mut requests = self.requests.to_vec();
-        requests.sort_by_key(|one| &one.owner);
+        requests.sort_by_key(|request| &request.owner);
         let mut rules = Vec::new();
         for sandbox in
-            requests.chunk_by(|one, other| one.owner.container_id == other.owner.container_id)
+            requests.chunk_by(|left, right| left.owner.container_id == right.owner.container_id)
         {
             for request in sandbox {
                 let mut own = Vec::from_iter(
@@ -127,7 +133,7 @@ impl SourceCheck<'_> {
                     // Accept all of the sandbox's addresses on each of its interfaces. A pod with
                     // several interfaces may send a reply through one interface with the address of
                     // another as its source.
-                    own = Vec::from_iter(sandbox.iter().flat_map(|one| one.ips()));
+                    own = Vec::from_iter(sandbox.iter().flat_map(|sibling| sibling.ips()));
                 }
                 if let Some((link, _)) = request.node_link() {
                     rules.extend(own.into_iter().map(|address| accept(&link, address)));
@@ -142,7 +148,7 @@ impl SourceCheck<'_> {
         rules
     }
 
-    fn ours(&self) -> Vec<Rule> {
+    fn drop_pod_sources(&self) -> Vec<Rule> {
         let mut rules = Vec::new();
         for is_ipv6 in [false, true] {
             for is_pods in self.ranges.matches(is_ipv6, Field::Source { is_ipv6 }) {

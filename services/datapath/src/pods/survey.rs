@@ -11,7 +11,7 @@ use crate::{DEVICE, Error, Settings, Uplink};
 
 /// Opens the pod's network namespace, and checks that it has no interface with any of the given
 /// `names`.
-pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
+pub fn open_sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
     let refused = |why: &str| Error::Sandbox(format!("CNI_NETNS is {path:?}, which {why}"));
     let namespace = Namespace::at(path).map_err(|error| {
         refused(&format!(
@@ -27,7 +27,7 @@ pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
             "is the node's own network namespace; it must be the pod's",
         ));
     }
-    let links = match namespace.inside(Kernel::links) {
+    let links = match namespace.run_with_kernel(Kernel::links) {
         Err(error) if error.is(Errno::INVAL) => {
             return Err(refused(
                 "is not a network namespace; it must be the path of the pod's network namespace",
@@ -50,8 +50,9 @@ pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
 /// Checks that the agent's settings support a pod in overlay mode.
 pub fn check_overlay(request: &Request, settings: &Settings) -> Result<(), Error> {
     let (name, refuse) = (&request.network, |why| Err(Error::Config(why)));
-    let is_carried =
-        |one: &crate::Address| settings.carries(one.address.trunc(), std::slice::from_ref(name));
+    let is_carried = |assigned: &crate::Address| {
+        settings.carries(assigned.address.trunc(), std::slice::from_ref(name))
+    };
     if settings.overlay.is_none() {
         refuse(
             "the CNI configuration sets mode \"overlay\", but berth-agent runs without an overlay; start it with --overlay vxlan (Helm \
@@ -82,7 +83,7 @@ pub fn accept(
     let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
     let has_ipv6 = request.ips().any(|address| address.is_ipv6());
     Ok(Attachment {
-        mtu: mtu(request.mtu, has_ipv6, largest_mtu(&request, &uplink, eni))?,
+        mtu: mtu(request.mtu, has_ipv6, mtu_limit(&request, &uplink, eni))?,
         netns_inode: pod.inode,
         node_addresses: uplink.addresses,
         before: moves.map(|eni| LinkState {
@@ -100,7 +101,7 @@ pub fn accept(
 /// Returns the name of the interface that limits the pod's MTU, and the largest MTU that it allows.
 /// Secondary ENIs start with an MTU of 1500, but can be raised to the uplink's MTU if their driver
 /// supports it.
-fn largest_mtu<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
+fn mtu_limit<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
     match eni {
         Some(eni) => (&eni.name, eni.mtu.max(uplink.link.mtu.min(eni.max_mtu))),
         None if request.mode == Mode::Overlay => (
@@ -192,7 +193,7 @@ impl Placement<'_> {
         subnet: IpNet,
     ) -> Result<(), Error> {
         let uplink = self.uplink;
-        let mut is_meant = |link: u32, own: IpNet| match self.mode {
+        let mut is_intended = |link: u32, own: IpNet| match self.mode {
             _ if self.may_share && own.contains(&subnet) => true,
             Mode::Routed => self.is_uplink_named && link == uplink.index,
             // Allow an overlap with the bridge of the node's previous CNI plugin, which exists
@@ -209,7 +210,7 @@ impl Placement<'_> {
         };
         if let Some((link, own)) = networks
             .iter()
-            .find(|(link, own)| overlap(*own, subnet) && !is_meant(*link, *own))
+            .find(|(link, own)| overlap(*own, subnet) && !is_intended(*link, *own))
         {
             let link = kernel.link_at(*link)?.unwrap_or_default().name;
             let or = match self.mode {

@@ -68,7 +68,7 @@ mod tests {
     use crate::apply::testing::{World, name};
     use crate::command::Command;
     use crate::id::{FindingId, Principal, Reason};
-    use crate::version::{AUDIT, LIFE_CYCLE};
+    use crate::version::{V7, V8};
 
     const END_MS: u64 = 1 << 42;
 
@@ -86,10 +86,10 @@ mod tests {
     #[test]
     fn acknowledgements_are_stored_and_bounded() {
         let mut world = World::new();
-        world.raise(AUDIT);
+        world.raise(V7);
         let early = world.refused(acknowledge(0));
         assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-        world.raise(LIFE_CYCLE);
+        world.raise(V8);
         for node in 0..ROWS_MAX {
             world.done(acknowledge(node));
         }

@@ -13,8 +13,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &Adopt) -> Decided {
-    recovering::none_open(context)?;
-    let (node, vswitch) = (node(context, command)?, vswitch(context, command)?);
+    recovering::check_not_recovering(context)?;
+    let (node, vswitch) = (
+        find_node(context, command)?,
+        find_vswitch(context, command)?,
+    );
     if let Some(known) = context.ledger.allocation(&command.key) {
         let is_repeat = known.addresses == command.addresses && known.pod == command.pod;
         let (allocation, created) = (Arc::clone(known), false);
@@ -28,7 +31,7 @@ pub(super) fn decide(context: &Context, command: &Adopt) -> Decided {
             }),
         };
     }
-    let allocation = Arc::new(allocation(context, command, node, vswitch));
+    let allocation = Arc::new(new_allocation(context, command, node, vswitch));
     let mut changes = vec![Change::Allocation {
         key: allocation.key.clone(),
         before: None,
@@ -36,8 +39,8 @@ pub(super) fn decide(context: &Context, command: &Adopt) -> Decided {
     }];
     for address in &command.addresses {
         let before = match command.boot {
-            Some(_) => warm(context, &allocation, *address)?,
-            None => available(context, vswitch, *address)?,
+            Some(_) => check_warm(context, &allocation, *address)?,
+            None => check_available(context, vswitch, *address)?,
         };
         let after = AddressState::Bound {
             node: node.id,
@@ -53,7 +56,7 @@ pub(super) fn decide(context: &Context, command: &Adopt) -> Decided {
     Ok(Decision { changes, outcome })
 }
 
-fn node<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a Node, Refusal> {
+fn find_node<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a Node, Refusal> {
     let missing = || Refusal::NotFound {
         what: "node",
         name: command.node.to_string(),
@@ -74,8 +77,8 @@ fn node<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a Node, Refusal>
     }
 }
 
-fn vswitch<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a VSwitch, Refusal> {
-    given::distinct(&command.addresses)?;
+fn find_vswitch<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a VSwitch, Refusal> {
+    given::check_distinct(&command.addresses)?;
     let first = command.addresses[0];
     let outside = || {
         invalid(
@@ -87,23 +90,23 @@ fn vswitch<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a VSwitch, Re
         .ledger
         .vswitch_containing(first)
         .ok_or_else(outside)?;
-    given::families_complete(vswitch, &command.addresses)?;
+    given::check_families_complete(vswitch, &command.addresses)?;
     Ok(vswitch)
 }
 
 /// Checks that an import may take the address, and returns its current state. The address must be
 /// free, or marked as used by something outside Berth.
-fn available(
+fn check_available(
     context: &Context,
     vswitch: &VSwitch,
     address: IpAddr,
 ) -> Result<Option<AddressState>, Refusal> {
-    given::in_range(vswitch, address)?;
+    given::check_in_range(vswitch, address)?;
     if withhold::is_withheld(context, vswitch, address) {
         return Ok(Some(AddressState::Foreign));
     }
-    given::free(context, address)
-        .map_err(|taken| given::in_use(context.ledger, address).unwrap_or(taken))
+    given::check_free(context, address)
+        .map_err(|taken| given::in_use_error(context.ledger, address).unwrap_or(taken))
 }
 
 /// Returns the ENI of this node on which the address is pre-allocated, if any.
@@ -116,7 +119,7 @@ fn eni_of(context: &Context, node: NodeId, address: IpAddr) -> Option<EniId> {
 
 /// Returns the current state of the address if it is pre-allocated on the allocation's ENI.
 /// Otherwise returns an error.
-fn warm(
+fn check_warm(
     context: &Context,
     allocation: &Allocation,
     address: IpAddr,
@@ -124,11 +127,18 @@ fn warm(
     let eni = eni_of(context, allocation.node, address);
     match eni.is_some() && eni == allocation.eni {
         true => Ok(context.ledger.address_state(address)),
-        false => Err(given::in_use(context.ledger, address).unwrap_or(Refusal::Taken { address })),
+        false => {
+            Err(given::in_use_error(context.ledger, address).unwrap_or(Refusal::Taken { address }))
+        }
     }
 }
 
-fn allocation(context: &Context, command: &Adopt, node: &Node, vswitch: &VSwitch) -> Allocation {
+fn new_allocation(
+    context: &Context,
+    command: &Adopt,
+    node: &Node,
+    vswitch: &VSwitch,
+) -> Allocation {
     // Use only a boot ID that the agent has reported. A wrong ID would look like a reboot, which
     // releases the addresses of the node's other pods.
     let boot = context
@@ -163,7 +173,7 @@ mod tests {
     use crate::command::{Adopt, Command};
     use crate::invariant;
     use crate::outcome::Refusal;
-    use crate::version::OVERLAY;
+    use crate::version::V6;
 
     /// For the pod of the sandbox `pod`.
     fn adopt(world: &World, pod: &str, container: &str, address: &str) -> Command {
@@ -181,7 +191,7 @@ mod tests {
     #[test]
     fn an_adopted_address_is_its_pods() {
         let mut world = World::new();
-        world.raise(OVERLAY);
+        world.raise(V6);
         world.done(adopt(&world, "c1", "c1", "10.0.0.10"));
         let group = world.groups.last().expect("one");
         assert_eq!(invariant::steps_allowed(group), Ok(()));
@@ -197,7 +207,7 @@ mod tests {
     #[test]
     fn an_import_ends_nothing() {
         let mut world = World::new();
-        world.raise(OVERLAY);
+        world.raise(V6);
         world.bind(world.add("c1", "10.0.0.10"));
         let refused = world.refused(adopt(&world, "c2", "c2", "10.0.0.10"));
         assert!(refused.to_string().contains("pod-c1"), "{refused}");

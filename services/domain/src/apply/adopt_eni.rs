@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
-    recovering::none_open(context)?;
-    given::distinct(&command.addresses)?;
+    recovering::check_not_recovering(context)?;
+    given::check_distinct(&command.addresses)?;
     if { context.ledger.enis() }.any(|row| row.id.as_ref() == Some(&command.id)) {
         let (what, name) = ("ENI", command.id.to_string());
         return Err(Refusal::AlreadyExists { what, name });
@@ -28,7 +28,12 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
     }];
     for &address in &command.addresses {
         let eni = command.id.clone();
-        changes.push(place(context, vswitch, address, OnEni { node, eni })?);
+        changes.push(place_on_eni(
+            context,
+            vswitch,
+            address,
+            OnEni { node, eni },
+        )?);
     }
     let outcome = Outcome::Done;
     Ok(Decision { changes, outcome })
@@ -40,7 +45,7 @@ pub(super) fn new_row(
     command: &AdoptEni,
     vswitch: &VSwitch,
 ) -> Result<Eni, Refusal> {
-    let node = node(context, command, vswitch)?;
+    let node = find_node_with_room(context, command, vswitch)?;
     Ok(Eni {
         number: EniNumber(context.revision.0),
         id: Some(command.id.clone()),
@@ -64,7 +69,11 @@ pub(super) fn new_row(
 
 /// Looks up the ENI's node, and checks that the ENI fits the node's zone and limits. Returns
 /// `NO_NODE` for a detached ENI.
-fn node(context: &Context, command: &AdoptEni, vswitch: &VSwitch) -> Result<NodeId, Refusal> {
+fn find_node_with_room(
+    context: &Context,
+    command: &AdoptEni,
+    vswitch: &VSwitch,
+) -> Result<NodeId, Refusal> {
     let Some(name) = &command.node else {
         return Ok(NO_NODE);
     };
@@ -91,13 +100,13 @@ fn node(context: &Context, command: &AdoptEni, vswitch: &VSwitch) -> Result<Node
     Ok(row.id)
 }
 
-fn place(
+fn place_on_eni(
     context: &Context,
     vswitch: &VSwitch,
     address: IpAddr,
     on: OnEni,
 ) -> Result<Change, Refusal> {
-    given::in_range(vswitch, address)?;
+    given::check_in_range(vswitch, address)?;
     let before = context.ledger.address_state(address);
     let after = match before {
         Some(AddressState::Held { claim, on: None }) => AddressState::Held {
@@ -116,7 +125,7 @@ fn place(
         },
         _ => {
             return Err(
-                given::in_use(context.ledger, address).unwrap_or(Refusal::Taken { address })
+                given::in_use_error(context.ledger, address).unwrap_or(Refusal::Taken { address })
             );
         }
     };

@@ -16,7 +16,7 @@ use super::{Context, Decided, invalid};
 use crate::command::{AdvanceJob, Report};
 use crate::outcome::Refusal;
 use crate::row::{Cause, Job, Step, Work};
-use work::Working;
+use work::JobUpdate;
 
 pub(super) fn decide(context: &Context, command: &AdvanceJob) -> Decided {
     let missing = || Refusal::NotFound {
@@ -32,19 +32,19 @@ pub(super) fn decide(context: &Context, command: &AdvanceJob) -> Decided {
         });
     }
     let eni = context.ledger.eni(job.eni).ok_or_else(missing)?;
-    let mut working = Working::new(context, job, eni);
+    let mut working = JobUpdate::new(context, job, eni);
     if let Report::Refused {
         owner: Some(owner), ..
     } = &command.report
     {
-        working.lose(owner);
+        working.mark_claim_lost(owner);
     }
     let next = match (job.step, &command.report) {
-        (_, Report::Unknown) => unknown(working),
+        (_, Report::Unknown) => on_unknown_outcome(working),
         // A `Deleted` report means that the ENI no longer exists in the cloud, so its addresses are
         // gone too. The report is invalid while the ENI is still being created.
         (Step::Create, Report::Deleted) => None,
-        (_, Report::Deleted) => Some(delete_eni::gone(working)),
+        (_, Report::Deleted) => Some(delete_eni::on_eni_deleted(working)),
         (_, report) if job.work == Work::MoveEni && !working.is_leaving() => {
             move_eni::advance(working, report)
         }
@@ -73,14 +73,14 @@ pub(super) fn decide(context: &Context, command: &AdvanceJob) -> Decided {
 /// how long it must wait before it can trust a result.
 ///
 /// Returns `None` for steps that only poll, because this report is invalid for them.
-fn unknown(mut working: Working) -> Option<Working> {
-    if working.job.step.only_looks() {
+fn on_unknown_outcome(mut working: JobUpdate) -> Option<JobUpdate> {
+    if working.job.step.only_polls() {
         return None;
     }
-    if matters(&working.job) {
-        working.doubt();
+    if is_late_call_harmful(&working.job) {
+        working.mark_in_doubt();
     }
-    working.trouble(Cause::Unknown);
+    working.record_failure(Cause::Unknown);
     Some(working)
 }
 
@@ -89,7 +89,7 @@ fn unknown(mut working: Working) -> Option<Working> {
 /// Attaching an ENI twice is harmless. A late detach or delete is also harmless while the ENI is
 /// being deleted, because its ID is never reused. But an ENI that is being moved may later return
 /// to its old instance. A late detach would then remove it from there.
-fn matters(job: &Job) -> bool {
+fn is_late_call_harmful(job: &Job) -> bool {
     match job.step {
         Step::Detach => job.work == Work::MoveEni,
         Step::Create

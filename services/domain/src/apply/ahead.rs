@@ -12,7 +12,7 @@ use crate::command::Bind;
 use crate::id::Generation;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, ClaimState};
-use crate::version::MACHINES;
+use crate::version::V5;
 use std::sync::Arc;
 
 /// Finds an allocation that was made in advance for this ADD's interface, but under a different
@@ -20,18 +20,18 @@ use std::sync::Arc;
 ///
 /// The advance allocation uses the name of the Kubernetes object that the pod refers to. The ADD
 /// uses the name inside the CNI configuration, which can differ.
-pub(super) fn under_another_name(
+pub(super) fn find_under_other_network(
     context: &Context,
     command: &Bind,
     lending: Lending,
 ) -> Option<Arc<Allocation>> {
-    if context.ledger.version() < MACHINES || lending != Lending::None {
+    if context.ledger.version() < V5 || lending != Lending::None {
         return None;
     }
     let (key, pod) = (&command.key, &command.pod);
     let attachments = &context.ledger.attachments;
     let of_pod = attachments.of_pod(&key.cluster, &pod.namespace, &pod.name);
-    let is_it = |row: &&Arc<Allocation>| {
+    let is_match = |row: &&Arc<Allocation>| {
         row.parameters == BOUND_AHEAD
             && row.key.container == key.container
             && row.key.interface == key.interface
@@ -39,8 +39,8 @@ pub(super) fn under_another_name(
             && (row.node, &row.boot, &row.pod) == (command.node, &command.boot, pod)
     };
     // The lookup order differs between replicas, so pick the oldest match to stay deterministic.
-    let its = of_pod.filter(is_it);
-    its.min_by_key(|row| row.generation).cloned()
+    let candidates = of_pod.filter(is_match);
+    candidates.min_by_key(|row| row.generation).cloned()
 }
 
 /// Hands an allocation that was made in advance over to this ADD. The allocation gets a new
@@ -62,7 +62,7 @@ pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocatio
     });
     let (key, generation, node) = (allocation.key.clone(), allocation.generation, ahead.node);
     let mut changes = vec![
-        ending::row_removed(ahead),
+        ending::allocation_removal(ahead),
         Change::Allocation {
             key: key.clone(),
             before: None,
@@ -90,7 +90,7 @@ pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocatio
             generation,
             node,
         };
-        ending::replaced(claim, state)
+        ending::claim_state_change(claim, state)
     }));
     Ok(Decision {
         changes,
@@ -111,18 +111,22 @@ pub(super) fn end(context: &Context, changes: &mut Vec<Change>, ended: &[Arc<All
             .ledger
             .attachments
             .of_pod(&key.cluster, &pod.namespace, &pod.name);
-        ahead.extend(of_pod.filter(|row| is_ahead_of(row, allocation)).cloned());
+        ahead.extend(
+            of_pod
+                .filter(|row| is_advance_allocation_of(row, allocation))
+                .cloned(),
+        );
     }
-    ahead.retain(|row| !ended.iter().any(|one| one.key == row.key));
+    ahead.retain(|row| !ended.iter().any(|ended_row| ended_row.key == row.key));
     ahead.sort_by_key(|row| row.generation);
     ahead.dedup_by_key(|row| row.generation);
     for row in &ahead {
         ending::end(context, changes, row, Ending::default());
-        changes.push(ending::row_removed(row));
+        changes.push(ending::allocation_removal(row));
     }
 }
 
-fn is_ahead_of(row: &Allocation, ended: &Allocation) -> bool {
+fn is_advance_allocation_of(row: &Allocation, ended: &Allocation) -> bool {
     row.parameters == BOUND_AHEAD
         && row.key.container == ended.key.container
         && row.node == ended.node

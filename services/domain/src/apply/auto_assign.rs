@@ -12,7 +12,7 @@ use crate::command::Command;
 use crate::id::VSwitchId;
 use crate::ledger::Ledger;
 use crate::row::{Change, PodNetworking, VSwitch};
-use crate::version::LOSSES;
+use crate::version::V11;
 use std::sync::Arc;
 
 /// Appends changes that turn off auto-assignment for each vSwitch that this command dedicates to
@@ -22,9 +22,9 @@ use std::sync::Arc;
 /// version also stores the inferred values.
 pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
-    let is_stored = ledger.version() >= LOSSES;
+    let is_stored = ledger.version() >= V11;
     let is_upgrade = match command {
-        Command::SetClusterVersion(set) if !is_stored && set.to >= LOSSES => true,
+        Command::SetClusterVersion(set) if !is_stored && set.to >= V11 => true,
         Command::CreateVSwitch(_) | Command::SetVSwitch(_) | Command::SetPodNetworking(_)
             if is_stored =>
         {
@@ -40,17 +40,18 @@ pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut V
         }
         // Skip unaffected vSwitches early. Comparing every pair of vSwitches would slow down the
         // application of the log.
-        if !is_upgrade && !may_get_a_purpose(row, changes) {
+        if !is_upgrade && !may_become_special_purpose(row, changes) {
             continue;
         }
-        let neighbours = open_neighbours(ledger, row, &rows, &closed);
+        let neighbours = auto_assigning_neighbours(ledger, row, &rows, &closed);
         let is_special = |other: &&Arc<VSwitch>| {
-            is_pod_network_beside(other, row) && gets_a_purpose(ledger, row, other, changes)
+            is_more_likely_main_network(other, row)
+                && becomes_special_purpose(ledger, row, other, changes)
         };
         let was_opt_in = is_upgrade && row.is_opt_in(ledger.version(), neighbours.clone());
         if was_opt_in || neighbours.iter().any(is_special) {
             closed.push(row.id);
-            close(row, changes);
+            disable_auto_assign(row, changes);
         }
     }
 }
@@ -68,7 +69,7 @@ fn rows_after(ledger: &Ledger, changes: &[Change]) -> Vec<Arc<VSwitch>> {
 
 /// Returns the other vSwitches that are available to the same nodes as `row`, and that still have
 /// auto-assignment turned on.
-fn open_neighbours<'a>(
+fn auto_assigning_neighbours<'a>(
     ledger: &Ledger,
     row: &VSwitch,
     rows: &'a [Arc<VSwitch>],
@@ -87,13 +88,13 @@ fn open_neighbours<'a>(
 
 /// Returns true if `other` looks more like the main pod network than `row`. A larger vSwitch counts
 /// even if it is restricted to some namespaces.
-fn is_pod_network_beside(other: &VSwitch, row: &VSwitch) -> bool {
+fn is_more_likely_main_network(other: &VSwitch, row: &VSwitch) -> bool {
     let is_larger = other.kind == NetworkKind::Routed && other.size() > row.size();
-    row.yields_to(other) || is_larger && !other.is_managed()
+    row.is_outranked_by(other) || is_larger && !other.is_managed()
 }
 
-/// A cheap pre-check that returns false if [`gets_a_purpose`] cannot be true for this vSwitch.
-fn may_get_a_purpose(row: &VSwitch, changes: &[Change]) -> bool {
+/// A cheap pre-check that returns false if [`becomes_special_purpose`] cannot be true for this vSwitch.
+fn may_become_special_purpose(row: &VSwitch, changes: &[Change]) -> bool {
     let concerns_it = |change: &Change| match change {
         Change::VSwitch { id, .. } => *id == row.id,
         Change::PodNetworking { after, .. } => {
@@ -108,7 +109,12 @@ fn may_get_a_purpose(row: &VSwitch, changes: &[Change]) -> bool {
 /// Returns true if the changes show that the vSwitch `row` is meant only for some pods. Examples
 /// are that its addresses are now announced, or that a PodNetworking rule now lists it. If the
 /// vSwitch already has pods, only the first of these counts.
-fn gets_a_purpose(ledger: &Ledger, row: &VSwitch, other: &VSwitch, changes: &[Change]) -> bool {
+fn becomes_special_purpose(
+    ledger: &Ledger,
+    row: &VSwitch,
+    other: &VSwitch,
+    changes: &[Change],
+) -> bool {
     let before = ledger.vswitch(row.id);
     let was_announced = before.is_some_and(|before| before.outside.is_announced());
     if row.outside.is_announced() && !was_announced {
@@ -133,14 +139,14 @@ fn gets_a_purpose(ledger: &Ledger, row: &VSwitch, other: &VSwitch, changes: &[Ch
             names(after, row.id)
                 && !names(before, row.id)
                 && !names(after, other.id)
-                && row.yields_to(other)
+                && row.is_outranked_by(other)
         }
         _ => false,
     };
     stands_out || changes.iter().any(is_consequence)
 }
 
-fn close(row: &Arc<VSwitch>, changes: &mut Vec<Change>) {
+fn disable_auto_assign(row: &Arc<VSwitch>, changes: &mut Vec<Change>) {
     let mut closed = VSwitch::clone(row);
     closed.notes.get_or_insert_default().auto_assign = Some(false);
     let closed = Some(Arc::new(closed));

@@ -15,7 +15,7 @@ pub(super) use create_eni::{check_slot, check_trunk, check_zone};
 pub use detached::DETACHED_ADDRESSES_MAX;
 
 pub(in crate::apply) use delete_eni::delete;
-use delete_eni::leaving;
+use delete_eni::mark_leaving;
 pub(in crate::apply) use keep_eni::{detach_job, take_off_node};
 pub(in crate::apply) use move_eni::origin;
 
@@ -26,7 +26,7 @@ use crate::id::{EniNumber, JobId, NodeId, VSwitchId};
 use crate::ledger::nodes;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Eni, EniState, Job, NO_NODE, Step, VSwitch, Work};
-use crate::version::{INTEGRITY, LIFE_CYCLE, STATIC};
+use crate::version::{V4, V8, V10};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -44,8 +44,8 @@ pub(super) fn decide(context: &Context, command: &BeginJob) -> Decided {
         } = change
         {
             let source = context.ledger.eni(job.eni).map_or(job.node, |eni| eni.node);
-            recovering::may_change(context, source, Some(job.eni))?;
-            recovering::may_change(context, command.node, Some(job.eni))?;
+            recovering::check_may_change_eni(context, source, Some(job.eni))?;
+            recovering::check_may_change_eni(context, command.node, Some(job.eni))?;
         }
     }
     Ok(decision)
@@ -61,7 +61,7 @@ fn decide_plan(context: &Context, command: &BeginJob) -> Decided {
             addresses,
             has_own_groups,
         } => {
-            let asked = create_eni::Asked {
+            let asked = create_eni::EniRequest {
                 vswitch: *vswitch,
                 kind: *kind,
                 has_own_groups: *has_own_groups,
@@ -83,9 +83,9 @@ fn decide_plan(context: &Context, command: &BeginJob) -> Decided {
         Plan::TakeOver { claim, generation } => {
             take_over::decide(context, node()?, *claim, *generation)
         }
-        Plan::MoveEni { eni, holder } => move_eni::come(context, node()?, *eni, *holder),
+        Plan::MoveEni { eni, holder } => move_eni::move_to_node(context, node()?, *eni, *holder),
         // These two plans also accept `NO_NODE`, for an ENI that is detached.
-        Plan::KeepEni { eni } => move_eni::stay(context, command.node, *eni),
+        Plan::KeepEni { eni } => move_eni::detach_and_keep(context, command.node, *eni),
         Plan::DeleteEni { eni, trunk_too } => {
             delete_eni::decide(context, command.node, *eni, *trunk_too)
         }
@@ -93,7 +93,7 @@ fn decide_plan(context: &Context, command: &BeginJob) -> Decided {
 }
 
 /// Builds the row of a new cloud job, at its first step.
-pub(super) fn job(context: &Context, eni: &Eni, work: Work, addresses: Vec<IpAddr>) -> Job {
+pub(super) fn new_job(context: &Context, eni: &Eni, work: Work, addresses: Vec<IpAddr>) -> Job {
     Job {
         id: JobId::of(context.revision, 0),
         node: eni.node,
@@ -111,7 +111,7 @@ pub(super) fn job(context: &Context, eni: &Eni, work: Work, addresses: Vec<IpAdd
         left: Vec::new(),
         from: None,
         nonce: context.nonce(),
-        addresses: in_order(addresses),
+        addresses: sorted(addresses),
         attempt: 0,
         began_ms: context.now_ms,
         step_since_ms: context.now_ms,
@@ -133,14 +133,14 @@ fn first_step(work: Work, addresses: &[IpAddr]) -> Step {
 }
 
 /// Sorts the addresses, which puts IPv4 before IPv6.
-pub(super) fn in_order(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
+pub(super) fn sorted(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     addresses.sort();
     addresses
 }
 
 /// Builds the decision that stores a new job, together with the given changes to its addresses and
 /// ENI.
-fn begun(job: Job, mut changes: Vec<Change>) -> Decision {
+fn start_job(job: Job, mut changes: Vec<Change>) -> Decision {
     let id = job.id;
     changes.push(Change::Job {
         id,
@@ -154,7 +154,7 @@ fn begun(job: Job, mut changes: Vec<Change>) -> Decision {
 }
 
 /// Returns the change that deletes a job's row.
-pub(super) fn ended(job: &Arc<Job>) -> Change {
+pub(super) fn job_removal(job: &Arc<Job>) -> Change {
     Change::Job {
         id: job.id,
         before: Some(job.clone()),
@@ -163,7 +163,7 @@ pub(super) fn ended(job: &Arc<Job>) -> Change {
 }
 
 /// Returns the ENI with this number, or an error unless it is attached to this node.
-fn in_use<'a>(
+fn attached_eni<'a>(
     context: &Context<'a>,
     node: NodeId,
     number: EniNumber,
@@ -188,7 +188,7 @@ fn in_use<'a>(
 
 /// Returns the ENI with this number, or an error if a cloud job is still working on it. The ENI may
 /// be attached or detached.
-fn at_rest<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>, Refusal> {
+fn eni_without_job<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>, Refusal> {
     let missing = || Refusal::NotFound {
         what: "ENI",
         name: number.to_string(),
@@ -215,8 +215,8 @@ fn at_rest<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>,
 }
 
 /// Checks that the addresses are distinct, and that each IP family fits into one cloud API call.
-fn one_call(addresses: &[IpAddr]) -> Result<(), Refusal> {
-    given::distinct(addresses)?;
+fn check_fits_one_call(addresses: &[IpAddr]) -> Result<(), Refusal> {
+    given::check_distinct(addresses)?;
     for family in Family::ALL {
         let named = addresses.iter().filter(|at| Family::of(**at) == family);
         let count = named.count();
@@ -232,20 +232,20 @@ fn one_call(addresses: &[IpAddr]) -> Result<(), Refusal> {
 
 /// Checks that the addresses match the vSwitch's IP families. With dual stack, there must be
 /// equally many of each family, because a pod needs both addresses on the same ENI.
-fn paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
-    let of = |family| {
+fn check_paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
+    let count_of = |family| {
         addresses
             .iter()
             .filter(|at| Family::of(**at) == family)
             .count()
     };
-    let (ipv4, ipv6) = (of(Family::V4), of(Family::V6));
-    let right = match (vswitch.ipv4.is_some(), vswitch.ipv6.is_some()) {
+    let (ipv4, ipv6) = (count_of(Family::V4), count_of(Family::V6));
+    let is_balanced = match (vswitch.ipv4.is_some(), vswitch.ipv6.is_some()) {
         (true, true) => ipv4 == ipv6,
         (true, false) => ipv6 == 0,
         (false, _) => ipv4 == 0,
     };
-    match right {
+    match is_balanced {
         true => Ok(()),
         false => Err(invalid(
             "addresses",
@@ -259,7 +259,7 @@ fn paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
 }
 
 /// Returns the vSwitch, or an error unless it is in a VPC. Only such vSwitches can have ENIs.
-fn of_a_cloud<'a>(context: &Context<'a>, id: VSwitchId) -> Result<&'a Arc<VSwitch>, Refusal> {
+fn vpc_vswitch<'a>(context: &Context<'a>, id: VSwitchId) -> Result<&'a Arc<VSwitch>, Refusal> {
     let vswitch = &context.vswitch(id)?.row;
     match vswitch.kind {
         NetworkKind::Vpc => Ok(vswitch),
@@ -275,7 +275,7 @@ fn of_a_cloud<'a>(context: &Context<'a>, id: VSwitchId) -> Result<&'a Arc<VSwitc
 
 /// Checks that a claim's addresses always move together. If the list contains a static address, it
 /// must consist of exactly the addresses of that claim.
-fn whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
+fn check_whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let claims = addresses
         .iter()
         .filter_map(|at| context.ledger.claim_with(*at));
@@ -294,29 +294,29 @@ fn whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
 
 /// Checks that a claim's addresses are added to an ENI together. From cluster version 10 on, the
 /// list may contain several claims, each with all of its addresses. Otherwise this is the same as
-/// `whole_claim`.
-fn whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
+/// `check_whole_claim`.
+fn check_whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let is_whole = |at: &IpAddr| {
         context
             .ledger
             .claim_with(*at)
             .is_some_and(|claim| claim.addresses.iter().all(|at| addresses.contains(at)))
     };
-    if context.ledger.version() >= INTEGRITY && addresses.iter().all(is_whole) {
-        return given::distinct(addresses);
+    if context.ledger.version() >= V10 && addresses.iter().all(is_whole) {
+        return given::check_distinct(addresses);
     }
-    whole_claim(context, addresses)
+    check_whole_claim(context, addresses)
 }
 
 /// Checks that the address can be added to an ENI, and returns its current state. The address must
 /// be free, or be a static address that is on no ENI.
-fn homeless(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
+fn check_assignable(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
     match context.ledger.address_state(address) {
-        Some(held @ AddressState::Held { on: None, .. }) if context.ledger.version() >= STATIC => {
-            recovering::none_open(context)?;
+        Some(held @ AddressState::Held { on: None, .. }) if context.ledger.version() >= V4 => {
+            recovering::check_not_recovering(context)?;
             Ok(Some(held))
         }
-        _ => given::free(context, address),
+        _ => given::check_free(context, address),
     }
 }
 
@@ -330,12 +330,12 @@ fn check_total(
     node: &nodes::Entry,
     addresses: &[IpAddr],
 ) -> Result<(), Refusal> {
-    if node.row.pool.is_some() && context.ledger.version() >= LIFE_CYCLE {
+    if node.row.pool.is_some() && context.ledger.version() >= V8 {
         return Ok(());
     }
     for family in Family::ALL {
-        let come = addresses.iter().filter(|at| Family::of(**at) == family);
-        given::room(node, family, come.count() as u32, 0)?;
+        let incoming = addresses.iter().filter(|at| Family::of(**at) == family);
+        given::check_node_room(node, family, incoming.count() as u32, 0)?;
     }
     Ok(())
 }
@@ -351,8 +351,8 @@ fn reserve(context: &Context, vswitch: &VSwitch, job: &Job) -> Result<Vec<Change
         job: job.id,
     };
     let reserved = |address: &IpAddr| {
-        given::in_range(vswitch, *address)?;
-        let before = homeless(context, *address)?;
+        given::check_in_range(vswitch, *address)?;
+        let before = check_assignable(context, *address)?;
         Ok(Change::address(
             vswitch.id,
             *address,
@@ -365,7 +365,7 @@ fn reserve(context: &Context, vswitch: &VSwitch, job: &Job) -> Result<Vec<Change
 
 /// Returns the changes that mark the job's addresses as being removed from the ENI. Each must be on
 /// that ENI, and not used by a pod.
-fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Refusal> {
+fn mark_releasing(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Refusal> {
     let after = AddressState::Releasing {
         node: Some(eni.node).filter(|node| *node != NO_NODE),
         job: job.id,
@@ -400,11 +400,11 @@ fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Ref
 
 /// Returns a copy of the ENI's row that is marked as detached. From cluster version 10 on, it
 /// records the instance that the ENI was on.
-pub(super) fn kept(context: &Context, eni: &Eni) -> Eni {
+pub(super) fn as_detached(context: &Context, eni: &Eni) -> Eni {
     let node = context
         .ledger
         .node(eni.node)
-        .filter(|_| context.ledger.version() >= INTEGRITY);
+        .filter(|_| context.ledger.version() >= V10);
     Eni {
         node: NO_NODE,
         state: EniState::Kept,

@@ -41,7 +41,7 @@ pub(super) fn set(context: &Context, command: &SetBgpPeer) -> Decided {
     check_timers(&row)?;
     check_size(context, &row)?;
     check_conflicts(context, &row)?;
-    Ok(changed(&command.peer.name, before, Some(row)))
+    Ok(peer_change_decision(&command.peer.name, before, Some(row)))
 }
 
 pub(super) fn delete(context: &Context, command: &DeleteBgpPeer) -> Decided {
@@ -50,11 +50,15 @@ pub(super) fn delete(context: &Context, command: &DeleteBgpPeer) -> Decided {
             what: "BGP peer",
             name: command.name.to_string(),
         }),
-        before => Ok(changed(&command.name, before, None)),
+        before => Ok(peer_change_decision(&command.name, before, None)),
     }
 }
 
-fn changed(name: &BgpPeerName, before: Option<&Arc<BgpPeer>>, after: Option<BgpPeer>) -> Decision {
+fn peer_change_decision(
+    name: &BgpPeerName,
+    before: Option<&Arc<BgpPeer>>,
+    after: Option<BgpPeer>,
+) -> Decision {
     Decision {
         changes: vec![Change::BgpPeer {
             name: name.clone(),
@@ -80,7 +84,7 @@ fn normalized(peer: &BgpPeer) -> BgpPeer {
     row.vswitches.sort();
     row.vswitches.dedup();
     if let Some(nodes) = &mut row.nodes {
-        nodes.names = nodes.names.iter().map(NodeName::small).collect();
+        nodes.names = nodes.names.iter().map(NodeName::to_lowercase).collect();
         nodes.names.sort();
         nodes.names.dedup();
     }

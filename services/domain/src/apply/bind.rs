@@ -2,7 +2,7 @@
 //!
 //! The leader has already chosen the addresses, and this module checks that the choice is still
 //! valid. The interface gets one address for each IP family of its vSwitch, or none at all. The
-//! addresses are either dynamic or belong to a claim. Start reading at `decide_by`.
+//! addresses are either dynamic or belong to a claim. Start reading at `decide_bind`.
 
 pub(super) mod addresses;
 mod claim;
@@ -15,12 +15,12 @@ use crate::id::{ClaimName, Generation};
 use crate::ledger::nodes;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, BOUND_AHEAD, Change};
-use crate::version::STATIC;
-use claim::Wanted;
+use crate::version::V4;
+use claim::ClaimUse;
 use earlier::Earlier;
 use std::sync::Arc;
 
-pub(super) use addresses::is_tied;
+pub(super) use addresses::is_tied_to_eni;
 
 /// Whether an ADD uses lent addresses. The ledger lends some pre-allocated addresses to each node's
 /// agent, so that pods can start while no leader is reachable.
@@ -38,7 +38,7 @@ pub(super) enum Lending {
 
 /// Decides an ordinary ADD, for addresses that the leader has chosen.
 pub(super) fn decide(context: &Context, command: &Bind) -> Decided {
-    decide_by(context, command, Lending::None)
+    decide_bind(context, command, Lending::None)
 }
 
 /// Decides an ADD for addresses that were lent to the node's agent.
@@ -55,13 +55,13 @@ pub(super) fn decide_lent(context: &Context, command: &BindLent) -> Decided {
         ));
     }
     match command.given_wall_ms {
-        None => decide_by(context, bind, Lending::Offered),
+        None => decide_bind(context, bind, Lending::Offered),
         Some(_) if bind.claim != BindClaim::None => Err(invalid(
             "claim",
             "not allowed: only the servers can assign static addresses, not a node's agent on its own; if berth-agent sent this request, \
              please report it as a bug",
         )),
-        Some(wall_ms) => decide_by(context, bind, Lending::Given { wall_ms }),
+        Some(wall_ms) => decide_bind(context, bind, Lending::Given { wall_ms }),
     }
 }
 
@@ -77,33 +77,35 @@ pub(super) fn decide_lent(context: &Context, command: &BindLent) -> Decided {
 ///
 /// During a recovery, even retries are refused. A restored allocation may have ended after the
 /// backup, and another pod may have its address now. Only the nodes' reports can show that.
-fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
-    recovering::none_open(context)?;
+fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
+    recovering::check_not_recovering(context)?;
     let node = context.ledger.node(command.node);
     if let Some((node, vswitch)) = node.zip(context.ledger.vswitch(command.vswitch)) {
         session::check_bind(context, node, vswitch, command)?;
     }
-    let mut ended = match earlier::of_key(context, command, lending)? {
+    let mut ended = match earlier::check_same_interface(context, command, lending)? {
         Earlier::Repeat(allocation) => {
-            check_alone(context, &allocation)?;
-            return Ok(repeated(command, allocation));
+            check_no_other_user(context, &allocation)?;
+            return Ok(answer_repeated_add(command, allocation));
         }
         Earlier::Ended(allocation) => vec![allocation],
-        Earlier::None if let Some(row) = ahead::under_another_name(context, command, lending) => {
+        Earlier::None
+            if let Some(row) = ahead::find_under_other_network(context, command, lending) =>
+        {
             return ahead::take_over(context, command, &row);
         }
         Earlier::None => Vec::new(),
     };
     let node = context.node(command.node)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
-    given::families_complete(vswitch, &command.addresses)?;
-    check_static(context, node, command)?;
-    earlier::of_pod(context, command, &mut ended)?;
-    let wanted = claim::wanted(context, command, lending, &mut ended)?;
+    given::check_families_complete(vswitch, &command.addresses)?;
+    check_static_supported(context, node, command)?;
+    earlier::end_older_sandboxes(context, command, &mut ended)?;
+    let wanted = claim::resolve_claim_use(context, command, lending, &mut ended)?;
     let places = addresses::check(context, command, vswitch, (&wanted, lending))?;
     addresses::check_room(command, node, &places, &ended)?;
 
-    let mut allocation = allocation(context, command, &wanted);
+    let mut allocation = new_allocation(context, command, &wanted);
     if let Lending::Given { wall_ms } = lending {
         // `bound_at_ms` only shows when the ledger learned of the assignment. So use
         // `bound_wall_ms` to record when the agent actually made it.
@@ -120,7 +122,7 @@ fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
     addresses::bind(&mut changes, &allocation, places);
     claim::bind(context, &mut changes, &allocation, &wanted);
     for before in &ended {
-        end(context, command, &mut changes, (before, &wanted));
+        end_replaced_allocation(context, command, &mut changes, (before, &wanted));
     }
     ahead::end(context, &mut changes, &ended);
     Ok(Decision {
@@ -134,14 +136,18 @@ fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
 
 /// Refuses a static address on a node that uses ENIs if the cluster version is below 4, which added
 /// that feature.
-fn check_static(context: &Context, node: &nodes::Entry, command: &Bind) -> Result<(), Refusal> {
+fn check_static_supported(
+    context: &Context,
+    node: &nodes::Entry,
+    command: &Bind,
+) -> Result<(), Refusal> {
     let is_static = command.claim != BindClaim::None;
-    match node.row.pool.is_some() && is_static && context.ledger.version() < STATIC {
+    match node.row.pool.is_some() && is_static && context.ledger.version() < V4 {
         false => Ok(()),
         true => Err(invalid(
             "claim",
             format!(
-                "node {} uses ENIs, and static addresses on ENIs need cluster version {STATIC} or later; see `berthctl version show`",
+                "node {} uses ENIs, and static addresses on ENIs need cluster version {V4} or later; see `berthctl version show`",
                 node.row.name
             ),
         )),
@@ -150,7 +156,7 @@ fn check_static(context: &Context, node: &nodes::Entry, command: &Bind) -> Resul
 
 /// Refuses a retried ADD if another sandbox uses the same addresses. This can happen when a node
 /// reports its running pods after a restore.
-fn check_alone(context: &Context, bound: &Allocation) -> Result<(), Refusal> {
+fn check_no_other_user(context: &Context, bound: &Allocation) -> Result<(), Refusal> {
     match recovering::other_user(context, &bound.addresses, Some(&bound.key)) {
         None => Ok(()),
         Some(holder) => Err(Refusal::HeldByLiveHolder {
@@ -166,13 +172,14 @@ fn check_alone(context: &Context, bound: &Allocation) -> Result<(), Refusal> {
 /// If the runtime invoked the plugin again, the allocation gets the newer invocation time. A DEL
 /// from before that time can then no longer release it. If the allocation was made in advance, it
 /// also gets the parameters of this ADD.
-fn repeated(command: &Bind, bound: Arc<Allocation>) -> Decision {
+fn answer_repeated_add(command: &Bind, bound: Arc<Allocation>) -> Decision {
     let parameters = match bound.parameters {
         BOUND_AHEAD => command.parameters,
         known => known,
     };
-    let is_news = command.invoked_at_ms > bound.invoked_at_ms || parameters != bound.parameters;
-    let (allocation, changes) = match is_news {
+    let needs_update =
+        command.invoked_at_ms > bound.invoked_at_ms || parameters != bound.parameters;
+    let (allocation, changes) = match needs_update {
         false => (bound, Vec::new()),
         true => {
             let later = Arc::new(Allocation {
@@ -198,7 +205,7 @@ fn repeated(command: &Bind, bound: Arc<Allocation>) -> Decision {
 }
 
 /// Builds the row for the new allocation. Its generation is the revision of this command.
-fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation {
+fn new_allocation(context: &Context, command: &Bind, wanted: &ClaimUse) -> Allocation {
     Allocation {
         key: command.key.clone(),
         generation: Generation(context.revision.0),
@@ -213,7 +220,7 @@ fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation 
         parameters: command.parameters,
         bound_at_ms: context.now_ms,
         bound_wall_ms: context.wall_ms,
-        is_standby: matches!(wanted, Wanted::Standby(..)),
+        is_standby: matches!(wanted, ClaimUse::Standby(..)),
         owners: command.owners.clone(),
         machine: command.machine.clone(),
     }
@@ -221,17 +228,17 @@ fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation 
 
 /// Releases the allocation `before`, which this ADD replaces. Addresses that the new allocation
 /// takes over are left untouched.
-fn end(
+fn end_replaced_allocation(
     context: &Context,
     command: &Bind,
     changes: &mut Vec<Change>,
-    (before, wanted): (&Arc<Allocation>, &Wanted),
+    (before, wanted): (&Arc<Allocation>, &ClaimUse),
 ) {
     let ending = Ending {
         kept: &command.addresses,
         ..Ending::default()
     };
-    match wanted.leaves(before) {
+    match wanted.moves_claim_away_from(before) {
         false => ending::end(context, changes, before, ending),
         true => {
             let dynamic = Allocation {
@@ -242,7 +249,7 @@ fn end(
         }
     }
     if before.key != command.key {
-        changes.push(ending::row_removed(before));
+        changes.push(ending::allocation_removal(before));
         // Record the replaced sandbox as deleted, so that a delayed ADD for it is refused.
         let (boot, invoked_at_ms) = match before.node == command.node {
             true => (&command.boot, command.invoked_at_ms),

@@ -10,13 +10,13 @@ mod stray;
 pub(crate) use resolve::resolve_stray;
 
 use super::ending::{self, Ending};
-use super::recovering::{self, is_own, settled};
+use super::recovering::{self, delay_next_holder, is_own_claim};
 use super::{Context, Decided, Decision, SETTLE_MS, invalid, session};
 use crate::command::{ConfirmNode, Live, Word};
 use crate::id::{AttachmentKey, ClaimId, NodeId, Revision};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, StrayCause, UNKNOWN_NODES};
-use crate::version::{AUDIT, MACHINES};
+use crate::version::{V5, V7};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -28,14 +28,14 @@ pub const LIVE_MAX: usize = 2_048;
 const LIVE_ADDRESSES_MAX: usize = 8;
 
 /// The state while a node's report is being processed, including the changes decided so far.
-struct Work<'a, 'b> {
+struct ReportProcessor<'a, 'b> {
     context: &'a Context<'b>,
     command: &'a ConfirmNode,
     /// The interfaces that the report lists.
-    named: BTreeSet<&'a AttachmentKey>,
+    reported_keys: BTreeSet<&'a AttachmentKey>,
     changes: Vec<Change>,
     /// The new state of each address that this report has touched so far.
-    now: BTreeMap<IpAddr, AddressState>,
+    pending_states: BTreeMap<IpAddr, AddressState>,
     /// The revision at which the recovery began.
     began: Revision,
     adopted: u32,
@@ -47,13 +47,13 @@ pub(super) fn decide(context: &Context, command: &ConfirmNode) -> Decided {
     let ledger = context.ledger;
     let open = ledger.recoveries.open();
     let mut waiting = open.map_or(0, |row| row.waiting.len() as u32);
-    let mut work = Work::new(context, command);
+    let mut work = ReportProcessor::new(context, command);
     match command.word {
         Word::Timeout => work.changes.extend(recovering::time_out(context)),
         Word::Outvoted => work.add_outvoted(),
         Word::Report | Word::Admin => {
             if open.is_some_and(|row| row.waiting.contains(&command.node)) {
-                work.take_over();
+                work.process_report();
                 work.free_idle();
                 waiting -= 1;
             } else if ledger.accepts_late_report(command.node) {
@@ -61,9 +61,9 @@ pub(super) fn decide(context: &Context, command: &ConfirmNode) -> Decided {
             }
             if command.word == Word::Report {
                 work.changes
-                    .extend(recovering::reported(context, command.node));
+                    .extend(recovering::record_node_report(context, command.node));
             }
-            recovering::settle(context, &mut work.changes, command.node);
+            recovering::mark_reported(context, &mut work.changes, command.node);
         }
     }
     Ok(Decision {
@@ -132,14 +132,14 @@ fn check(context: &Context, command: &ConfirmNode) -> Result<(), Refusal> {
 
 // === impl Work ===
 
-impl<'a, 'b> Work<'a, 'b> {
+impl<'a, 'b> ReportProcessor<'a, 'b> {
     fn new(context: &'a Context<'b>, command: &'a ConfirmNode) -> Self {
         Self {
             context,
             command,
-            named: command.live.iter().map(|live| &live.key).collect(),
+            reported_keys: command.live.iter().map(|live| &live.key).collect(),
             changes: Vec::new(),
-            now: BTreeMap::new(),
+            pending_states: BTreeMap::new(),
             began: context
                 .ledger
                 .recovery()
@@ -151,7 +151,7 @@ impl<'a, 'b> Work<'a, 'b> {
 
     /// Processes all sandboxes in the report. Those that fit the ledger are adopted first, so that
     /// the conflicting ones are then handled against the updated state.
-    fn take_over(&mut self) {
+    fn process_report(&mut self) {
         let command = self.command;
         let mut unfit: Vec<(&'a Live, StrayCause)> = Vec::new();
         let mut leaving: Vec<&'a Live> = Vec::new();
@@ -159,29 +159,30 @@ impl<'a, 'b> Work<'a, 'b> {
             if self.is_known(live) {
                 continue;
             }
-            if self.is_buried(live) {
+            if self.is_already_deleted(live) {
                 leaving.push(live);
                 continue;
             }
-            match self.place(live) {
-                Ok(fit) if self.context.ledger.version() >= AUDIT && fit.must_wait(live) => {
+            match self.find_fit(live) {
+                Ok(fit) if self.context.ledger.version() >= V7 && fit.must_wait(live) => {
                     unfit.push((live, StrayCause::Undecided))
                 }
                 Ok(fit) => self.adopt(live, fit, self.next_generation()),
                 Err(cause) => unfit.push((live, cause)),
             }
         }
-        self.end_unnamed();
+        self.end_unreported();
         for (live, cause) in unfit {
-            self.keep_from_everybody(live, cause);
+            self.record_stray(live, cause);
         }
         let mut claims: BTreeMap<ClaimId, bool> = BTreeMap::new();
         for live in leaving {
-            self.let_rest(live, &mut claims);
+            self.cool_deleted_sandbox(live, &mut claims);
         }
         for (id, own) in claims {
             let claim = self.context.ledger.claim(id);
-            let later = claim.and_then(|claim| settled(self.context, claim, own, SETTLE_MS));
+            let later =
+                claim.and_then(|claim| delay_next_holder(self.context, claim, own, SETTLE_MS));
             self.changes.extend(later);
         }
     }
@@ -192,22 +193,25 @@ impl<'a, 'b> Work<'a, 'b> {
     /// It is not safe to keep such an allocation. Another pod may have used its address since the
     /// backup, and that pod's interface may still exist. A new sandbox could take over the address
     /// from the old allocation without waiting for that interface to disappear.
-    fn end_unnamed(&mut self) {
+    fn end_unreported(&mut self) {
         let context = self.context;
         // An administrator confirms only that the node runs no pods besides those in the ledger.
         // That does not show that any pod has ended, so release nothing.
-        if context.ledger.version() < MACHINES || self.command.word == Word::Admin {
+        if context.ledger.version() < V5 || self.command.word == Word::Admin {
             return;
         }
         for bound in context.ledger.node_allocations(self.command.node) {
-            let is_replaced = bound.addresses.iter().any(|at| self.now.contains_key(at));
-            if is_replaced || self.named.contains(&*bound.key) {
+            let is_replaced = bound
+                .addresses
+                .iter()
+                .any(|at| self.pending_states.contains_key(at));
+            if is_replaced || self.reported_keys.contains(&*bound.key) {
                 continue;
             }
             let mut changes = Vec::new();
             ending::end(context, &mut changes, bound, Ending::default());
-            changes.push(ending::row_removed(bound));
-            self.change(changes);
+            changes.push(ending::allocation_removal(bound));
+            self.record_changes(changes);
         }
     }
 
@@ -216,9 +220,9 @@ impl<'a, 'b> Work<'a, 'b> {
     ///
     /// If one of its addresses belongs to a claim, that claim is added to `claims`. The value is
     /// true if the sandbox was the claim's own pod.
-    fn let_rest(&mut self, live: &Live, claims: &mut BTreeMap<ClaimId, bool>) {
+    fn cool_deleted_sandbox(&mut self, live: &Live, claims: &mut BTreeMap<ClaimId, bool>) {
         for address in live.addresses.iter().copied() {
-            if self.now.contains_key(&address) {
+            if self.pending_states.contains_key(&address) {
                 continue;
             }
             let Some(vswitch) = self.context.ledger.vswitch_containing(address) else {
@@ -227,23 +231,26 @@ impl<'a, 'b> Work<'a, 'b> {
             match self.state(address) {
                 None if vswitch.excludes(address) => {}
                 None | Some(AddressState::Free { .. } | AddressState::Answered { .. }) => {
-                    let rests = ending::cooling(self.context, vswitch.id, NodeId(0), None);
-                    self.pass(address, rests);
+                    let cooling_state = ending::cooling(self.context, vswitch.id, NodeId(0), None);
+                    self.set_state(address, cooling_state);
                 }
                 Some(AddressState::Idle { node, eni } | AddressState::Lent { node, eni, .. }) => {
-                    let rests = ending::cooling(self.context, vswitch.id, node, eni.as_ref());
-                    self.pass(address, rests);
+                    let cooling_state =
+                        ending::cooling(self.context, vswitch.id, node, eni.as_ref());
+                    self.set_state(address, cooling_state);
                 }
                 // The cooling period from an earlier pod may be nearly over, so restart it.
                 Some(AddressState::Cooling { node, eni, .. }) => {
                     let node = node.unwrap_or(NodeId(0));
-                    let rests = ending::cooling(self.context, vswitch.id, node, eni.as_ref());
-                    self.pass(address, rests);
+                    let cooling_state =
+                        ending::cooling(self.context, vswitch.id, node, eni.as_ref());
+                    self.set_state(address, cooling_state);
                 }
                 Some(AddressState::Held { claim: id, .. }) => {
                     let claim = self.context.ledger.claim(id);
-                    let own = claim
-                        .is_some_and(|claim| is_own(self.context, claim, &live.key, &live.pod));
+                    let own = claim.is_some_and(|claim| {
+                        is_own_claim(self.context, claim, &live.key, &live.pod)
+                    });
                     *claims.entry(id).or_default() |= own;
                 }
                 Some(_) => {}
@@ -259,19 +266,19 @@ impl<'a, 'b> Work<'a, 'b> {
     }
 
     /// Returns true if the sandbox's DEL arrived before this report.
-    fn is_buried(&self, live: &Live) -> bool {
+    fn is_already_deleted(&self, live: &Live) -> bool {
         let tombstone = self.context.ledger.tombstone(&live.key);
         tombstone
             .is_some_and(|row| row.boot == live.boot && row.invoked_at_ms >= live.invoked_at_ms)
     }
 
     fn state(&self, address: IpAddr) -> Option<AddressState> {
-        let now = self.now.get(&address).cloned();
+        let now = self.pending_states.get(&address).cloned();
         now.or_else(|| self.context.ledger.address_state(address))
     }
 
     /// Records the changes, and tracks the resulting address states so that later steps see them.
-    fn change(&mut self, changes: Vec<Change>) {
+    fn record_changes(&mut self, changes: Vec<Change>) {
         for change in &changes {
             if let Change::Address {
                 address,
@@ -279,17 +286,17 @@ impl<'a, 'b> Work<'a, 'b> {
                 ..
             } = change
             {
-                self.now.insert(*address, after.clone());
+                self.pending_states.insert(*address, after.clone());
             }
         }
         self.changes.extend(changes);
     }
 
-    fn pass(&mut self, address: IpAddr, after: AddressState) {
+    fn set_state(&mut self, address: IpAddr, after: AddressState) {
         let before = self.state(address);
         if let Some(vswitch) = self.context.ledger.vswitch_containing(address) {
             let change = Change::address(vswitch.id, address, before, Some(after));
-            self.change(vec![change]);
+            self.record_changes(vec![change]);
         }
     }
 
@@ -302,7 +309,7 @@ impl<'a, 'b> Work<'a, 'b> {
         let since = self.context.revision;
         let standing: Vec<_> = match self.command.node {
             UNKNOWN_NODES => Vec::new(),
-            node => self.context.ledger.node_standing(node).collect(),
+            node => self.context.ledger.node_unbound_addresses(node).collect(),
         };
         for (address, state) in standing {
             let after = match state {
@@ -312,8 +319,8 @@ impl<'a, 'b> Work<'a, 'b> {
                 AddressState::Lent { node, eni, .. } => AddressState::Idle { node, eni },
                 _ => continue,
             };
-            if !self.now.contains_key(&address) {
-                self.pass(address, after);
+            if !self.pending_states.contains_key(&address) {
+                self.set_state(address, after);
             }
         }
     }

@@ -4,11 +4,11 @@
 mod in_use;
 
 pub(super) use in_use::adopt;
-pub use in_use::{is_adoptable, taken_over};
+pub use in_use::{find_adoptable_allocation, is_adoptable};
 
 use super::{
-    Context, Decided, Decision, ending, given, invalid, is_primary, recovering, security_groups,
-    set_claim_template,
+    Context, Decided, Decision, ending, given, invalid, is_shared_eni_primary, recovering,
+    security_groups, set_claim_template,
 };
 use crate::command::CreateClaim;
 use crate::id::{ClaimId, ClaimIdentity, ClaimName, Generation};
@@ -17,7 +17,7 @@ use crate::row::{
     AddressState, Allocation, Change, Claim, ClaimState, LastUse, OnEni, Phase, Policy, Provenance,
     VSwitch,
 };
-use crate::version::{AUDIT, LIFE_CYCLE, OWNERS};
+use crate::version::{V7, V8, V9};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -33,13 +33,13 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
         return Ok(decision);
     }
     let mut changes = Vec::with_capacity(1 + command.addresses.len());
-    keep(context, &mut changes, vswitch, (id, &command.addresses))?;
-    let claim = fresh(context, id, &command.name, command.policy);
-    changes.push(made(Claim {
+    hold_complete_set(context, &mut changes, vswitch, (id, &command.addresses))?;
+    let claim = new_claim(context, id, &command.name, command.policy);
+    changes.push(claim_creation(Claim {
         vswitch: vswitch.id,
         addresses: command.addresses.clone(),
-        security_groups: security_groups::of_claim(vswitch, &command.security_groups)?,
-        is_explicit: vswitch.cloud.is_some() && context.ledger.version() >= LIFE_CYCLE,
+        security_groups: security_groups::validate_for_claim(vswitch, &command.security_groups)?,
+        is_explicit: vswitch.cloud.is_some() && context.ledger.version() >= V8,
         ..claim
     }));
     let addresses = command.addresses.clone();
@@ -51,25 +51,25 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
 
 /// Creates a claim on behalf of a waiting ADD. Its release policy applies at once, so that the
 /// claim is also deleted if the pod never starts.
-pub(super) fn for_add(context: &Context, command: &CreateClaim) -> Decided {
+pub(super) fn create_for_add(context: &Context, command: &CreateClaim) -> Decided {
     check_name(context, &command.name)?;
     check_policy(&command.name, command.policy)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
     let id = ClaimId::of(context.revision, 0);
     let addresses = command.addresses.clone();
     let mut changes = Vec::new();
-    keep(context, &mut changes, vswitch, (id, &addresses))?;
+    hold_complete_set(context, &mut changes, vswitch, (id, &addresses))?;
     let mut claim = Claim {
         vswitch: vswitch.id,
         addresses: addresses.clone(),
         first_add_wall_ms: context.wall_ms,
-        ..fresh(context, id, &command.name, command.policy)
+        ..new_claim(context, id, &command.name, command.policy)
     };
-    claim.state = ending::held(context, &claim, 0);
+    claim.state = ending::held_state(context, &claim, 0);
     let life_cycle = claim.life_cycle_mut();
     life_cycle.had_holder = true;
     life_cycle.bound_at_ms = context.now_ms;
-    changes.push(made(claim));
+    changes.push(claim_creation(claim));
     Ok(Decision {
         changes,
         outcome: Outcome::Claim { id, addresses },
@@ -78,13 +78,13 @@ pub(super) fn for_add(context: &Context, command: &CreateClaim) -> Decided {
 
 /// Checks that there is one address for each IP family of the vSwitch, and adds the changes that
 /// give them to the claim.
-pub(super) fn keep(
+pub(super) fn hold_complete_set(
     context: &Context,
     changes: &mut Vec<Change>,
     vswitch: &VSwitch,
     (claim, addresses): (ClaimId, &[IpAddr]),
 ) -> Result<(), Refusal> {
-    given::families_complete(vswitch, addresses)?;
+    given::check_families_complete(vswitch, addresses)?;
     hold(context, changes, vswitch, claim, addresses)
 }
 
@@ -101,13 +101,12 @@ pub(super) fn hold(
     let on =
         warm_on_eni(context, addresses).filter(|_| addresses.len() == vswitch.families().count());
     for address in addresses {
-        given::in_range(vswitch, *address)?;
+        given::check_in_range(vswitch, *address)?;
         if on.is_none() && !matches!(ledger.phase(*address), Phase::NeverUsed | Phase::Free) {
-            return Err(
-                given::in_use(ledger, *address).unwrap_or(Refusal::Taken { address: *address })
-            );
+            return Err(given::in_use_error(ledger, *address)
+                .unwrap_or(Refusal::Taken { address: *address }));
         }
-        recovering::none_open(context)?;
+        recovering::check_not_recovering(context)?;
         let before = ledger.address_state(*address);
         let after = Some(AddressState::Held {
             claim,
@@ -134,16 +133,16 @@ fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
         return None;
     };
     let fits = |at: &IpAddr| {
-        ledger.address_state(*at) == state && !is_primary(ledger, (node, Some(&eni)), *at)
+        ledger.address_state(*at) == state
+            && !is_shared_eni_primary(ledger, (node, Some(&eni)), *at)
     };
     let is_ours = ledger.eni_named(node, &eni).is_some();
-    (ledger.version() >= OWNERS && is_ours && addresses.iter().all(fits))
-        .then_some(OnEni { node, eni })
+    (ledger.version() >= V9 && is_ours && addresses.iter().all(fits)).then_some(OnEni { node, eni })
 }
 
 /// Builds a new, unused claim without addresses. A TTL does not start until the claim's first pod
 /// is gone.
-pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Policy) -> Claim {
+pub(super) fn new_claim(context: &Context, id: ClaimId, name: &ClaimName, policy: Policy) -> Claim {
     Claim {
         id,
         name: name.clone(),
@@ -165,7 +164,7 @@ pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Po
         is_explicit: false,
         first_add_wall_ms: 0,
         egress: None,
-        life_cycle: (context.ledger.version() >= LIFE_CYCLE).then(Arc::default),
+        life_cycle: (context.ledger.version() >= V8).then(Arc::default),
     }
 }
 
@@ -179,7 +178,7 @@ pub(super) fn last_use(
     let provenance = holder.provenance();
     let is_needed = provenance == Provenance::Defined || !holder.key.is_of_cluster_network();
     // An imported allocation may not have the real network name.
-    let is_known = context.ledger.version() >= AUDIT && !holder.is_adopted();
+    let is_known = context.ledger.version() >= V7 && !holder.is_adopted();
     (is_needed && is_known && name.pod().is_some()).then(|| {
         Arc::new(LastUse {
             network: holder.key.network.clone(),
@@ -189,7 +188,7 @@ pub(super) fn last_use(
 }
 
 /// Returns the change that inserts a new claim.
-pub(super) fn made(claim: Claim) -> Change {
+pub(super) fn claim_creation(claim: Claim) -> Change {
     Change::Claim {
         id: claim.id,
         before: None,

@@ -8,7 +8,7 @@ use crate::command::CreateVSwitch;
 use crate::id::VSwitchId;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Lease, VSwitch};
-use crate::version::MACHINES;
+use crate::version::V5;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -45,7 +45,7 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
         lease: lease(context, command.lease),
         overlay_fencing: command.overlay_fencing,
         notes: None,
-        outside: outside::checked(&command.outside, command.kind)?,
+        outside: outside::validated(&command.outside, command.kind)?,
     };
     check_families(command)?;
     let row = with_exclusions(context, row, &command.exclusions)?;
@@ -67,7 +67,7 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
         before: None,
         after: Some(row.clone()),
     }];
-    changes.extend(lived_in(context, &row));
+    changes.extend(quarantine_reported_addresses(context, &row));
     Ok(Decision {
         changes,
         outcome: Outcome::VSwitch(id),
@@ -92,8 +92,8 @@ pub(super) fn with_exclusions(
     exclusions: &[AddressRange],
 ) -> Result<VSwitch, Refusal> {
     row.excluded = excluded(&row, exclusions);
-    if context.ledger.version() >= MACHINES {
-        row.excluded = with_the_clouds(context, &row);
+    if context.ledger.version() >= V5 {
+        row.excluded = exclusions_with_cloud_reserved(context, &row);
     }
     row.subnets()
         .try_for_each(|subnet| check_subnet(subnet, row.kind))?;
@@ -117,15 +117,18 @@ pub(super) fn with_exclusions(
 
 /// Returns the vSwitch's excluded ranges, plus the addresses that the cloud reserves for itself. If
 /// Berth has already assigned such an address, it is not excluded, so that its user keeps it.
-pub(super) fn with_the_clouds(context: &Context, row: &VSwitch) -> Vec<AddressRange> {
-    let kept = { row.subnets() }.filter_map(|subnet| subnet.kept_by_the_cloud(row.kind));
+pub(super) fn exclusions_with_cloud_reserved(
+    context: &Context,
+    row: &VSwitch,
+) -> Vec<AddressRange> {
+    let kept = { row.subnets() }.filter_map(|subnet| subnet.reserved_by_cloud(row.kind));
     let numbers = kept.flat_map(|range| number(range.first)..=number(range.last));
     let is_used = |at: &u128| {
         let place = context.ledger.addresses.get(*at);
         place.is_some_and(|place| !is_forgettable(place.phase()))
     };
     let unused = numbers.filter(|at| !is_used(at));
-    let unused = unused.map(|at| AddressRange::of(at, at));
+    let unused = unused.map(|at| AddressRange::from_numbers(at, at));
     merge(row.excluded.iter().copied().chain(unused).collect())
 }
 
@@ -134,7 +137,7 @@ pub(super) fn with_the_clouds(context: &Context, row: &VSwitch) -> Vec<AddressRa
 ///
 /// This happens after a restore from a backup that lacks the vSwitch. The nodes have reported the
 /// pods, and the vSwitch is now being created again.
-pub(super) fn lived_in(context: &Context, row: &VSwitch) -> Vec<Change> {
+pub(super) fn quarantine_reported_addresses(context: &Context, row: &VSwitch) -> Vec<Change> {
     let addresses = context.ledger.strays().flat_map(|stray| &stray.addresses);
     let inside = |address: &&IpAddr| row.contains(**address) && !row.excludes(**address);
     let inside: BTreeSet<IpAddr> = addresses.filter(inside).copied().collect();
@@ -174,7 +177,7 @@ fn check_families(command: &CreateVSwitch) -> Result<(), Refusal> {
     }
 }
 
-fn fields(family: Family) -> (&'static str, &'static str, u8, u8) {
+fn field_names_and_prefix_limits(family: Family) -> (&'static str, &'static str, u8, u8) {
     match family {
         Family::V4 => ("ipv4.cidr", "ipv4.gateway", PREFIX_V4_MIN, 32),
         Family::V6 => ("ipv6.cidr", "ipv6.gateway", PREFIX_V6_MIN, 128),
@@ -182,7 +185,7 @@ fn fields(family: Family) -> (&'static str, &'static str, u8, u8) {
 }
 
 fn check_subnet(subnet: &Subnet, kind: NetworkKind) -> Result<(), Refusal> {
-    let (field, _, shortest, longest) = fields(subnet.family());
+    let (field, _, shortest, longest) = field_names_and_prefix_limits(subnet.family());
     let cidr = subnet.cidr;
     if cidr.trunc() != cidr {
         return Err(invalid(
@@ -215,7 +218,7 @@ fn check_subnet(subnet: &Subnet, kind: NetworkKind) -> Result<(), Refusal> {
 }
 
 fn check_gateway(subnet: &Subnet, kind: NetworkKind, gateway: IpAddr) -> Result<(), Refusal> {
-    let (_, field, ..) = fields(subnet.family());
+    let (_, field, ..) = field_names_and_prefix_limits(subnet.family());
     let cidr = subnet.cidr;
     if !subnet.contains(gateway) {
         let reason = format!(
@@ -266,7 +269,7 @@ fn check_exclusions(exclusions: &[AddressRange], row: &VSwitch) -> Result<(), Re
             .map(AddressRange::size)
             .sum();
         if kept >= subnet.size() {
-            let (field, ..) = fields(subnet.family());
+            let (field, ..) = field_names_and_prefix_limits(subnet.family());
             return Err(invalid(
                 field,
                 format!(
@@ -284,10 +287,10 @@ fn check_overlap(context: &Context, subnet: &Subnet) -> Result<(), Refusal> {
         return Ok(());
     };
     let other = context.vswitch(other)?;
-    let theirs = other.row.subnet(subnet.family());
+    let other_subnet = other.row.subnet(subnet.family());
     Err(Refusal::Overlap {
         cidr: subnet.cidr.to_string(),
-        other: theirs.map_or_else(String::new, |subnet| subnet.cidr.to_string()),
+        other: other_subnet.map_or_else(String::new, |subnet| subnet.cidr.to_string()),
         vswitch: other.row.name.clone(),
     })
 }

@@ -7,7 +7,7 @@ use crate::command::DeleteClaim;
 use crate::id::{AttachmentKey, NodeId};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Claim, ClaimState, Policy};
-use crate::version::LIFE_CYCLE;
+use crate::version::V8;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
@@ -19,15 +19,18 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
         });
     };
     if !command.policy_fired {
-        extend_claim::not_a_slot(claim, "deleted")?;
+        extend_claim::check_not_slot(claim, "deleted")?;
     }
-    if command.policy_fired && context.ledger.version() >= LIFE_CYCLE && !may_fire(context, claim) {
+    if command.policy_fired
+        && context.ledger.version() >= V8
+        && !policy_allows_deletion(context, claim)
+    {
         return Ok(Decision::nothing(Outcome::Done));
     }
     if claim.egress.is_some() {
         return Ok(egress::end(context, claim));
     }
-    migration::none_under_way(claim)?;
+    migration::check_not_migrating(claim)?;
     let mut changes = Vec::new();
     match &claim.state {
         ClaimState::Held { .. } => cool(context, &mut changes, claim),
@@ -47,7 +50,7 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
             });
         }
     }
-    changes.push(ending::removed(claim));
+    changes.push(ending::claim_removal(claim));
     Ok(Decision {
         changes,
         outcome: Outcome::Done,
@@ -56,7 +59,7 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
 
 /// Returns true if the release policy still allows deleting the claim. A policy change, a transfer
 /// or a recovery may have happened since the leader proposed the deletion.
-fn may_fire(context: &Context, claim: &Claim) -> bool {
+fn policy_allows_deletion(context: &Context, claim: &Claim) -> bool {
     matches!(claim.policy, Policy::Delete | Policy::OnScaleDown)
         && !claim.is_unused()
         && !context.ledger.is_recovering()
@@ -64,7 +67,11 @@ fn may_fire(context: &Context, claim: &Claim) -> bool {
 
 /// Deletes a claim without releasing its pod's allocation. A running pod keeps the addresses as
 /// dynamic ones until its sandbox ends.
-pub(super) fn give_way(context: &Context, changes: &mut Vec<Change>, claim: &Arc<Claim>) {
+pub(super) fn delete_keeping_holder(
+    context: &Context,
+    changes: &mut Vec<Change>,
+    claim: &Arc<Claim>,
+) {
     match &claim.state {
         ClaimState::Held { .. } => cool(context, changes, claim),
         ClaimState::Bound { key, .. } => {
@@ -77,7 +84,7 @@ pub(super) fn give_way(context: &Context, changes: &mut Vec<Change>, claim: &Arc
             changes.push(Change::Allocation { key, before, after });
         }
     }
-    changes.push(ending::removed(claim));
+    changes.push(ending::claim_removal(claim));
 }
 
 /// Adds the changes that release the addresses of a claim that no pod uses. They start their
@@ -115,7 +122,7 @@ fn end_holder(context: &Context, changes: &mut Vec<Change>, key: &Arc<Attachment
         ..(**holder).clone()
     });
     ending::end(context, changes, &dynamic, Ending::default());
-    changes.push(ending::row_removed(holder));
+    changes.push(ending::allocation_removal(holder));
     changes.push(ending::tombstone(
         context,
         key,

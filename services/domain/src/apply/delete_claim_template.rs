@@ -18,7 +18,7 @@ pub(super) fn decide(context: &Context, command: &DeleteClaimTemplate) -> Decide
         after: None,
     }];
     for (_, claim) in set_claim_template::slots(context, Some(template)) {
-        set_claim_template::end(context, &mut changes, claim)?;
+        set_claim_template::delete_slot(context, &mut changes, claim)?;
     }
     Ok(Decision {
         changes,

@@ -22,7 +22,7 @@ pub(super) fn decide(context: &Context, command: &DescribeClaim) -> Decided {
         ..(**claim).clone()
     };
     Ok(Decision {
-        changes: vec![ending::changed(claim, after)],
+        changes: vec![ending::claim_change(claim, after)],
         outcome: Outcome::Done,
     })
 }

@@ -21,7 +21,7 @@ pub const ANNOUNCERS_MAX: usize = 3;
 const DESTINATIONS_MAX: usize = 256;
 
 pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
-    let claim = extend_claim::found(context, command.claim)?;
+    let claim = extend_claim::find_claim(context, command.claim)?;
     let is_spec = matches!(command.change, EgressChange::Configure(_));
     if !claim.name.is_egress() || claim.egress.is_none() && !is_spec {
         let reason = format!(
@@ -88,15 +88,16 @@ fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
     let mut changes = Vec::new();
     // After a recovery, a node may use a port block that the ledger does not know about. So the row
     // of a deleted claim must stay until all nodes have reported.
-    if egress.is_ending && egress.holders().next().is_none() && has_all_reports(context).is_ok() {
+    if egress.is_ending && egress.holders().next().is_none() && check_all_reported(context).is_ok()
+    {
         delete_claim::cool(context, &mut changes, claim);
-        changes.push(ending::removed(claim));
+        changes.push(ending::claim_removal(claim));
     } else if claim.egress.as_deref() != Some(&egress) {
         let after = Claim {
             egress: Some(Arc::new(egress)),
             ..(**claim).clone()
         };
-        changes.push(ending::changed(claim, after));
+        changes.push(ending::claim_change(claim, after));
     }
     Decision {
         changes,
@@ -104,10 +105,10 @@ fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
     }
 }
 
-fn has_all_reports(context: &Context) -> Result<(), Refusal> {
-    match context.ledger.silent_nodes().next() {
-        Some(silent) => recovering::has_reported(context, silent.id),
-        None => recovering::none_open(context),
+fn check_all_reported(context: &Context) -> Result<(), Refusal> {
+    match context.ledger.unreported_nodes().next() {
+        Some(silent) => recovering::check_node_reported(context, silent.id),
+        None => recovering::check_not_recovering(context),
     }
 }
 
@@ -121,7 +122,7 @@ fn grant(
     if egress.is_ending || egress.block_of(node).is_some() {
         return Ok(());
     }
-    has_all_reports(context)?;
+    check_all_reported(context)?;
     let ports = egress.free_ports(node, context.now_ms);
     let ports = ports.ok_or_else(|| Refusal::InUse {
         what: "claim",

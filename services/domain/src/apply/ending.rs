@@ -5,7 +5,7 @@ use super::{Context, FOREIGN_MS, SETTLE_MS, TOMBSTONE_MS, migration, recovering}
 use crate::id::{AttachmentKey, BootId, EniId, EthernetAddress, NodeId, VSwitchId};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, Change, Claim, ClaimState, OnEni, Policy, Tombstone};
-use crate::version::{LIFE_CYCLE, MACHINES, STATIC};
+use crate::version::{V4, V5, V8};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(super) fn end(
     let claim = allocation.claim.and_then(|id| context.ledger.claim(id));
     let claim = claim.filter(|_| ending.kept != allocation.addresses);
     if claim.is_some_and(|claim| {
-        migration::leave(context, changes, (claim, allocation), ending.settle_ms)
+        migration::end_one_sandbox(context, changes, (claim, allocation), ending.settle_ms)
     }) {
         return;
     }
@@ -63,11 +63,11 @@ pub(super) fn end(
                 claim: claim.id,
                 on: on_its_eni(context, allocation).filter(|_| !ending.node_gone),
             };
-            pass(context, changes, allocation, ending.kept, |_| state.clone());
-            changes.push(vacated(
+            set_address_states(context, changes, allocation, ending.kept, |_| state.clone());
+            changes.push(vacate_claim(
                 context,
                 claim,
-                held(context, claim, ending.settle_ms),
+                held_state(context, claim, ending.settle_ms),
             ));
         }
         claim => {
@@ -84,8 +84,8 @@ pub(super) fn end(
                 Some((taken, by)) if taken == address => foreign(context, by),
                 _ => rest.clone(),
             };
-            pass(context, changes, allocation, ending.kept, after);
-            changes.extend(claim.map(removed));
+            set_address_states(context, changes, allocation, ending.kept, after);
+            changes.extend(claim.map(claim_removal));
         }
     }
 }
@@ -97,11 +97,11 @@ pub(super) fn end(
 /// ENI has been moved out of that pod.
 fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
     let ledger = &context.ledger;
-    let Some(node) = ledger.node(node).filter(|_| ledger.version() >= MACHINES) else {
+    let Some(node) = ledger.node(node).filter(|_| ledger.version() >= V5) else {
         return false;
     };
     let pool = node.pool.and_then(|id| ledger.node_pool(id));
-    pool.is_some_and(|pool| !pool.mode.shares())
+    pool.is_some_and(|pool| !pool.mode.shares_enis())
         && ledger.eni_slots_used(node.id) >= node.usable_eni_slots()
 }
 
@@ -110,14 +110,14 @@ fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
 fn on_its_eni(context: &Context, allocation: &Allocation) -> Option<OnEni> {
     let eni = allocation.eni.as_ref()?;
     let is_ours = context.ledger.eni_named(allocation.node, eni).is_some();
-    (is_ours && context.ledger.version() >= STATIC).then(|| OnEni {
+    (is_ours && context.ledger.version() >= V4).then(|| OnEni {
         node: allocation.node,
         eni: eni.clone(),
     })
 }
 
 /// Returns the change that deletes an allocation's row.
-pub(super) fn row_removed(allocation: &Arc<Allocation>) -> Change {
+pub(super) fn allocation_removal(allocation: &Arc<Allocation>) -> Change {
     Change::Allocation {
         key: allocation.key.clone(),
         before: Some(allocation.clone()),
@@ -125,7 +125,7 @@ pub(super) fn row_removed(allocation: &Arc<Allocation>) -> Change {
     }
 }
 
-fn pass(
+fn set_address_states(
     context: &Context,
     changes: &mut Vec<Change>,
     allocation: &Allocation,
@@ -182,9 +182,9 @@ fn foreign(context: &Context, by: EthernetAddress) -> AddressState {
 ///
 /// During a recovery, the wait is never shorter than `SETTLE_MS`. Another pod may have used the
 /// address since the backup, and its interface may still exist.
-pub(super) fn held(context: &Context, claim: &Claim, settle_ms: u64) -> ClaimState {
+pub(super) fn held_state(context: &Context, claim: &Claim, settle_ms: u64) -> ClaimState {
     let now_ms = context.now_ms;
-    let is_doubtful = context.ledger.version() >= MACHINES && context.ledger.is_recovering();
+    let is_doubtful = context.ledger.version() >= V5 && context.ledger.is_recovering();
     let settle_ms = settle_ms.max(if is_doubtful { SETTLE_MS } else { 0 });
     let other_link_ms = claim.migration.as_ref().map_or(0, |row| row.settled_at_ms);
     ClaimState::Held {
@@ -220,13 +220,13 @@ pub(super) fn set_policy(context: &Context, claim: &mut Claim, policy: Policy) {
 
 /// Returns the change that puts a claim into `state` after its pod has ended. From cluster version
 /// 8 on, it also records that the claim has been used, and by which pod.
-pub(super) fn vacated(context: &Context, claim: &Arc<Claim>, state: ClaimState) -> Change {
+pub(super) fn vacate_claim(context: &Context, claim: &Arc<Claim>, state: ClaimState) -> Change {
     let mut after = Claim {
         state,
         migration: None,
         ..(**claim).clone()
     };
-    if context.ledger.version() >= LIFE_CYCLE {
+    if context.ledger.version() >= V8 {
         let holder = match &claim.state {
             ClaimState::Bound { key, .. } => context.ledger.allocation(key),
             ClaimState::Held { .. } => None,
@@ -234,12 +234,12 @@ pub(super) fn vacated(context: &Context, claim: &Arc<Claim>, state: ClaimState) 
         let life_cycle = after.life_cycle_mut();
         life_cycle.had_holder = true;
         life_cycle.bound_at_ms = holder.map_or(context.now_ms, |row| row.bound_at_ms);
-        after.remember(holder, context.ledger.version());
+        after.record_holder(holder, context.ledger.version());
     }
-    changed(claim, after)
+    claim_change(claim, after)
 }
 
-pub(super) fn replaced(claim: &Arc<Claim>, state: ClaimState) -> Change {
+pub(super) fn claim_state_change(claim: &Arc<Claim>, state: ClaimState) -> Change {
     let generation = match &state {
         ClaimState::Bound { generation, .. } => *generation,
         ClaimState::Held { .. } => claim.generation,
@@ -251,11 +251,11 @@ pub(super) fn replaced(claim: &Arc<Claim>, state: ClaimState) -> Change {
         migration: claim.migration.clone().filter(|_| is_bound),
         ..(**claim).clone()
     };
-    changed(claim, after)
+    claim_change(claim, after)
 }
 
 /// Returns the change that replaces a claim's row with `after`.
-pub(super) fn changed(claim: &Arc<Claim>, after: Claim) -> Change {
+pub(super) fn claim_change(claim: &Arc<Claim>, after: Claim) -> Change {
     Change::Claim {
         id: claim.id,
         before: Some(claim.clone()),
@@ -264,7 +264,7 @@ pub(super) fn changed(claim: &Arc<Claim>, after: Claim) -> Change {
 }
 
 /// Returns the change that deletes a claim's row.
-pub(super) fn removed(claim: &Arc<Claim>) -> Change {
+pub(super) fn claim_removal(claim: &Arc<Claim>) -> Change {
     Change::Claim {
         id: claim.id,
         before: Some(claim.clone()),

@@ -37,7 +37,7 @@ pub(super) fn decide(context: &Context, command: &Expire) -> Decided {
         ));
     }
     let mut changes = Vec::new();
-    let due = due(context, command.limit as usize);
+    let due = due_rows(context, command.limit as usize);
     let rows = due.len() as u32;
     for (_, due) in due {
         expire(context, &mut changes, due);
@@ -61,7 +61,7 @@ fn unordered(changes: Vec<Change>) -> Vec<Change> {
 
 /// Returns up to `limit` expired rows, oldest first. If further rows have the same time and hash as
 /// the last one, they are included too.
-fn due(context: &Context, limit: usize) -> Vec<(u64, Due)> {
+fn due_rows(context: &Context, limit: usize) -> Vec<(u64, Due)> {
     let ledger = context.ledger;
     let cooling = ledger
         .addresses
@@ -74,22 +74,22 @@ fn due(context: &Context, limit: usize) -> Vec<(u64, Due)> {
     let requests = ledger.requests.due();
     let requests = requests.map(|(at, hash, slot)| (at, Due::Request { hash, slot }));
     let mut due = Vec::new();
-    first(cooling, context.now_ms, limit, &mut due);
-    first(claims, context.now_ms, limit, &mut due);
-    first(tombstones, context.now_ms, limit, &mut due);
-    first(requests, context.now_ms, limit, &mut due);
+    take_due(cooling, context.now_ms, limit, &mut due);
+    take_due(claims, context.now_ms, limit, &mut due);
+    take_due(tombstones, context.now_ms, limit, &mut due);
+    take_due(requests, context.now_ms, limit, &mut due);
     due.sort_unstable();
     let cut = due
         .iter()
         .skip(limit)
-        .position(|row| !ties(row, &due[limit - 1]));
+        .position(|row| !is_tie(row, &due[limit - 1]));
     due.truncate(cut.map_or(due.len(), |cut| limit + cut));
     due
 }
 
 /// Appends up to `limit` expired rows from one queue to `due`. If further rows have the same time
 /// and hash as the last one, they are appended too.
-fn first(
+fn take_due(
     queue: impl Iterator<Item = (u64, Due)>,
     now_ms: u64,
     limit: usize,
@@ -98,16 +98,16 @@ fn first(
     let start = due.len();
     for row in queue.take_while(|(at, _)| *at <= now_ms) {
         let taken = due.len() - start;
-        if taken >= limit && !due.last().is_some_and(|last| ties(last, &row)) {
+        if taken >= limit && !due.last().is_some_and(|last| is_tie(last, &row)) {
             break;
         }
         due.push(row);
     }
 }
 
-fn ties(one: &(u64, Due), other: &(u64, Due)) -> bool {
-    one.0 == other.0
-        && match (one.1, other.1) {
+fn is_tie(row: &(u64, Due), other: &(u64, Due)) -> bool {
+    row.0 == other.0
+        && match (row.1, other.1) {
             (Due::Tombstone { hash: a, .. }, Due::Tombstone { hash: b, .. })
             | (Due::Request { hash: a, .. }, Due::Request { hash: b, .. }) => a == b,
             (a, b) => a == b,
@@ -116,8 +116,8 @@ fn ties(one: &(u64, Due), other: &(u64, Due)) -> bool {
 
 /// Orders changes by their contents rather than by storage slot, so that the order is the same on
 /// every replica.
-fn by_key(one: &Change, other: &Change) -> std::cmp::Ordering {
-    match (one, other) {
+fn by_key(change: &Change, other: &Change) -> std::cmp::Ordering {
+    match (change, other) {
         (
             Change::Tombstone {
                 key: a,
@@ -142,7 +142,7 @@ fn by_key(one: &Change, other: &Change) -> std::cmp::Ordering {
                 ..
             },
         ) => (a, x).cmp(&(b, y)),
-        _ => kind(one).cmp(&kind(other)),
+        _ => kind(change).cmp(&kind(other)),
     }
 }
 
@@ -158,11 +158,11 @@ fn kind(change: &Change) -> u8 {
 fn expire(context: &Context, changes: &mut Vec<Change>, due: Due) {
     let ledger = context.ledger;
     match due {
-        Due::Cooling(number) => changes.extend(cooled(context, number)),
+        Due::Cooling(number) => changes.extend(end_cooling(context, number)),
         Due::Claim(id) => {
             if let Some(claim) = ledger.claim(id) {
                 delete_claim::cool(context, changes, claim);
-                changes.push(ending::removed(claim));
+                changes.push(ending::claim_removal(claim));
             }
         }
         Due::Tombstone { slot, .. } => {
@@ -177,12 +177,12 @@ fn expire(context: &Context, changes: &mut Vec<Change>, due: Due) {
             }));
         }
         Due::Request { slot, .. } => {
-            changes.extend(ledger.requests.at(slot).map(request::forgotten));
+            changes.extend(ledger.requests.at(slot).map(request::result_removal));
         }
     }
 }
 
-fn cooled(context: &Context, number: u128) -> Option<Change> {
+fn end_cooling(context: &Context, number: u128) -> Option<Change> {
     let address = address(number);
     let vswitch = context.ledger.vswitches.containing(number)?;
     let before = context.ledger.address_state(address)?;

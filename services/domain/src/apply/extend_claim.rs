@@ -8,20 +8,20 @@ use crate::row::{Claim, ClaimState, Policy};
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
-    let claim = found(context, command.claim)?;
+    let claim = find_claim(context, command.claim)?;
     let mut after = (**claim).clone();
     if let Some(policy) = command.policy {
-        not_a_slot(claim, "given another policy")?;
+        check_not_slot(claim, "given another policy")?;
         create_claim::check_policy(&claim.name, policy)?;
         ending::set_policy(context, &mut after, policy);
         after.first_add_wall_ms = 0;
     }
     if let Some(for_ms) = command.for_ms {
-        last(context, &mut after, for_ms)?;
+        extend_ttl(context, &mut after, for_ms)?;
     }
     let changes = match after == **claim {
         true => Vec::new(),
-        false => vec![ending::changed(claim, after)],
+        false => vec![ending::claim_change(claim, after)],
     };
     Ok(Decision {
         changes,
@@ -31,7 +31,7 @@ pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
 
 /// Extends a claim's TTL so that it lasts at least `for_ms` from now. A claim that no pod has used
 /// yet has no expiry time, and stays that way.
-fn last(context: &Context, claim: &mut Claim, for_ms: u64) -> Result<(), Refusal> {
+fn extend_ttl(context: &Context, claim: &mut Claim, for_ms: u64) -> Result<(), Refusal> {
     if !matches!(claim.policy, Policy::Ttl { .. }) {
         let reason =
             "only a claim with a TTL can be extended, and this one has another release policy";
@@ -50,7 +50,10 @@ fn last(context: &Context, claim: &mut Claim, for_ms: u64) -> Result<(), Refusal
     }
 }
 
-pub(super) fn found<'a>(context: &Context<'a>, id: ClaimId) -> Result<&'a Arc<Claim>, Refusal> {
+pub(super) fn find_claim<'a>(
+    context: &Context<'a>,
+    id: ClaimId,
+) -> Result<&'a Arc<Claim>, Refusal> {
     let missing = || Refusal::NotFound {
         what: "claim",
         name: id.to_string(),
@@ -60,7 +63,7 @@ pub(super) fn found<'a>(context: &Context<'a>, id: ClaimId) -> Result<&'a Arc<Cl
 
 /// Returns an error if the claim is a slot of a claim template. Slots can be changed only through
 /// their template.
-pub(super) fn not_a_slot(claim: &Claim, what: &str) -> Result<(), Refusal> {
+pub(super) fn check_not_slot(claim: &Claim, what: &str) -> Result<(), Refusal> {
     match claim.name.template() {
         None => Ok(()),
         Some(template) => Err(invalid(

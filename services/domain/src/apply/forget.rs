@@ -7,8 +7,8 @@ use crate::outcome::Outcome;
 use crate::row::{AddressState, Change};
 
 pub(super) fn decide(context: &Context, command: &Forget) -> Decided {
-    given::distinct(&command.addresses)?;
-    recovering::none_open(context)?;
+    given::check_distinct(&command.addresses)?;
+    recovering::check_not_recovering(context)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
     let mut changes = Vec::new();
     for &address in &command.addresses {
@@ -26,13 +26,13 @@ mod tests {
     use super::*;
     use crate::apply::testing::*;
     use crate::command::Command;
-    use crate::version::LOSSES;
+    use crate::version::V11;
 
     /// Promise: an address keeps its row while it is bound or cools, and loses it once it is free (the control).
     #[test]
     fn only_free_addresses_are_forgotten() {
         let mut world = World::new();
-        world.raise(LOSSES);
+        world.raise(V11);
         let forget = Command::Forget(Forget {
             vswitch: world.vswitch,
             addresses: vec![ip("10.0.0.10")],

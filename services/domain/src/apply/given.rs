@@ -11,7 +11,10 @@ use crate::row::{AddressState, NO_NODE, Phase, VSwitch};
 use std::net::IpAddr;
 
 /// Checks that there is exactly one address for each IP family of the vSwitch, with IPv4 first.
-pub(super) fn families_complete(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
+pub(super) fn check_families_complete(
+    vswitch: &VSwitch,
+    addresses: &[IpAddr],
+) -> Result<(), Refusal> {
     let given = addresses.iter().map(|address| Family::of(*address));
     if given.eq(vswitch.families()) || planted::has(Planted::HalfPair) {
         return Ok(());
@@ -31,7 +34,7 @@ pub(super) fn families_complete(vswitch: &VSwitch, addresses: &[IpAddr]) -> Resu
 }
 
 /// Checks that the list has 1 to `ADDRESSES_MAX` addresses, and no duplicates.
-pub(super) fn distinct(addresses: &[IpAddr]) -> Result<(), Refusal> {
+pub(super) fn check_distinct(addresses: &[IpAddr]) -> Result<(), Refusal> {
     if addresses.is_empty() || addresses.len() > ADDRESSES_MAX {
         let reason = format!(
             "must have 1 to {ADDRESSES_MAX} entries, but has {}",
@@ -48,7 +51,7 @@ pub(super) fn distinct(addresses: &[IpAddr]) -> Result<(), Refusal> {
 }
 
 /// Checks that the address is inside the vSwitch, and is neither excluded nor reserved.
-pub(crate) fn in_range(vswitch: &VSwitch, address: IpAddr) -> Result<(), Refusal> {
+pub(crate) fn check_in_range(vswitch: &VSwitch, address: IpAddr) -> Result<(), Refusal> {
     let reason = match (vswitch.contains(address), vswitch.excludes(address)) {
         (true, false) => return Ok(()),
         (true, true) => match vswitch.reservation_of(address) {
@@ -66,10 +69,13 @@ pub(crate) fn in_range(vswitch: &VSwitch, address: IpAddr) -> Result<(), Refusal
 
 /// Checks that the address is free, and returns its current state. Returns an error if it was taken
 /// meanwhile, or if a recovery is open.
-pub(super) fn free(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
+pub(super) fn check_free(
+    context: &Context,
+    address: IpAddr,
+) -> Result<Option<AddressState>, Refusal> {
     match context.ledger.phase(address) {
         Phase::NeverUsed | Phase::Free => {
-            recovering::none_open(context)?;
+            recovering::check_not_recovering(context)?;
             Ok(context.ledger.address_state(address))
         }
         _ => Err(Refusal::Taken { address }),
@@ -78,7 +84,7 @@ pub(super) fn free(context: &Context, address: IpAddr) -> Result<Option<AddressS
 
 /// Builds an error that explains what is using the address, for callers that requested this
 /// specific address. Returns `None` if it is free or outside every vSwitch.
-pub fn in_use(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
+pub fn in_use_error(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
     let located = ledger.locate(address)?;
     let phase = Phase::of(located.state.as_ref());
     let node = |id: NodeId| match ledger.node(id) {
@@ -88,7 +94,7 @@ pub fn in_use(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
     };
     let holder = match located.state? {
         AddressState::Free { .. } => return None,
-        AddressState::Excluded => return in_range(&located.vswitch, address).err(),
+        AddressState::Excluded => return check_in_range(&located.vswitch, address).err(),
         AddressState::Bound { key, node: id, .. } => match ledger.allocation(&key) {
             Some(row) if row.pod.name.as_str().is_empty() => format!("{key} on {}", node(id)),
             Some(row) => format!("{}/{} on {}", row.pod.namespace, row.pod.name, node(id)),
@@ -137,19 +143,19 @@ pub fn in_use(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
     })
 }
 
-/// Checks that the node's ENIs have room after adding `come` addresses of this IP family and
-/// removing `leave` addresses.
-pub(super) fn room(
+/// Checks that the node's ENIs have room after adding `added` addresses of this IP family and
+/// removing `removed` addresses.
+pub(super) fn check_node_room(
     entry: &nodes::Entry,
     family: Family,
-    come: u32,
-    leave: u32,
+    added: u32,
+    removed: u32,
 ) -> Result<(), Refusal> {
     let node = &entry.row;
     let capacity = node.eni_slots.saturating_mul(node.addresses_per_eni);
     let used = entry.usage.family(family).total();
-    let after = used.saturating_sub(leave).saturating_add(come);
-    if capacity == 0 || come == 0 || after <= capacity {
+    let after = used.saturating_sub(removed).saturating_add(added);
+    if capacity == 0 || added == 0 || after <= capacity {
         return Ok(());
     }
     Err(Refusal::NodeFull {

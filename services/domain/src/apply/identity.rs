@@ -25,9 +25,9 @@ pub(super) fn set_revoked(context: &Context, command: &SetRevoked) -> Decided {
     let mut row = row(context, &command.identity);
     let count = row.revocations.len();
     if !command.revoked {
-        row.revocations.retain(|one| match is_whole {
-            true => one.valid_before_ms == 0,
-            false => one.serial != command.serial,
+        row.revocations.retain(|existing| match is_whole {
+            true => existing.valid_before_ms == 0,
+            false => existing.serial != command.serial,
         });
         if row.revocations.len() == count {
             let name = format!("{} {}", command.identity, command.serial);
@@ -54,7 +54,7 @@ pub(super) fn set_revoked(context: &Context, command: &SetRevoked) -> Decided {
 fn check_no_member(context: &Context, identity: &Principal) -> Result<(), Refusal> {
     let name = identity.as_str().strip_prefix("member/");
     let mut members = context.ledger.members();
-    match members.find(|member| name.is_some_and(|name| member.name.is_said(name))) {
+    match members.find(|member| name.is_some_and(|name| member.name.matches_lenient(name))) {
         None => Ok(()),
         Some(member) => Err(Refusal::InUse {
             what: "identity",
@@ -80,7 +80,11 @@ pub(super) fn set_node_certificate(context: &Context, command: &SetNodeCertifica
 
 /// Adds the changes that revoke a removed node's certificate. Also deletes some expired
 /// revocations.
-pub(super) fn end(context: &Context, changes: &mut Vec<Change>, node: &NodeName) {
+pub(super) fn revoke_node_certificate(
+    context: &Context,
+    changes: &mut Vec<Change>,
+    node: &NodeName,
+) {
     let Some(name) = Identity::name_of_node(node) else {
         return;
     };
@@ -88,13 +92,17 @@ pub(super) fn end(context: &Context, changes: &mut Vec<Change>, node: &NodeName)
     let Some(certificate) = own.certificate.take() else {
         return;
     };
-    let is_expired = |one: &Revocation| one.expires_at_ms.is_some_and(|at| at <= context.now_ms);
+    let is_expired = |revocation: &Revocation| {
+        revocation
+            .expires_at_ms
+            .is_some_and(|at| at <= context.now_ms)
+    };
     own.revocations.push(certificate.revocation(context.now_ms));
     let others = context.ledger.identities().values();
     let others = others.filter(|row| row.name != name && row.revocations.iter().any(is_expired));
     let others = others.take(FORGOTTEN_MAX).map(|row| (**row).clone());
     for mut row in others.chain([own]) {
-        row.revocations.retain(|one| !is_expired(one));
+        row.revocations.retain(|revocation| !is_expired(revocation));
         changes.extend(change(context, row));
     }
 }

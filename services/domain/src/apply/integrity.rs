@@ -6,9 +6,9 @@ use crate::ledger::Ledger;
 use crate::outcome::Refusal;
 use crate::planted::{self, Planted};
 use crate::reference::{self, Target};
-use crate::repair::unprotected;
+use crate::repair::unprotected_addresses;
 use crate::row::{AddressState, Change, Record, VSwitch};
-use crate::version::INTEGRITY;
+use crate::version::V10;
 
 const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod, claim or pool needs, so try again in ten minutes \
     (see `berthctl eni list`)";
@@ -21,33 +21,34 @@ const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod,
 /// The commands that delete those rows update the references themselves, and invariant A20 verifies
 /// that.
 pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<(), Refusal> {
-    let subject = changes.iter().find_map(subject);
+    let subject = changes.iter().find_map(affected_row);
     let inherits = changes.iter().any(inherits_state);
     if subject.is_none() && !inherits {
         return Ok(());
     }
     let mut after = context.ledger.clone();
     after.install(changes);
-    let is_strict =
-        context.ledger.version() >= INTEGRITY && !planted::has(Planted::ReferencesIgnored);
+    let is_strict = context.ledger.version() >= V10 && !planted::has(Planted::ReferencesIgnored);
     if let Some((what, name)) = subject {
         let forgotten = || {
             changes
                 .iter()
                 .filter(|_| is_strict)
-                .find_map(|one| forgotten_on_eni(context.ledger, &after, one))
+                .find_map(|change| forgotten_on_eni(context.ledger, &after, change))
         };
-        if let Some(by) = dangling(context.ledger, &after, is_strict).or_else(forgotten) {
+        if let Some(by) =
+            describe_dangling_reference(context.ledger, &after, is_strict).or_else(forgotten)
+        {
             return Err(Refusal::InUse { what, name, by });
         }
     }
-    if after.version() < INTEGRITY {
+    if after.version() < V10 {
         return Ok(());
     }
     let addresses = if inherits {
-        unprotected(&after, reference::all_tables(&after))
+        unprotected_addresses(&after, reference::all_tables(&after))
     } else {
-        unprotected(&after, after.enis().cloned().map(Record::Eni))
+        unprotected_addresses(&after, after.enis().cloned().map(Record::Eni))
     };
     for (address, vswitch) in addresses {
         let state = AddressState::Quarantined {
@@ -66,7 +67,7 @@ pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<()
 /// Returns the kind and name of the affected row if the change could break a reference. That is the
 /// case if it removes a vSwitch, pool, node or claim template, or changes a vSwitch's address
 /// ranges.
-fn subject(change: &Change) -> Option<(&'static str, String)> {
+fn affected_row(change: &Change) -> Option<(&'static str, String)> {
     let is_same = |old: &VSwitch, new: &VSwitch| {
         old.subnets().eq(new.subnets()) && old.excluded == new.excluded
     };
@@ -112,7 +113,7 @@ fn inherits_state(change: &Change) -> bool {
 /// Describes the first row whose reference would break, or returns `None`. Unless `is_strict` is
 /// set (from cluster version 10 on), only pools, PodNetworking rules, claim templates and nodes are
 /// checked.
-fn dangling(before: &Ledger, after: &Ledger, is_strict: bool) -> Option<String> {
+fn describe_dangling_reference(before: &Ledger, after: &Ledger, is_strict: bool) -> Option<String> {
     reference::small_tables(after).find_map(|row| {
         let target = reference::missing(after, &row).find(|target| target.exists(before))?;
         let (name, remedy) = reference::describe(&row);

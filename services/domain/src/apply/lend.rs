@@ -12,14 +12,14 @@ use crate::row::{AddressState, Change};
 use std::net::IpAddr;
 
 pub(super) fn decide(context: &Context, command: &Lend) -> Decided {
-    recovering::none_open(context)?;
-    given::distinct(&command.addresses)?;
+    recovering::check_not_recovering(context)?;
+    given::check_distinct(&command.addresses)?;
     let node = &context.node(command.node)?.row;
     session::check_open(context, node, command.session)?;
     let mut changes = Vec::with_capacity(command.addresses.len());
     for address in &command.addresses {
         let before = context.ledger.address_state(*address);
-        match after(context, command, before.as_ref()) {
+        match next_state(context, command, before.as_ref()) {
             Some(after) => changes.extend(change(context, *address, before, after)),
             None if command.returned.is_some() => {}
             None => return Err(Refusal::Taken { address: *address }),
@@ -31,7 +31,11 @@ pub(super) fn decide(context: &Context, command: &Lend) -> Decided {
 
 /// Returns the new state of an address that the command lends or returns. Returns `None` if its
 /// current state does not allow that.
-fn after(context: &Context, command: &Lend, before: Option<&AddressState>) -> Option<AddressState> {
+fn next_state(
+    context: &Context,
+    command: &Lend,
+    before: Option<&AddressState>,
+) -> Option<AddressState> {
     match (before?, command.returned) {
         (AddressState::Idle { node, eni }, None) if *node == command.node => {
             Some(AddressState::Lent {

@@ -11,7 +11,7 @@ use crate::id::{NodeId, PodIdentity, PodName, PodUid};
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, Claim, ClaimState, Migration};
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::sync::Arc;
 
 /// Validates the ADD for the target sandbox of a live migration, and returns the claim's new
@@ -36,7 +36,7 @@ pub(super) fn begin(
         .ok_or(Refusal::Taken {
             address: command.addresses[0],
         })?;
-    if let Some(why) = obstacle(context, command, claim, holder) {
+    if let Some(why) = why_cannot_migrate(context, command, claim, holder) {
         return Err(invalid(
             "claim",
             format!(
@@ -57,7 +57,7 @@ pub(super) fn begin(
     }))
 }
 
-fn obstacle(
+fn why_cannot_migrate(
     context: &Context,
     command: &Bind,
     claim: &Claim,
@@ -71,7 +71,7 @@ fn obstacle(
     };
     // An imported allocation may not have the real network name, so the names are not compared in
     // that case.
-    let is_imported = holder.is_adopted() && context.ledger.version() >= AUDIT;
+    let is_imported = holder.is_adopted() && context.ledger.version() >= V7;
     let is_beside = (is_imported || holder.key.network == command.key.network)
         && holder.key.interface == command.key.interface;
     if claim.name.pod().is_some()
@@ -101,7 +101,12 @@ fn obstacle(
 
 /// Returns true if the claim's live migration continues after a new ADD for this pod and node. That
 /// is the case if the new sandbox only replaces the sandbox in which the guest runs.
-pub(super) fn goes_on(context: &Context, claim: &Claim, pod: &PodIdentity, node: NodeId) -> bool {
+pub(super) fn migration_continues(
+    context: &Context,
+    claim: &Claim,
+    pod: &PodIdentity,
+    node: NodeId,
+) -> bool {
     claim.migration.is_some()
         && active(context, claim).is_some_and(|row| row.pod == *pod && row.node == node)
 }
@@ -114,7 +119,8 @@ pub(super) fn check_next_holder(
     claim: &Claim,
     ended: &mut Vec<Arc<Allocation>>,
 ) -> Result<(), Refusal> {
-    if goes_on(context, claim, &command.pod, command.node) || planted::has(Planted::StandbyIgnored)
+    if migration_continues(context, claim, &command.pod, command.node)
+        || planted::has(Planted::StandbyIgnored)
     {
         return Ok(());
     }
@@ -142,9 +148,9 @@ fn end_standby(
     }
     // An imported sandbox may have no boot ID. In that case, a different boot ID does not prove a
     // reboot.
-    let has_boot = !row.boot.as_str().is_empty() || context.ledger.version() < AUDIT;
+    let has_boot = !row.boot.as_str().is_empty() || context.ledger.version() < V7;
     let has_rebooted = has_boot && row.node == command.node && row.boot != command.boot;
-    if has_rebooted || session::is_silenced(context, row) {
+    if has_rebooted || session::is_fenced_by_expiry(context, row) {
         ended.push(row.clone());
         return Ok(());
     }
@@ -166,7 +172,7 @@ fn held_by(claim: &Claim, holder: String, settled_at_ms: Option<u64>) -> Refusal
 
 /// Returns an error if a live migration is under way. The claim then has two pods. If an
 /// administrator confirms that its pod is gone, it is unclear which of them is meant.
-pub(super) fn none_under_way(claim: &Claim) -> Result<(), Refusal> {
+pub(super) fn check_not_migrating(claim: &Claim) -> Result<(), Refusal> {
     match claim.standby() {
         None => Ok(()),
         Some(_) => Err(Refusal::InUse {
@@ -181,8 +187,8 @@ pub(super) fn none_under_way(claim: &Claim) -> Result<(), Refusal> {
 /// Swaps the roles of a live migration's two sandboxes, so that the addresses are bound to the one
 /// in which the guest now runs.
 pub(super) fn switch(context: &Context, command: &SwitchSandbox) -> Decided {
-    recovering::none_open(context)?;
-    let claim = extend_claim::found(context, command.claim)?;
+    recovering::check_not_recovering(context)?;
+    let claim = extend_claim::find_claim(context, command.claim)?;
     let next = standby(context, claim).filter(|row| row.generation == command.to);
     let (Some(last), Some(next), Some(migration)) =
         (active(context, claim), next, &claim.migration)
@@ -204,7 +210,7 @@ pub(super) fn switch(context: &Context, command: &SwitchSandbox) -> Decided {
 /// Handles the end of one of a live migration's two sandboxes. The other sandbox keeps the
 /// addresses. Returns false if the claim has only one sandbox. The caller removes the ended
 /// allocation's row.
-pub(super) fn leave(
+pub(super) fn end_one_sandbox(
     context: &Context,
     changes: &mut Vec<Change>,
     (claim, ended): (&Arc<Claim>, &Allocation),
@@ -214,7 +220,7 @@ pub(super) fn leave(
         return false;
     };
     if !ended.is_standby && planted::has(Planted::SourceEndsTarget) {
-        changes.push(ending::row_removed(standby));
+        changes.push(ending::allocation_removal(standby));
         return false;
     }
     let settled_at_ms = migration
@@ -230,7 +236,7 @@ pub(super) fn leave(
             migration: left.map(Arc::new),
             ..(**claim).clone()
         };
-        changes.push(ending::changed(claim, after));
+        changes.push(ending::claim_change(claim, after));
     } else {
         activate(context, changes, (claim, standby), left);
     }
@@ -267,7 +273,7 @@ fn activate(
         migration: migration.map(Arc::new),
         ..(**claim).clone()
     };
-    changes.push(ending::changed(claim, after));
+    changes.push(ending::claim_change(claim, after));
 }
 
 fn with_role(row: &Arc<Allocation>, is_standby: bool) -> Change {

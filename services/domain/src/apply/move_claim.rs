@@ -7,11 +7,11 @@ use super::{
 use crate::command::MoveClaim;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::ClaimState;
-use crate::version::LIFE_CYCLE;
+use crate::version::V8;
 
 pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
-    let claim = extend_claim::found(context, command.claim)?;
-    extend_claim::not_a_slot(claim, "moved")?;
+    let claim = extend_claim::find_claim(context, command.claim)?;
+    extend_claim::check_not_slot(claim, "moved")?;
     if let ClaimState::Bound { key, .. } = &claim.state {
         return Err(Refusal::InUse {
             what: "claim",
@@ -22,18 +22,18 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
         });
     }
     let vswitch = &context.vswitch(command.vswitch)?.row;
-    security_groups::of_claim(vswitch, &claim.security_groups)?;
+    security_groups::validate_for_claim(vswitch, &claim.security_groups)?;
     let mut changes = Vec::new();
     delete_claim::cool(context, &mut changes, claim);
     let addresses = command.addresses.clone();
-    create_claim::keep(context, &mut changes, vswitch, (claim.id, &addresses))?;
+    create_claim::hold_complete_set(context, &mut changes, vswitch, (claim.id, &addresses))?;
     let mut after = (**claim).clone();
     (after.vswitch, after.addresses) = (vswitch.id, addresses.clone());
     // Clear `lost`, because it refers to an address that the claim no longer has.
     after.lost = None;
     after.first_add_wall_ms = 0;
-    after.is_explicit = vswitch.cloud.is_some() && context.ledger.version() >= LIFE_CYCLE;
-    changes.push(ending::changed(claim, after));
+    after.is_explicit = vswitch.cloud.is_some() && context.ledger.version() >= V8;
+    changes.push(ending::claim_change(claim, after));
     let id = claim.id;
     Ok(Decision {
         changes,

@@ -13,7 +13,7 @@ pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
     };
     let mut after = (**claim).clone();
     match &command.note {
-        ClaimNote::HadHolder(had_holder) if claim.is_in_doubt() => {
+        ClaimNote::HadHolder(had_holder) if claim.has_unknown_use() => {
             after.life_cycle_mut().had_holder = *had_holder;
         }
         ClaimNote::RenamingWorkload(workload) if claim.had_a_holder() => {
@@ -29,12 +29,12 @@ pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
                 && claim.migration.is_none()
                 && !context.ledger.is_recovering() =>
         {
-            delete_claim::give_way(context, &mut decision.changes, claim);
+            delete_claim::delete_keeping_holder(context, &mut decision.changes, claim);
         }
         _ => {}
     }
     if after != **claim {
-        decision.changes.push(ending::changed(claim, after));
+        decision.changes.push(ending::claim_change(claim, after));
     }
     decision
 }

@@ -9,7 +9,7 @@ use crate::row::{Change, Cluster, Eni, NO_NODE, Node, Room};
 use std::sync::Arc;
 
 /// The maximum number of pods that an error message lists.
-const NAMED: usize = 20;
+const PODS_LISTED_MAX: usize = 20;
 
 type Changed = Result<Option<Change>, Refusal>;
 
@@ -83,8 +83,8 @@ fn groups(context: &Context, number: EniNumber, groups: &[SecurityGroup]) -> Cha
 }
 
 fn check_unused(context: &Context) -> Result<(), Refusal> {
-    recovering::none_open(context)?;
-    recovering::may_change(context, NO_NODE, None)?;
+    recovering::check_not_recovering(context)?;
+    recovering::check_may_change_eni(context, NO_NODE, None)?;
     let pods = context.ledger.pods_on_enis();
     if pods.is_empty() {
         return Ok(());
@@ -95,7 +95,7 @@ fn check_unused(context: &Context) -> Result<(), Refusal> {
         by: format!(
             "{} pod(s) use its ENIs, among them {}; drain their nodes first",
             pods.len(),
-            pods[..pods.len().min(NAMED)].join(", ")
+            pods[..pods.len().min(PODS_LISTED_MAX)].join(", ")
         ),
     })
 }

@@ -2,13 +2,13 @@
 //! reservation is also stored as an excluded range, so the code that chooses addresses needs no
 //! special case for it.
 
-use super::set_vswitch::{named, replace};
+use super::set_vswitch::{find_vswitch, replace};
 use super::{Context, Decided, invalid};
 use crate::address::{AddressRange, Subnet, merge};
 use crate::command::{Note, NoteVSwitch};
 use crate::outcome::Refusal;
 use crate::row::{NetworkRanges, Notes, Reservation, VSwitch};
-use crate::version::OVERLAY;
+use crate::version::V6;
 
 /// The maximum number of reservations in a vSwitch. It limits the row's size, because every change
 /// stores the whole row twice in the history.
@@ -27,7 +27,7 @@ const NAMESPACES_MAX: usize = 256;
 const NETWORK_RANGES_MAX: usize = 512;
 
 pub(super) fn decide(context: &Context, command: &NoteVSwitch) -> Decided {
-    let before = named(context, &command.name)?;
+    let before = find_vswitch(context, &command.name)?;
     if before.cloud.is_some() && matches!(command.note, Note::AutoAssign(_)) {
         let reason = "is not for a cloud's vSwitch, which serves the node pools that list it; change the pool instead";
         return Err(invalid("auto_assign", reason));
@@ -58,8 +58,10 @@ pub(super) fn decide(context: &Context, command: &NoteVSwitch) -> Decided {
 }
 
 fn check_size(context: &Context, all: &[Reservation]) -> Result<(), Refusal> {
-    let text = |one: &Reservation| one.owner.as_bytes().len() + one.comment.as_bytes().len();
-    let reason = if all.len() > RESERVATIONS_BEFORE_6_MAX && context.ledger.version() < OVERLAY {
+    let text = |reservation: &Reservation| {
+        reservation.owner.as_bytes().len() + reservation.comment.as_bytes().len()
+    };
+    let reason = if all.len() > RESERVATIONS_BEFORE_6_MAX && context.ledger.version() < V6 {
         format!(
             "a vSwitch can have at most {RESERVATIONS_BEFORE_6_MAX} reservations before cluster version 6; upgrade all servers, or remove \
              some"
@@ -91,7 +93,7 @@ fn change(notes: &mut Notes, note: &Note) -> Result<(), Refusal> {
         Note::AutoAssign(is_on) => *auto_assign = Some(*is_on),
         Note::Ranges(new) => set_ranges(networks, new),
         Note::Unreserve(range) => unreserve(reservations, range)?,
-        Note::Lapse(wall_ms) => reservations.retain(|one| !one.is_due(*wall_ms)),
+        Note::Lapse(wall_ms) => reservations.retain(|reservation| !reservation.is_due(*wall_ms)),
         Note::Namespaces(allowed) => {
             namespaces.clone_from(allowed);
             namespaces.sort();
@@ -102,8 +104,8 @@ fn change(notes: &mut Notes, note: &Note) -> Result<(), Refusal> {
             // The new tags go first and the sort is stable, so a new tag replaces an old one with
             // the same key.
             tags.splice(..0, set.iter().cloned());
-            tags.sort_by(|one, other| one.key.cmp(&other.key));
-            tags.dedup_by(|one, other| one.key == other.key);
+            tags.sort_by(|tag, other| tag.key.cmp(&other.key));
+            tags.dedup_by(|tag, other| tag.key == other.key);
         }
     }
     Ok(())
@@ -119,7 +121,12 @@ fn set_ranges(all: &mut Vec<NetworkRanges>, new: &NetworkRanges) {
     if (1..=NETWORK_RANGES_MAX).contains(&new.ranges.len()) {
         all.push(new.clone());
     }
-    while all.iter().map(|one| one.ranges.len()).sum::<usize>() > NETWORK_RANGES_MAX {
+    while all
+        .iter()
+        .map(|network| network.ranges.len())
+        .sum::<usize>()
+        > NETWORK_RANGES_MAX
+    {
         all.remove(0);
     }
 }
@@ -131,7 +138,7 @@ fn reserve(all: &mut Vec<Reservation>, new: &Reservation) -> Result<(), Refusal>
     match all.get_mut(place) {
         Some(old) if old.range == new.range => old.clone_from(new),
         Some(old) if old.range.overlaps(&new.range) => {
-            return Err(in_the_way(old, "overlaps the requested range"));
+            return Err(reservation_conflict(old, "overlaps the requested range"));
         }
         _ => all.insert(place, new.clone()),
     }
@@ -140,9 +147,12 @@ fn reserve(all: &mut Vec<Reservation>, new: &Reservation) -> Result<(), Refusal>
 
 fn unreserve(all: &mut Vec<Reservation>, range: &AddressRange) -> Result<(), Refusal> {
     let count = all.len();
-    all.retain(|one| one.range != *range);
-    match all.iter().find(|one| one.range.overlaps(range)) {
-        Some(cut) => Err(in_the_way(
+    all.retain(|reservation| reservation.range != *range);
+    match all
+        .iter()
+        .find(|reservation| reservation.range.overlaps(range))
+    {
+        Some(cut) => Err(reservation_conflict(
             cut,
             "overlaps the requested range, but can only be deleted by its exact range",
         )),
@@ -156,25 +166,35 @@ fn unreserve(all: &mut Vec<Reservation>, range: &AddressRange) -> Result<(), Ref
 
 /// Validates the vSwitch's reservations, and adds their ranges to its excluded ranges.
 pub(super) fn with_reservations(mut row: VSwitch) -> Result<VSwitch, Refusal> {
-    for one in row.reservations() {
-        let AddressRange { first, last } = one.range;
+    for reservation in row.reservations() {
+        let AddressRange { first, last } = reservation.range;
         let has_it = |subnet: &Subnet| subnet.contains(first) && subnet.contains(last);
         if first > last || !row.subnets().any(has_it) {
-            return Err(in_the_way(one, "would be outside the subnet"));
+            return Err(reservation_conflict(
+                reservation,
+                "would be outside the subnet",
+            ));
         }
-        if let Some(other) = row.excluded.iter().find(|other| other.overlaps(&one.range)) {
-            return Err(in_the_way(
-                one,
+        if let Some(other) = row
+            .excluded
+            .iter()
+            .find(|other| other.overlaps(&reservation.range))
+        {
+            return Err(reservation_conflict(
+                reservation,
                 &format!("would overlap the exclusion {other}"),
             ));
         }
     }
-    let reserved = row.reservations().iter().map(|one| one.range);
+    let reserved = row
+        .reservations()
+        .iter()
+        .map(|reservation| reservation.range);
     row.excluded = merge(reserved.chain(row.excluded.iter().copied()).collect());
     Ok(row)
 }
 
-fn in_the_way(reservation: &Reservation, why: &str) -> Refusal {
+fn reservation_conflict(reservation: &Reservation, why: &str) -> Refusal {
     let Reservation { range, owner, .. } = reservation;
     invalid(
         "reservation",

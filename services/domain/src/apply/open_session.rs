@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// session, the agent would unblock all addresses that the restored ledger lists for the node. But
 /// other pods may have got those addresses since the backup.
 pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
-    recovering::none_open(context)?;
+    recovering::check_not_recovering(context)?;
     let node = &context.node(command.node)?.row;
     if command.boot.as_str().is_empty() {
         return Err(invalid(
@@ -34,10 +34,10 @@ pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
     session::check_boot(context, node, &command.boot)?;
     let open = context.ledger.open_session(command.node);
     match open.filter(|row| row.boot == command.boot) {
-        Some(row) => Ok(go_on(context, command, row)),
+        Some(row) => Ok(continue_session(context, command, row)),
         None => {
-            session::check_follows(context, node, command)?;
-            Ok(begin(context, command))
+            session::check_previous_session(context, node, command)?;
+            Ok(begin_session(context, command))
         }
     }
 }
@@ -47,11 +47,11 @@ pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
 ///
 /// A repeated confirmation is stored only if those addresses or their settings have changed.
 /// Otherwise it would use up a revision for nothing.
-fn go_on(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Decision {
-    let is_news = before.fenced == Revision(0) || context.ledger.is_told_otherwise(before);
+fn continue_session(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Decision {
+    let needs_update = before.fenced == Revision(0) || context.ledger.has_outdated_fences(before);
     let is_own = command.fenced.0 >= before.epoch.0;
     let fenced = match command.fences {
-        true if is_news && is_own => before.fenced.max(command.fenced),
+        true if needs_update && is_own => before.fenced.max(command.fenced),
         true => before.fenced,
         false => Revision(0),
     };
@@ -93,20 +93,22 @@ fn fences_since(
     command.fences.then(|| since.unwrap_or(context.revision))
 }
 
-fn begin(context: &Context, command: &OpenSession) -> Decision {
+fn begin_session(context: &Context, command: &OpenSession) -> Decision {
     let before = context.ledger.last_session(command.node).cloned();
-    let lately = context.ledger.session(command.node);
-    let same_boot = lately.filter(|row| row.boot == command.boot && command.fences);
+    let previous = context.ledger.session(command.node);
+    let same_boot = previous.filter(|row| row.boot == command.boot && command.fences);
     let epoch = SessionEpoch(context.revision.0);
-    let gone: Vec<_> = gone(context, command).cloned().collect();
+    let gone: Vec<_> = allocations_of_earlier_boots(context, command)
+        .cloned()
+        .collect();
     let after = Session {
         node: command.node,
         boot: command.boot.clone(),
         epoch,
-        fences_since: fences_since(context, command, lately),
+        fences_since: fences_since(context, command, previous),
         fenced: same_boot.map_or(Revision(0), |row| row.fenced),
         expired: None,
-        ended_boots: ended(before.as_deref(), &gone, &command.boot),
+        ended_boots: collect_ended_boots(before.as_deref(), &gone, &command.boot),
         long_lease: command.long_lease.then_some(context.revision),
         refused_boots: Vec::from_iter(before.iter().flat_map(|row| row.refused_boots.clone())),
     };
@@ -117,15 +119,16 @@ fn begin(context: &Context, command: &OpenSession) -> Decision {
     }];
     for allocation in &gone {
         ending::end(context, &mut changes, allocation, Ending::default());
-        changes.push(ending::row_removed(allocation));
+        changes.push(ending::allocation_removal(allocation));
     }
     let strays = context.ledger.strays();
-    let strays = strays.filter(|row| row.node == command.node && is_older(&row.boot, command));
+    let strays =
+        strays.filter(|row| row.node == command.node && is_earlier_boot(&row.boot, command));
     let strays: Vec<_> = strays.cloned().collect();
     recovering::end_strays(context, &mut changes, &strays, 0);
     // After a recovery, opening a session also counts as the node's report of its pods. Older
     // agents cannot send a late report. They accept the ledger's list of pods as it is.
-    recovering::settle(context, &mut changes, command.node);
+    recovering::mark_reported(context, &mut changes, command.node);
     Decision {
         changes,
         outcome: Outcome::Session(epoch),
@@ -134,21 +137,25 @@ fn begin(context: &Context, command: &OpenSession) -> Decision {
 
 /// Returns true if `boot` is an earlier boot than the one in the command. An empty boot ID does not
 /// count, because such a sandbox may belong to the current boot.
-fn is_older(boot: &BootId, command: &OpenSession) -> bool {
+fn is_earlier_boot(boot: &BootId, command: &OpenSession) -> bool {
     !boot.as_str().is_empty() && *boot != command.boot
 }
 
-fn gone<'a>(
+fn allocations_of_earlier_boots<'a>(
     context: &Context<'a>,
     command: &'a OpenSession,
 ) -> impl Iterator<Item = &'a Arc<Allocation>> {
     let here = context.ledger.node_allocations(command.node);
-    here.filter(|row| is_older(&row.boot, command))
+    here.filter(|row| is_earlier_boot(&row.boot, command))
 }
 
 /// Returns the node's previous boot IDs, oldest first and without duplicates. Only the last
 /// `ENDED_BOOTS_MAX` are kept.
-fn ended(before: Option<&Session>, gone: &[Arc<Allocation>], now: &BootId) -> Vec<BootId> {
+fn collect_ended_boots(
+    before: Option<&Session>,
+    gone: &[Arc<Allocation>],
+    now: &BootId,
+) -> Vec<BootId> {
     let known = before.iter().flat_map(|row| &row.ended_boots);
     let seen = gone.iter().map(|row| &row.boot);
     let last = before.iter().map(|row| &row.boot);

@@ -14,9 +14,9 @@ const ANNOUNCE: &str = "outside.announce";
 const ROUTERS: &str = "outside.routers";
 
 /// Validates the settings, and returns them in the sorted form that the ledger stores.
-pub(super) fn checked(outside: &Outside, kind: NetworkKind) -> Result<Outside, Refusal> {
+pub(super) fn validated(outside: &Outside, kind: NetworkKind) -> Result<Outside, Refusal> {
     if kind == NetworkKind::Vpc && outside.is_set() {
-        return Err(in_a_vpc(outside));
+        return Err(not_in_vpc_error(outside));
     }
     if outside.interface.is_some() && outside.announce != Announce::Link {
         return Err(invalid(
@@ -44,7 +44,7 @@ pub(super) fn checked(outside: &Outside, kind: NetworkKind) -> Result<Outside, R
     }
 }
 
-fn in_a_vpc(outside: &Outside) -> Refusal {
+fn not_in_vpc_error(outside: &Outside) -> Refusal {
     let field = match outside {
         _ if outside.is_announced() => ANNOUNCE,
         _ if outside.masquerade.is_some() => "outside.masquerade",

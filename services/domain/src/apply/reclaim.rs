@@ -4,14 +4,14 @@
 //! ends the address's cooling period early, or frees an address that was marked as used outside
 //! Berth.
 
-use super::bind::addresses::is_ours;
+use super::bind::addresses::is_managed_eni;
 use super::{Context, Decided, Decision, SETTLE_MS, expire, given, recovering, withhold};
 use crate::command::Reclaim;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Change, NO_NODE};
-use crate::version::OWNERS;
+use crate::version::V9;
 use std::net::IpAddr;
 
 /// Returns the ledger time from which a released address can be reused, even if its cooling period
@@ -29,14 +29,14 @@ pub fn settled_at_ms(ledger: &Ledger, address: IpAddr) -> Option<u64> {
     if let Some(eni) = &eni {
         ledger
             .eni_named(node?, eni)
-            .filter(|_| ledger.version() >= OWNERS)?;
+            .filter(|_| ledger.version() >= V9)?;
     }
     let cooling_ms = ledger.vswitch_containing(address)?.cooling_ms;
     Some(until_ms.saturating_sub(cooling_ms.saturating_sub(SETTLE_MS)))
 }
 
 pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
-    given::distinct(&command.addresses)?;
+    given::check_distinct(&command.addresses)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
     if command.node != NO_NODE {
         context.node(command.node)?;
@@ -45,7 +45,7 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
         |address| settled_at_ms(context.ledger, address).is_some_and(|at| at <= context.now_ms);
     let mut changes = Vec::with_capacity(command.addresses.len());
     for address in &command.addresses {
-        given::in_range(vswitch, *address)?;
+        given::check_in_range(vswitch, *address)?;
         let before = context.ledger.address_state(*address);
         match &before {
             Some(AddressState::Lent { node, eni, .. })
@@ -56,9 +56,9 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
             // using the address. Addresses on an ENI that Berth manages are excluded, because only
             // a cloud job can remove them.
             Some(AddressState::Idle { node, eni })
-                if *node == command.node && !is_ours(context, *node, eni.as_ref()) =>
+                if *node == command.node && !is_managed_eni(context, *node, eni.as_ref()) =>
             {
-                recovering::none_open(context)?;
+                recovering::check_not_recovering(context)?;
             }
             // The address is on an ENI that has no row, so no cloud job could remove it. Free it
             // directly.
@@ -66,17 +66,17 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
                 node,
                 eni: Some(eni),
             }) if *node == command.node
-                && context.ledger.version() >= OWNERS
+                && context.ledger.version() >= V9
                 && context.ledger.eni_named(*node, eni).is_none() =>
             {
-                recovering::none_open(context)?;
+                recovering::check_not_recovering(context)?;
             }
             Some(_)
                 if command.node == NO_NODE
                     && (has_settled(*address)
                         || withhold::is_withheld(context, vswitch, *address)) =>
             {
-                recovering::none_open(context)?;
+                recovering::check_not_recovering(context)?;
             }
             _ => return Err(Refusal::Taken { address: *address }),
         }
@@ -97,13 +97,13 @@ mod tests {
     use super::*;
     use crate::apply::testing::*;
     use crate::command::Command;
-    use crate::version::{MACHINES, OVERLAY};
+    use crate::version::{V5, V6};
 
     /// Promise (A11): cooling ends early only from cluster version 6 on, and never while the last holder's link may still be there.
     #[test]
     fn cooling_ends_early_only_after_the_link_is_gone() {
         let mut world = World::new();
-        world.raise(MACHINES);
+        world.raise(V5);
         world.bind(world.add("c1", "10.0.0.10"));
         let reclaim = Command::Reclaim(Reclaim {
             vswitch: world.vswitch,
@@ -112,7 +112,7 @@ mod tests {
         });
         let old = world.refused(reclaim.clone()).to_string();
         assert!(old.contains("cluster version 6"), "{old}");
-        world.raise(OVERLAY);
+        world.raise(V6);
         let is_taken = |refusal| matches!(refusal, Refusal::Taken { .. });
         assert!(is_taken(world.refused(reclaim.clone())), "it is bound");
         world.release(world.del("c1"));

@@ -1,7 +1,7 @@
 //! Starts a recovery, which restarts the cluster from a ledger that may be out of date. Until the
 //! nodes have reported their pods, any address that looks unused may be in use.
 
-use super::begin_job::kept;
+use super::begin_job::as_detached;
 use super::{Context, Decided, Decision, invalid};
 use crate::command::Recover;
 use crate::id::{ClusterId, NodeId, Revision};
@@ -10,7 +10,7 @@ use crate::row::{
     AddressState, Change, ClaimState, Eni, EniState, Job, NO_NODE, OnEni, Recovery, RecoveryKind,
     UNKNOWN_NODES, Work,
 };
-use crate::version::{CLOUD, LIFE_CYCLE, LOSSES};
+use crate::version::{V3, V8, V11};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(super) fn decide(
             .saturating_add(1),
         kind: command.kind,
         former: ledger.cluster().clone(),
-        earlier: earlier(context),
+        earlier: earlier_cluster_ids(context),
         cluster: command.cluster.clone(),
         follows: ledger.revision(),
         began: context.revision,
@@ -75,10 +75,9 @@ pub(super) fn decide(
         reason: proposal.reason.clone(),
         closed: waiting.is_empty().then_some(context.revision),
         waiting,
-        restored_wall_ms: (ledger.version() >= LIFE_CYCLE)
-            .then(|| restored_wall_ms(context, command.kind)),
+        restored_wall_ms: (ledger.version() >= V8).then(|| restored_wall_ms(context, command.kind)),
         copied: None,
-        earlier_loss: ledger.last_loss().filter(|_| ledger.version() >= LOSSES),
+        earlier_loss: ledger.last_loss().filter(|_| ledger.version() >= V11),
     };
     changes.push(Change::Recovery {
         before,
@@ -135,10 +134,10 @@ fn check(context: &Context, command: &Recover) -> Result<(), Refusal> {
 ///
 /// Below cluster version 3, the list is empty. Such clusters have no ENIs, and their servers could
 /// not read the field.
-fn earlier(context: &Context) -> Vec<ClusterId> {
+fn earlier_cluster_ids(context: &Context) -> Vec<ClusterId> {
     let before = context.ledger.recovery();
-    let before = before.filter(|_| context.ledger.version() >= CLOUD);
-    before.map_or_else(Vec::new, |row| row.formers().cloned().collect())
+    let before = before.filter(|_| context.ledger.version() >= V3);
+    before.map_or_else(Vec::new, |row| row.former_cluster_ids().cloned().collect())
 }
 
 /// Deletes all cloud jobs, and the rows of ENIs that were being created or deleted. These
@@ -154,7 +153,7 @@ fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
             let claim = context.ledger.claim_with(*address);
             let held = claim.map(|claim| AddressState::Held {
                 claim: claim.id,
-                on: kept_on(context, job),
+                on: moving_eni_as_detached(context, job),
             });
             let after = held.unwrap_or_else(|| free.clone());
             let change = Change::address(job.vswitch, *address, before, Some(after));
@@ -171,11 +170,13 @@ fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
         let job = jobs.find(|job| job.eni == eni.number);
         let after = match eni.state {
             EniState::Kept => continue,
-            EniState::InUse => match held_alone(context, changes, eni) {
-                true => Some(kept(context, eni)),
+            EniState::InUse => match detach_unused_claim(context, changes, eni) {
+                true => Some(as_detached(context, eni)),
                 false => continue,
             },
-            _ if job.is_some_and(|job| kept_on(context, job).is_some()) => Some(kept(context, eni)),
+            _ if job.is_some_and(|job| moving_eni_as_detached(context, job).is_some()) => {
+                Some(as_detached(context, eni))
+            }
             _ => None,
         };
         changes.push(Change::Eni {
@@ -188,7 +189,7 @@ fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
 
 /// If the job is moving an ENI with static addresses, returns that ENI as being on no node. When a
 /// pod next needs the addresses, the ENI is moved from wherever it really is.
-fn kept_on(context: &Context, job: &Job) -> Option<OnEni> {
+fn moving_eni_as_detached(context: &Context, job: &Job) -> Option<OnEni> {
     let moves = job.work == Work::MoveEni;
     let is_claims = |at: &IpAddr| context.ledger.claim_with(*at).is_some();
     let eni = context.ledger.eni(job.eni)?.id.clone()?;
@@ -198,7 +199,7 @@ fn kept_on(context: &Context, job: &Job) -> Option<OnEni> {
 /// Handles an ENI that carries only the addresses of one claim without a pod. Such an ENI may have
 /// moved to another node since the backup, so its addresses are recorded as being on no node.
 /// Returns false, and changes nothing, for any other ENI.
-fn held_alone(context: &Context, changes: &mut Vec<Change>, eni: &Eni) -> bool {
+fn detach_unused_claim(context: &Context, changes: &mut Vec<Change>, eni: &Eni) -> bool {
     let ledger = context.ledger;
     let (Some(claim), Some(id)) = (ledger.claim_with(eni.primary), &eni.id) else {
         return false;

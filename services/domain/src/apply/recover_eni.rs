@@ -10,7 +10,7 @@ use crate::command::AdoptEni;
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, Change, Claim, Eni, Job, NO_NODE, OnEni, Step};
-use crate::version::INTEGRITY;
+use crate::version::V10;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,30 +19,31 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
     if planted::has(Planted::EnisDisowned) {
         return Ok(Decision::nothing(Outcome::Done));
     }
-    given::distinct(&command.addresses)?;
+    given::check_distinct(&command.addresses)?;
     let ledger = context.ledger;
     let before = ledger
         .enis()
         .find(|row| row.id.as_ref() == Some(&command.id));
     let row = row(context, command, before)?;
-    recovering::has_reported(context, row.node)?;
-    let stays = before.is_some_and(|before| before.node == row.node);
+    recovering::check_node_reported(context, row.node)?;
+    let is_on_same_node = before.is_some_and(|before| before.node == row.node);
     let mut on_it =
         BTreeSet::from_iter(before.into_iter().flat_map(|row| ledger.addresses_on(row)));
-    if !stays && let Some(left) = on_it.iter().find(|at| !command.addresses.contains(at)) {
-        return Err(in_use(
+    if !is_on_same_node && let Some(left) = on_it.iter().find(|at| !command.addresses.contains(at))
+    {
+        return Err(in_use_error(
             command,
             format!("the ledger still has {left} on it, on another node"),
         ));
     }
     let mut changes = Vec::new();
     for &address in &command.addresses {
-        if stays && on_it.contains(&address) {
+        if is_on_same_node && on_it.contains(&address) {
             continue;
         }
-        match place(context, command, &row, address) {
+        match place_on_eni(context, command, &row, address) {
             Ok(change) => changes.extend(change),
-            Err(_) if stays => continue,
+            Err(_) if is_on_same_node => continue,
             // Refuse the whole command. If the ENI were recorded without this address, Berth might
             // delete the ENI while the address is in use.
             Err(refusal) => return Err(refusal),
@@ -50,8 +51,8 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
         on_it.insert(address);
     }
     check_room(context, command, &row, &on_it)?;
-    changes.extend(relieved_jobs(context, &changes));
-    changes.extend(found_claims(context, &changes));
+    changes.extend(remove_from_jobs(context, &changes));
+    changes.extend(clear_lost_marks(context, &changes));
     if before.is_none_or(|before| **before != row) {
         let change = Change::Eni {
             number: row.number,
@@ -64,7 +65,7 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
     Ok(Decision { changes, outcome })
 }
 
-fn in_use(command: &AdoptEni, by: String) -> Refusal {
+fn in_use_error(command: &AdoptEni, by: String) -> Refusal {
     Refusal::InUse {
         what: "ENI",
         name: command.id.to_string(),
@@ -79,15 +80,17 @@ fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Resu
     let Some(before) = before else {
         return adopt_eni::new_row(context, command, vswitch);
     };
-    let stays = context.ledger.node(before.node).map(|node| &node.name) == command.node.as_ref();
-    let only_waits =
-        |job: &Job| stays && job.yields_to_deletion() && context.ledger.version() >= INTEGRITY;
+    let is_on_same_node =
+        context.ledger.node(before.node).map(|node| &node.name) == command.node.as_ref();
+    let only_waits = |job: &Job| {
+        is_on_same_node && job.is_cancelled_by_eni_deletion() && context.ledger.version() >= V10
+    };
     if let Some(job) = context
         .ledger
         .jobs_of(before.node)
         .find(|job| job.eni == before.number && !only_waits(job))
     {
-        return Err(in_use(
+        return Err(in_use_error(
             command,
             format!("cloud job {} is working on it; try again later", job.id),
         ));
@@ -96,8 +99,8 @@ fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Resu
         vlan: command.vlan,
         ..(**before).clone()
     };
-    if !stays {
-        recovering::has_reported(context, row.node)?;
+    if !is_on_same_node {
+        recovering::check_node_reported(context, row.node)?;
         let moved = adopt_eni::new_row(context, command, vswitch)?;
         row.node = moved.node;
         row.state = moved.state;
@@ -107,7 +110,7 @@ fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Resu
 
 /// Returns the change that records `address` as being on this ENI, or `None` if the ledger already
 /// has it there.
-fn place(
+fn place_on_eni(
     context: &Context,
     command: &AdoptEni,
     row: &Eni,
@@ -118,7 +121,7 @@ fn place(
     if ledger.holder(address).is_some_and(is_here) && !ledger.is_contested(address) {
         return Ok(None);
     }
-    given::in_range(&context.vswitch(row.vswitch)?.row, address)?;
+    given::check_in_range(&context.vswitch(row.vswitch)?.row, address)?;
     let before = ledger.address_state(address);
     let held = |claim| AddressState::Held {
         claim,
@@ -140,7 +143,7 @@ fn place(
                 && ledger
                     .job(*job)
                     .is_some_and(|job| job.step == Step::AssignIpv4)
-                && ledger.version() >= INTEGRITY =>
+                && ledger.version() >= V10 =>
         {
             held(claim.id)
         }
@@ -164,7 +167,11 @@ fn place(
             | AddressState::Idle { .. }
             | AddressState::Cooling { .. },
         ) => ending::cooling(context, row.vswitch, row.node, row.id.as_ref()),
-        Some(_) => return Err(ledger.in_use(address).unwrap_or(Refusal::Taken { address })),
+        Some(_) => {
+            return Err(ledger
+                .in_use_error(address)
+                .unwrap_or(Refusal::Taken { address }));
+        }
     };
     Ok((before.as_ref() != Some(&after))
         .then(|| Change::address(row.vswitch, address, before, Some(after))))
@@ -193,7 +200,7 @@ fn check_room(
         other.number != row.number && other.vlan.is_some() && other.vlan == row.vlan
     };
     if let Some(other) = context.ledger.enis_of(node.id).find(has_its_vlan) {
-        return Err(in_use(
+        return Err(in_use_error(
             command,
             format!(
                 "the ledger still has its VLAN on ENI {}; try again later",
@@ -217,7 +224,7 @@ fn check_room(
 /// Some addresses in `changes` may belong to a job that was still trying to assign them. Returns
 /// the changes that take them out of that job. The job then continues with a new idempotency token,
 /// or ends if it has no addresses left.
-fn relieved_jobs(context: &Context, changes: &[Change]) -> Vec<Change> {
+fn remove_from_jobs(context: &Context, changes: &[Change]) -> Vec<Change> {
     let is_placed = |at: &IpAddr| {
         changes.iter().any(|change| matches!(change, Change::Address { address, before: Some(AddressState::Reserved { .. }), .. } if address == at))
     };
@@ -241,13 +248,13 @@ fn relieved_jobs(context: &Context, changes: &[Change]) -> Vec<Change> {
 
 /// Returns the changes that clear the `lost` mark of claims whose address has turned out to be on
 /// this ENI.
-fn found_claims(context: &Context, changes: &[Change]) -> Vec<Change> {
+fn clear_lost_marks(context: &Context, changes: &[Change]) -> Vec<Change> {
     let is_placed = |claim: &&Arc<Claim>| {
         let is_its = |change: &Change| matches!(change, Change::Address { address, .. } if claim.addresses.contains(address));
         changes.iter().any(is_its)
     };
     let found = |claim: &Arc<Claim>| {
-        ending::changed(
+        ending::claim_change(
             claim,
             Claim {
                 lost: None,

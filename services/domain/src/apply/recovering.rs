@@ -10,12 +10,12 @@ use crate::outcome::Refusal;
 use crate::row::{
     AddressState, Change, Claim, ClaimState, Eni, Node, Recovery, Stray, UNKNOWN_NODES,
 };
-use crate::version::INTEGRITY;
+use crate::version::V10;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Returns an error while a recovery is open, because an address that looks free may be in use.
-pub(super) fn none_open(context: &Context) -> Result<(), Refusal> {
+pub(super) fn check_not_recovering(context: &Context) -> Result<(), Refusal> {
     match context.ledger.recoveries.open() {
         Some(recovery) => {
             Err(recovery.refusal(|node| context.ledger.node(node).map(|node| node.name.clone())))
@@ -27,9 +27,9 @@ pub(super) fn none_open(context: &Context) -> Result<(), Refusal> {
 /// Returns an error while a recovery is open, or if the recovery closed without a report from this
 /// node. In both cases, pods may be using addresses on the node's ENIs that look unused in the
 /// ledger.
-pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusal> {
-    none_open(context)?;
-    match context.ledger.silent_nodes().find(|row| row.id == node) {
+pub(super) fn check_node_reported(context: &Context, node: NodeId) -> Result<(), Refusal> {
+    check_not_recovering(context)?;
+    match context.ledger.unreported_nodes().find(|row| row.id == node) {
         Some(row) => Err(Refusal::Recovering {
             waiting: 1,
             first: row.name.to_string(),
@@ -43,12 +43,12 @@ pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusa
 ///
 /// A job would also tie up its addresses. If the node later reported pods with those addresses, the
 /// ledger could not give them to those pods.
-pub(super) fn may_change(
+pub(super) fn check_may_change_eni(
     context: &Context,
     node: NodeId,
     eni: Option<EniNumber>,
 ) -> Result<(), Refusal> {
-    if context.ledger.version() < INTEGRITY || context.ledger.may_change(node, eni) {
+    if context.ledger.version() < V10 || context.ledger.may_change(node, eni) {
         return Ok(());
     }
     Err(Refusal::InUse {
@@ -60,8 +60,8 @@ pub(super) fn may_change(
 
 /// Refuses to detach or delete an ENI if a node has reported a running pod on it. This applies even
 /// if the ledger does not list any of that pod's addresses on the ENI.
-pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Refusal> {
-    if context.ledger.version() < INTEGRITY || !context.ledger.has_unlisted_pod(eni) {
+pub(super) fn check_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Refusal> {
+    if context.ledger.version() < V10 || !context.ledger.has_unlisted_pod(eni) {
         return Ok(());
     }
     let by = "a node has reported a pod on it; see `berthctl recover status`".into();
@@ -74,11 +74,11 @@ pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Re
 
 /// Returns the change that marks a node as having reported its pods in the current recovery. The
 /// [`CloudGate`] then allows changes to that node's ENIs. Only nodes in a pool get this mark.
-pub(super) fn reported(context: &Context, id: NodeId) -> Option<Change> {
+pub(super) fn record_node_report(context: &Context, id: NodeId) -> Option<Change> {
     let before = context
         .ledger
         .node(id)
-        .filter(|row| row.pool.is_some() && context.ledger.version() >= INTEGRITY)?;
+        .filter(|row| row.pool.is_some() && context.ledger.version() >= V10)?;
     let reported_in = Some(context.ledger.recovery()?.began);
     (before.reported_in != reported_in).then(|| Change::Node {
         id,
@@ -92,7 +92,7 @@ pub(super) fn reported(context: &Context, id: NodeId) -> Option<Change> {
 
 /// Marks the node as having reported, and closes the recovery if it was the last one. Addresses
 /// that no node reported become available again, without any change to their rows.
-pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
+pub(super) fn mark_reported(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
     let Some(recovery) = context.ledger.recovery() else {
         return;
     };
@@ -107,7 +107,7 @@ pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId)
     if recovery.is_open() && recovery.waiting.len() == 1 {
         let mut before = (**recovery).clone();
         before.waiting.clear();
-        changes.push(closed(context, before));
+        changes.push(close_recovery(context, before));
     }
 }
 
@@ -117,10 +117,10 @@ pub(super) fn time_out(context: &Context) -> Option<Change> {
     let recovery = context.ledger.recoveries.open()?;
     recovery
         .is_overdue(context.now_ms)
-        .then(|| closed(context, (**recovery).clone()))
+        .then(|| close_recovery(context, (**recovery).clone()))
 }
 
-fn closed(context: &Context, before: Recovery) -> Change {
+fn close_recovery(context: &Context, before: Recovery) -> Change {
     let mut after = before.clone();
     after.closed = Some(context.revision);
     after.waiting.remove(&UNKNOWN_NODES);
@@ -132,7 +132,7 @@ fn closed(context: &Context, before: Recovery) -> Change {
 
 /// If a recovery is open, makes it wait for this newly registered node too. The node may have
 /// joined after the backup, and may already run pods.
-pub(super) fn owes(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
+pub(super) fn require_report(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
     if context.ledger.recoveries.open().is_some() {
         changes.push(Change::OwedReport {
             node,
@@ -194,9 +194,10 @@ pub(super) fn end_strays(
     for claim in claims {
         let own = strays.iter().any(|stray| {
             let uses = |at| stray.addresses.contains(at);
-            claim.addresses.iter().any(uses) && is_own(context, &claim, &stray.key, &stray.pod)
+            claim.addresses.iter().any(uses)
+                && is_own_claim(context, &claim, &stray.key, &stray.pod)
         });
-        changes.extend(settled(context, &claim, own, settle_ms));
+        changes.extend(delay_next_holder(context, &claim, own, settle_ms));
     }
 }
 
@@ -207,8 +208,10 @@ fn release(context: &Context, changes: &mut Vec<Change>, address: IpAddr) -> Opt
     let vswitch = ledger.vswitch_containing(address)?.id;
     let so_far = changes.iter().rev().find_map(|change| match change {
         Change::Address {
-            address: of, after, ..
-        } if *of == address => Some(after.clone()),
+            address: changed,
+            after,
+            ..
+        } if *changed == address => Some(after.clone()),
         _ => None,
     });
     let before = so_far.unwrap_or_else(|| ledger.address_state(address))?;
@@ -234,7 +237,7 @@ fn release(context: &Context, changes: &mut Vec<Change>, address: IpAddr) -> Opt
 /// interface may outlive its DEL.
 ///
 /// If `own` is true, the sandbox was the claim's own pod, so the claim's TTL restarts too.
-pub(super) fn settled(
+pub(super) fn delay_next_holder(
     context: &Context,
     claim: &Arc<Claim>,
     own: bool,
@@ -248,7 +251,7 @@ pub(super) fn settled(
     else {
         return None;
     };
-    let mut state = ending::held(context, claim, settle_ms);
+    let mut state = ending::held_state(context, claim, settle_ms);
     if let ClaimState::Held {
         since_ms: since,
         settled_at_ms,
@@ -262,15 +265,15 @@ pub(super) fn settled(
     }
     (state != claim.state).then(|| {
         if own {
-            ending::vacated(context, claim, state)
+            ending::vacate_claim(context, claim, state)
         } else {
-            ending::replaced(claim, state)
+            ending::claim_state_change(claim, state)
         }
     })
 }
 
 /// Returns true if the claim's name allows this sandbox to use it.
-pub(super) fn is_own(
+pub(super) fn is_own_claim(
     context: &Context,
     claim: &Claim,
     key: &AttachmentKey,

@@ -6,7 +6,7 @@ use crate::command::RegisterNode;
 use crate::id::{NodeId, Zone};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Node, NodePool};
-use crate::version::MACHINES;
+use crate::version::V5;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
     let named = ledger.node_named(&command.name);
     let named = named.filter(|other| other.name == command.name);
     let known = ledger.node_identified(&command.identity);
-    let known = known.or_else(|| named.filter(|other| finds_its_machine(context, other)));
+    let known = known.or_else(|| named.filter(|other| may_gain_identity(context, other)));
     if let Some(other) = named
         && known.is_none_or(|known| known.id != other.id)
     {
@@ -68,7 +68,7 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
     };
     let mut changes = vec![change];
     if known.is_none() {
-        recovering::owes(context, &mut changes, id);
+        recovering::require_report(context, &mut changes, id);
     }
     Ok(Decision {
         changes,
@@ -78,8 +78,8 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
 
 /// Returns true if the node was registered by name only, and can now get a machine identity while
 /// remaining the same node. Before cluster version 5, it had to be replaced by a new node.
-fn finds_its_machine(context: &Context, node: &Node) -> bool {
-    context.ledger.version() >= MACHINES && node.is_known_by_name()
+fn may_gain_identity(context: &Context, node: &Node) -> bool {
+    context.ledger.version() >= V5 && node.is_known_by_name()
 }
 
 /// Returns the zones in which the pool has vSwitches.
@@ -97,8 +97,8 @@ fn check_pool(context: &Context, before: Option<&Node>, after: &Node) -> Result<
     if let Some(before) = before.filter(|before| before.pool.is_some() || after.pool.is_some()) {
         let place = |node: &Node| (node.pool, node.zone.clone());
         let room = |node: &Node| (node.eni_slots, node.addresses_per_eni);
-        let stays = place(before) == place(after) && room(before) == room(after);
-        check_empty(context, before).or_else(|refusal| match stays {
+        let is_unchanged = place(before) == place(after) && room(before) == room(after);
+        check_empty(context, before).or_else(|refusal| match is_unchanged {
             true => Ok(()),
             false => Err(refusal),
         })?;

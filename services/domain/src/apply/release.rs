@@ -15,10 +15,10 @@ use std::sync::Arc;
 /// the agent's extra evidence no longer counts. The release is then treated as a plain DEL, or
 /// refused.
 pub(super) fn decide(context: &Context, command: &Release) -> Decided {
-    let proof = session::heard(context, command)?;
+    let proof = session::effective_proof(context, command)?;
     match proof == command.proof {
-        true => end(context, command),
-        false => end(
+        true => release_attachment(context, command),
+        false => release_attachment(
             context,
             &Release {
                 proof,
@@ -28,7 +28,7 @@ pub(super) fn decide(context: &Context, command: &Release) -> Decided {
     }
 }
 
-fn end(context: &Context, command: &Release) -> Decided {
+fn release_attachment(context: &Context, command: &Release) -> Decided {
     let attachment = context.ledger.attachments.get(&command.key);
     let namesake = || {
         let rows = context.ledger.attachments.iter();
@@ -39,7 +39,7 @@ fn end(context: &Context, command: &Release) -> Decided {
         None if planted::has(Planted::DeleteByName) => namesake().or(attachment),
         _ => attachment,
     };
-    let strays = strays_named(context, command)?;
+    let strays = strays_ended_by(context, command)?;
     if let (Some(named), Some(stray)) = (command.generation, strays.first())
         && stray.has_generation(named)
     {
@@ -56,7 +56,7 @@ fn end(context: &Context, command: &Release) -> Decided {
         let key = attachment.map(|row| row.key().clone());
         let key = key.unwrap_or_else(|| Arc::new(command.key.clone()));
         recovering::end_strays(context, &mut changes, &strays, settle_ms(command));
-        changes.extend(remembered(context, command, &key, None));
+        changes.extend(tombstone_change(context, command, &key, None));
         return Ok(Decision {
             changes,
             outcome: Outcome::Released {
@@ -65,10 +65,13 @@ fn end(context: &Context, command: &Release) -> Decided {
         });
     };
     check_generation(command, allocation)?;
-    session::check_witnesses(command, allocation)?;
+    session::check_absence_confirmed(command, allocation)?;
     let is_late = allocation.boot != command.boot
         && session::is_of_ended_boot(context, command, allocation.node);
-    if is_late || is_elsewhere(command, allocation) || is_older(command, allocation) {
+    if is_late
+        || is_from_other_node(command, allocation)
+        || is_invoked_before_add(command, allocation)
+    {
         recovering::end_strays(context, &mut changes, &strays, settle_ms(command));
         let released = !strays.is_empty();
         let outcome = Outcome::Released { released };
@@ -85,10 +88,10 @@ fn end(context: &Context, command: &Release) -> Decided {
         ..Ending::default()
     };
     ending::end(context, &mut changes, allocation, ending);
-    changes.push(ending::row_removed(allocation));
+    changes.push(ending::allocation_removal(allocation));
     ahead::end(context, &mut changes, std::slice::from_ref(allocation));
     recovering::end_strays(context, &mut changes, &strays, settle_ms(command));
-    changes.extend(remembered(
+    changes.extend(tombstone_change(
         context,
         command,
         &allocation.key,
@@ -117,14 +120,14 @@ fn settle_ms(command: &Release) -> u64 {
 /// If the release has a generation, it ends the stray with that generation. Otherwise a DEL ends
 /// all strays of this interface on the sender's node, except those whose ADD was invoked after the
 /// DEL.
-fn strays_named(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>, Refusal> {
+fn strays_ended_by(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>, Refusal> {
     let of_key = context.ledger.recoveries.of_key(&command.key);
     let strays: Vec<Arc<Stray>> = of_key.cloned().collect();
     if strays.is_empty() {
         return Ok(strays);
     }
     let unnamed = command.generation.is_none() && context.ledger.allocation(&command.key).is_none();
-    if unnamed && must_name(command.proof) {
+    if unnamed && requires_generation(command.proof) {
         return Err(invalid(
             "generation",
             "required: this pod sandbox is known only from its node's report after the restore; to release its addresses, give the \
@@ -145,7 +148,7 @@ fn strays_named(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>,
 /// Returns true if this kind of release must include the allocation's generation. The senders of
 /// such releases first list the allocations, and then release one. The interface may have got a new
 /// allocation in between, and the generation protects that allocation.
-fn must_name(proof: Proof) -> bool {
+fn requires_generation(proof: Proof) -> bool {
     matches!(proof, Proof::Collect | Proof::Admin | Proof::Absent { .. })
 }
 
@@ -154,7 +157,7 @@ fn check_generation(command: &Release, allocation: &Allocation) -> Result<(), Re
         return Ok(());
     }
     match command.generation {
-        None if must_name(command.proof) => Err(invalid(
+        None if requires_generation(command.proof) => Err(invalid(
             "generation",
             "required: give the generation of the allocation to release, so that a newer one is not released by mistake",
         )),
@@ -172,25 +175,25 @@ fn check_generation(command: &Release, allocation: &Allocation) -> Result<(), Re
 ///
 /// Two nodes can use the same container ID, for example with podman or cnitool. The second ADD is
 /// then refused, and the DEL that follows it must not free the first node's addresses.
-fn is_elsewhere(command: &Release, allocation: &Allocation) -> bool {
-    command.proof.is_a_runtimes() && command.node != NodeId(0) && command.node != allocation.node
+fn is_from_other_node(command: &Release, allocation: &Allocation) -> bool {
+    command.proof.is_from_runtime() && command.node != NodeId(0) && command.node != allocation.node
 }
 
 /// Returns true if two container IDs are equal apart from their last two dash-separated parts. Used
 /// only by tests that inject the bug [`Planted::DeleteByName`].
-fn is_namesake(one: &AttachmentKey, other: &AttachmentKey) -> bool {
+fn is_namesake(first: &AttachmentKey, other: &AttachmentKey) -> bool {
     let name = |key: &AttachmentKey| {
         let mut words = key.container.as_str().rsplitn(3, '-');
         words.nth(2).map(str::to_owned)
     };
-    name(one).is_some() && name(one) == name(other)
+    name(first).is_some() && name(first) == name(other)
 }
 
 /// Returns true if the DEL was invoked before the allocation's ADD, in the same boot. Such a DEL
 /// must not release the allocation. Always false for an administrator's release, which has no
 /// invocation time.
-fn is_older(command: &Release, allocation: &Allocation) -> bool {
-    command.proof.is_a_runtimes()
+fn is_invoked_before_add(command: &Release, allocation: &Allocation) -> bool {
+    command.proof.is_from_runtime()
         && command.boot == allocation.boot
         && command.invoked_at_ms < allocation.invoked_at_ms
 }
@@ -200,7 +203,7 @@ fn is_older(command: &Release, allocation: &Allocation) -> bool {
 ///
 /// Only releases from the container runtime have an invocation time. For other releases, the time
 /// of the allocation's ADD is recorded, so that a repeat of that ADD is refused.
-fn remembered(
+fn tombstone_change(
     context: &Context,
     command: &Release,
     key: &Arc<AttachmentKey>,
@@ -208,7 +211,7 @@ fn remembered(
 ) -> Option<Change> {
     let proof = command.proof;
     let (boot, invoked_at_ms) = match ended {
-        Some(_) if proof.is_a_runtimes() => (&command.boot, command.invoked_at_ms),
+        Some(_) if proof.is_from_runtime() => (&command.boot, command.invoked_at_ms),
         None if proof.is_a_del() => (&command.boot, command.invoked_at_ms),
         Some(ended) => (&ended.boot, ended.invoked_at_ms),
         None => return None,

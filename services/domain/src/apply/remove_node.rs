@@ -26,13 +26,13 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
         });
     }
     let recovery = context.ledger.recovery();
-    let owes = recovery.is_some_and(|row| row.waiting.contains(&command.node));
+    let is_report_pending = recovery.is_some_and(|row| row.waiting.contains(&command.node));
     let strays = context
         .ledger
         .strays()
         .filter(|row| row.node == command.node);
     let strays: Vec<_> = strays.cloned().collect();
-    if (owes || !strays.is_empty()) && !command.confirmed_dead {
+    if (is_report_pending || !strays.is_empty()) && !command.confirmed_dead {
         return Err(Refusal::InUse {
             what: "node",
             name: entry.row.name.to_string(),
@@ -43,7 +43,7 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
             ),
         });
     }
-    let lent = context.ledger.node_standing(command.node);
+    let lent = context.ledger.node_unbound_addresses(command.node);
     let lent = lent.filter(|(_, state)| matches!(state, AddressState::Lent { .. }));
     let lent = lent.count();
     if lent > 0 && !command.confirmed_dead {
@@ -64,14 +64,14 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
     };
     for allocation in context.ledger.node_allocations(command.node) {
         ending::end(context, &mut changes, allocation, ending);
-        changes.push(ending::row_removed(allocation));
+        changes.push(ending::allocation_removal(allocation));
     }
-    for (address, before) in context.ledger.node_standing(command.node) {
-        changes.extend(left(context, address, before));
+    for (address, before) in context.ledger.node_unbound_addresses(command.node) {
+        changes.extend(take_address_off_node(context, address, before));
     }
-    enis::leave(context, &mut changes, &entry.row);
+    enis::remove_enis(context, &mut changes, &entry.row);
     recovering::end_strays(context, &mut changes, &strays, 0);
-    recovering::settle(context, &mut changes, command.node);
+    recovering::mark_reported(context, &mut changes, command.node);
     if let Some(session) = context.ledger.last_session(command.node) {
         changes.push(Change::Session {
             node: command.node,
@@ -79,7 +79,7 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
             after: None,
         });
     }
-    identity::end(context, &mut changes, &entry.row.name);
+    identity::revoke_node_certificate(context, &mut changes, &entry.row.name);
     changes.push(Change::Node {
         id: command.node,
         before: Some(entry.row.clone()),
@@ -92,7 +92,11 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
 }
 
 /// Returns the change for an address that was on the removed node without being assigned to a pod.
-fn left(context: &Context, address: IpAddr, before: AddressState) -> Option<Change> {
+fn take_address_off_node(
+    context: &Context,
+    address: IpAddr,
+    before: AddressState,
+) -> Option<Change> {
     let vswitch = context.ledger.vswitch_containing(address)?.id;
     let after = match &before {
         // The agent may have given this lent address to a pod, so it needs a cooling period.

@@ -4,13 +4,13 @@
 use super::delete_claim::cool;
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, begin_job, recovering};
-use crate::address::lists;
+use crate::address::contains_address;
 use crate::command::Repair;
 use crate::id::{AttachmentKey, ClaimId, EniNumber, Generation, NodeId};
 use crate::outcome::{Outcome, Refusal};
 use crate::repair::{broken_addresses, broken_eni, is_broken_job};
 use crate::row::{AddressState, Change, ClaimState, Phase, Policy};
-use crate::version::MACHINES;
+use crate::version::V5;
 use std::net::IpAddr;
 
 pub(super) fn decide(context: &Context, command: &Repair) -> Decided {
@@ -27,7 +27,7 @@ pub(super) fn decide(context: &Context, command: &Repair) -> Decided {
     })
 }
 
-fn sound(what: &'static str, name: impl ToString, reason: impl Into<String>) -> Refusal {
+fn not_broken_error(what: &'static str, name: impl ToString, reason: impl Into<String>) -> Refusal {
     let (name, reason) = (name.to_string(), reason.into());
     Refusal::NotBroken { what, name, reason }
 }
@@ -39,7 +39,7 @@ fn end_allocation(
 ) -> Result<Vec<Change>, Refusal> {
     let found = context.ledger.allocation(key);
     let Some(row) = found.filter(|row| row.generation == generation) else {
-        return Err(sound(
+        return Err(not_broken_error(
             "allocation",
             key,
             "the allocation was released or replaced after `berthctl check` reported it",
@@ -47,7 +47,7 @@ fn end_allocation(
     };
     if let Some(node) = context.ledger.node(row.node) {
         let reason = format!("its node {} exists", node.name);
-        return Err(sound("allocation", key, reason));
+        return Err(not_broken_error("allocation", key, reason));
     }
     let mut changes = Vec::new();
     let ending = Ending {
@@ -55,23 +55,25 @@ fn end_allocation(
         ..Ending::default()
     };
     ending::end(context, &mut changes, row, ending);
-    changes.push(ending::row_removed(row));
+    changes.push(ending::allocation_removal(row));
     Ok(changes)
 }
 
 fn free_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refusal> {
     // Before cluster version 5, this lookup treated an IPv4 address and its IPv4-mapped IPv6 form
     // as different. Keep that behaviour for old log entries, so that they replay identically.
-    let lists = match context.ledger.version() < MACHINES {
+    let lists = match context.ledger.version() < V5 {
         true => |addresses: &[IpAddr], address| addresses.contains(&address),
-        false => lists,
+        false => contains_address,
     };
-    let Some(why) = crate::repair::for_nobody(context.ledger, address, lists) else {
+    let Some(why) = crate::repair::why_orphaned(context.ledger, address, lists) else {
         let reason = "it does not refer to a missing pod, node or claim";
-        return Err(sound("address", address, reason));
+        return Err(not_broken_error("address", address, reason));
     };
     let vswitch = context.ledger.vswitch_containing(address);
-    let vswitch = vswitch.ok_or_else(|| sound("address", address, why))?.id;
+    let vswitch = vswitch
+        .ok_or_else(|| not_broken_error("address", address, why))?
+        .id;
     let before = context.ledger.address_state(address);
     let after = ending::cooling(context, vswitch, NodeId(0), None);
     Ok(vec![Change::address(vswitch, address, before, Some(after))])
@@ -83,18 +85,18 @@ fn end_claim(
     generation: Generation,
 ) -> Result<Vec<Change>, Refusal> {
     let Some(claim) = context.ledger.claim(id) else {
-        return Err(sound("claim", id, "it no longer exists"));
+        return Err(not_broken_error("claim", id, "it no longer exists"));
     };
     let name = &claim.name;
     if claim.policy != Policy::Delete {
-        return Err(sound(
+        return Err(not_broken_error(
             "claim",
             name,
             "the claim's release policy is not \"delete\", so it is meant to outlive its pod",
         ));
     }
     if claim.generation != generation || matches!(claim.state, ClaimState::Bound { .. }) {
-        return Err(sound(
+        return Err(not_broken_error(
             "claim",
             name,
             "a pod has used the claim since `berthctl check` reported it",
@@ -102,31 +104,32 @@ fn end_claim(
     }
     let mut changes = Vec::new();
     cool(context, &mut changes, claim);
-    changes.push(ending::removed(claim));
+    changes.push(ending::claim_removal(claim));
     Ok(changes)
 }
 
 fn rebuild_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refusal> {
     if !broken_addresses(context.ledger).contains(&address) {
-        return Err(sound(
+        return Err(not_broken_error(
             "address",
             address,
             "it agrees with the other records",
         ));
     }
-    Ok(Vec::from_iter(rebuilt(context, address)))
+    Ok(Vec::from_iter(rebuild_address_change(context, address)))
 }
 
 /// Returns the change that gives an address to the allocation or claim that lists it. If no row
 /// lists the address, it is marked as used outside Berth. It stays that way until an audit finds it
 /// unused.
-fn rebuilt(context: &Context, address: IpAddr) -> Option<Change> {
+fn rebuild_address_change(context: &Context, address: IpAddr) -> Option<Change> {
     let ledger = context.ledger;
     let allocations = ledger
         .attachments
         .iter()
         .filter_map(|(_, row)| row.allocation());
-    let holders = allocations.filter(|row| !row.is_standby && lists(&row.addresses, address));
+    let holders =
+        allocations.filter(|row| !row.is_standby && contains_address(&row.addresses, address));
     let after = match (
         holders.max_by_key(|row| row.generation),
         ledger.claim_with(address),
@@ -164,14 +167,14 @@ fn mend_eni(context: &Context, number: EniNumber) -> Result<Vec<Change>, Refusal
             .addresses
             .iter()
             .filter(|at| matches!(ledger.phase(**at), Phase::Reserved | Phase::Releasing));
-        changes.extend(own.filter_map(|at| rebuilt(context, *at)));
-        changes.push(begin_job::ended(job));
+        changes.extend(own.filter_map(|at| rebuild_address_change(context, *at)));
+        changes.push(begin_job::job_removal(job));
     }
     if !changes.is_empty() {
         return Ok(changes);
     }
     let Some(eni) = broken_eni(ledger, number).and(ledger.eni(number)) else {
-        return Err(sound(
+        return Err(not_broken_error(
             "ENI",
             number,
             "it is gone, is being deleted, or agrees with the other records",

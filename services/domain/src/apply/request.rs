@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// Runs `decide` unless this request already has a stored result. Stores the result if the command
 /// succeeds and changes something.
-pub(super) fn once(
+pub(super) fn decide_once(
     context: &Context,
     proposal: &Proposal,
     decide: impl FnOnce(&Context) -> Decided,
@@ -32,17 +32,22 @@ pub(super) fn once(
         None => {
             let mut decision = decide(context)?;
             if !decision.changes.is_empty() {
-                remember(context, proposal, command, &mut decision);
+                store_result(context, proposal, command, &mut decision);
             }
             Ok(decision)
         }
     }
 }
 
-fn remember(context: &Context, proposal: &Proposal, command: [u8; 16], decision: &mut Decision) {
+fn store_result(
+    context: &Context,
+    proposal: &Proposal,
+    command: [u8; 16],
+    decision: &mut Decision,
+) {
     let full = context.ledger.requests.len() >= REQUESTS_MAX;
     if let Some(oldest) = full.then(|| oldest(context)).flatten() {
-        decision.changes.push(forgotten(&oldest));
+        decision.changes.push(result_removal(&oldest));
     }
     decision.changes.push(Change::Request {
         principal: proposal.principal.clone(),
@@ -71,7 +76,7 @@ fn oldest(context: &Context) -> Option<Arc<RequestResult>> {
 }
 
 /// Returns the change that deletes a stored request result.
-pub(super) fn forgotten(row: &Arc<RequestResult>) -> Change {
+pub(super) fn result_removal(row: &Arc<RequestResult>) -> Change {
     Change::Request {
         principal: row.principal.clone(),
         id: row.id.clone(),

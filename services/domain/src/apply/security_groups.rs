@@ -29,7 +29,7 @@ pub(super) fn sorted(groups: &[SecurityGroup]) -> Result<Vec<SecurityGroup>, Ref
 
 /// Validates a claim's security groups, and returns them sorted. An empty list is allowed, and
 /// means that the claim does not require particular groups.
-pub(super) fn of_claim(
+pub(super) fn validate_for_claim(
     vswitch: &VSwitch,
     groups: &[SecurityGroup],
 ) -> Result<Vec<SecurityGroup>, Refusal> {

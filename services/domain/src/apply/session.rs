@@ -6,7 +6,7 @@ use crate::command::{Bind, BindClaim, OpenSession, Proof, Release};
 use crate::id::{BootId, NodeId, SessionEpoch};
 use crate::outcome::Refusal;
 use crate::row::{Allocation, Fencing, Node, VSwitch};
-use crate::version::MACHINES;
+use crate::version::V5;
 
 /// Refuses a request from one of the node's previous boots, or from another machine that uses the
 /// node's name. Otherwise a delayed ADD would be recorded as a running pod.
@@ -32,7 +32,7 @@ pub(super) fn check_boot(context: &Context, node: &Node, boot: &BootId) -> Resul
 
 /// Refuses to open a session with a new boot ID if another session was opened while this request
 /// was pending. Boot IDs have no order, so the request could then be from an earlier boot.
-pub(super) fn check_follows(
+pub(super) fn check_previous_session(
     context: &Context,
     node: &Node,
     command: &OpenSession,
@@ -70,12 +70,14 @@ pub(super) fn check_bind(
     // A session from the previous boot may still be open, and it counts too. When it expires, the
     // ledger would conclude that this new pod is blocked. That would be wrong, because the old
     // agent never saw the pod.
-    let knows_others = context.ledger.version() >= MACHINES;
-    let speaks = last.filter(|row| knows_others && row.expired.is_none());
-    let fences = own.or(speaks).is_some_and(|row| row.fences_since.is_some());
+    let checks_other_boots = context.ledger.version() >= V5;
+    let open_session = last.filter(|row| checks_other_boots && row.expired.is_none());
+    let fences = own
+        .or(open_session)
+        .is_some_and(|row| row.fences_since.is_some());
     match command.session {
         Some(epoch) if own.is_some_and(|row| row.epoch == epoch && row.expired.is_none()) => Ok(()),
-        Some(epoch) => Err(over(context, node, epoch)),
+        Some(epoch) => Err(session_over_error(context, node, epoch)),
         None if fences
             && command.claim != BindClaim::None
             && vswitch.fencing() == Fencing::Lease =>
@@ -91,7 +93,7 @@ pub(super) fn check_bind(
     }
 }
 
-fn over(context: &Context, node: &Node, named: SessionEpoch) -> Refusal {
+fn session_over_error(context: &Context, node: &Node, named: SessionEpoch) -> Refusal {
     let reason = match context.ledger.open_session(node.id) {
         Some(row) => format!(
             "now has session {}, but the request is for session {named}",
@@ -111,7 +113,7 @@ pub(super) fn check_open(
 ) -> Result<(), Refusal> {
     match is_open(context, node.id, epoch) {
         true => Ok(()),
-        false => Err(over(context, node, epoch)),
+        false => Err(session_over_error(context, node, epoch)),
     }
 }
 
@@ -124,7 +126,7 @@ fn is_open(context: &Context, node: NodeId, epoch: SessionEpoch) -> bool {
 /// Returns the proof that a release can still rely on. An agent's evidence counts only while its
 /// session is open. After that, its DEL is treated as a plain DEL, and its report of a missing
 /// sandbox is refused.
-pub(super) fn heard(context: &Context, command: &Release) -> Result<Proof, Refusal> {
+pub(super) fn effective_proof(context: &Context, command: &Release) -> Result<Proof, Refusal> {
     match command.proof {
         Proof::LinkGone { session } | Proof::Answered { session, .. }
             if !is_open(context, command.node, session) =>
@@ -133,7 +135,7 @@ pub(super) fn heard(context: &Context, command: &Release) -> Result<Proof, Refus
         }
         Proof::Absent { session } if !is_open(context, command.node, session) => {
             let node = &context.node(command.node)?.row;
-            Err(over(context, node, session))
+            Err(session_over_error(context, node, session))
         }
         proof => Ok(proof),
     }
@@ -141,7 +143,10 @@ pub(super) fn heard(context: &Context, command: &Release) -> Result<Proof, Refus
 
 /// Checks the release of a dynamic address whose sandbox the agent cannot find. Without a DEL, a
 /// second source is required: Kubernetes must also report that the pod is gone.
-pub(super) fn check_witnesses(command: &Release, allocation: &Allocation) -> Result<(), Refusal> {
+pub(super) fn check_absence_confirmed(
+    command: &Release,
+    allocation: &Allocation,
+) -> Result<(), Refusal> {
     let alone = matches!(command.proof, Proof::Absent { .. }) && !command.pod_gone;
     match alone && allocation.claim.is_none() {
         false => Ok(()),
@@ -163,16 +168,16 @@ pub(super) fn is_of_ended_boot(context: &Context, command: &Release, on: NodeId)
         command.node
     };
     let last = context.ledger.last_session(node);
-    command.proof.is_a_runtimes() && last.is_some_and(|row| row.has_ended(&command.boot))
+    command.proof.is_from_runtime() && last.is_some_and(|row| row.has_ended(&command.boot))
 }
 
 /// Returns true if the node's session has expired, and this proves that the node has blocked the
 /// allocation's static address.
-pub(super) fn is_silenced(context: &Context, holder: &Allocation) -> bool {
+pub(super) fn is_fenced_by_expiry(context: &Context, holder: &Allocation) -> bool {
     let session = context.ledger.session(holder.node);
     let vswitch = context.ledger.vswitch(holder.vswitch);
     let claim = holder.claim.unwrap_or_default();
     session
         .zip(vswitch)
-        .is_some_and(|(session, vswitch)| session.silences(holder.generation, claim, vswitch))
+        .is_some_and(|(session, vswitch)| session.proves_fenced(holder.generation, claim, vswitch))
 }

@@ -5,8 +5,8 @@ mod selection;
 
 mod fill;
 
-pub use fill::open_slots;
 pub(super) use fill::refill;
+pub use fill::slots_needing_addresses;
 
 use super::{
     Context, Decided, Decision, create_claim, delete_claim, ending, invalid, security_groups,
@@ -27,7 +27,7 @@ pub(super) fn decide(context: &Context, command: &SetClaimTemplate) -> Decided {
     check(context, template, known)?;
     let vswitch = &context.vswitch(template.vswitch)?.row;
     let template = &ClaimTemplate {
-        security_groups: security_groups::of_claim(vswitch, &template.security_groups)?,
+        security_groups: security_groups::validate_for_claim(vswitch, &template.security_groups)?,
         ..template.clone()
     };
     check_groups(template, known)?;
@@ -41,12 +41,12 @@ pub(super) fn decide(context: &Context, command: &SetClaimTemplate) -> Decided {
     }
     for (number, claim) in slots(context, known) {
         if number >= template.slots {
-            end(context, &mut changes, claim)?;
+            delete_slot(context, &mut changes, claim)?;
         } else if template.permits(&claim.addresses) {
             changes.extend(with_policy(context, claim, template));
         }
     }
-    fill::all(context, &mut changes, template, command)?;
+    fill::fill_open_slots(context, &mut changes, template, command)?;
     Ok(Decision {
         changes,
         outcome: Outcome::Done,
@@ -107,11 +107,11 @@ fn with_policy(context: &Context, claim: &Arc<Claim>, template: &ClaimTemplate) 
     }
     let mut after = (**claim).clone();
     ending::set_policy(context, &mut after, policy);
-    Some(ending::changed(claim, after))
+    Some(ending::claim_change(claim, after))
 }
 
 /// Deletes the claim of a slot that is no longer needed. Returns an error if a pod still uses it.
-pub(super) fn end(
+pub(super) fn delete_slot(
     context: &Context,
     changes: &mut Vec<Change>,
     claim: &Arc<Claim>,
@@ -129,7 +129,7 @@ pub(super) fn end(
         });
     }
     delete_claim::cool(context, changes, claim);
-    changes.push(ending::removed(claim));
+    changes.push(ending::claim_removal(claim));
     Ok(())
 }
 

@@ -3,12 +3,12 @@
 
 mod mapped;
 
-use super::create_vswitch::with_the_clouds;
+use super::create_vswitch::exclusions_with_cloud_reserved;
 use super::{Context, Decided, Decision};
 use crate::command::SetClusterVersion;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Cluster, VSwitch};
-use crate::version::{INTEGRITY, LIFE_CYCLE, MACHINES};
+use crate::version::{V5, V8, V10};
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided {
@@ -24,16 +24,16 @@ pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided 
         version: to,
         ..before
     };
-    if to >= LIFE_CYCLE && context.ledger.revision().0 == 0 {
+    if to >= V8 && context.ledger.revision().0 == 0 {
         after.founded_wall_ms = context.wall_ms;
     }
-    if to >= INTEGRITY && context.ledger.has_taken_over() {
+    if to >= V10 && context.ledger.has_taken_over() {
         after.took_over_in = context.ledger.recovery().map(|row| row.began);
     }
     let mut changes = vec![Change::Cluster { before, after }];
-    if current < MACHINES && to >= MACHINES {
-        mapped::mend(context, &mut changes);
-        kept_by_the_cloud(context, &mut changes);
+    if current < V5 && to >= V5 {
+        mapped::repair_mapped_addresses(context, &mut changes);
+        exclude_cloud_reserved(context, &mut changes);
     }
     Ok(Decision {
         changes,
@@ -43,7 +43,7 @@ pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided 
 
 /// Excludes the IPv6 addresses that a VPC reserves for itself. Before cluster version 5, Berth
 /// could assign them to pods. If such an address is in use, it is not excluded.
-fn kept_by_the_cloud(context: &Context, changes: &mut Vec<Change>) {
+fn exclude_cloud_reserved(context: &Context, changes: &mut Vec<Change>) {
     for entry in context.ledger.vswitches.iter() {
         // Use the vSwitch's updated row if this command has already changed it.
         let changed = changes.iter().rev().find_map(|change| match change {
@@ -51,7 +51,7 @@ fn kept_by_the_cloud(context: &Context, changes: &mut Vec<Change>) {
             _ => None,
         });
         let row = changed.unwrap_or_else(|| entry.row.clone());
-        let excluded = with_the_clouds(context, &row);
+        let excluded = exclusions_with_cloud_reserved(context, &row);
         let is_given = |change: &Change| match change {
             Change::Address { address, after, .. } => {
                 after.is_some() && excluded.iter().any(|range| range.contains(*address))

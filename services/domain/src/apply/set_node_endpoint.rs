@@ -33,7 +33,7 @@ mod tests {
     use crate::command::{Command, SetNodeEndpoint};
     use crate::outcome::Refusal;
     use crate::row::NodeEndpoint;
-    use crate::version::{AUDIT, MACHINES, OVERLAY};
+    use crate::version::{V5, V6, V7};
 
     fn set(world: &World, addresses: &[&str]) -> Command {
         let addresses = addresses.iter().map(|one| one.parse().expect("an address"));
@@ -54,13 +54,13 @@ mod tests {
     fn an_endpoint_is_written_once_and_kept() {
         let mut world = World::new();
         let command = set(&world, &["192.0.2.1", "2001:db8::1"]);
-        world.raise(MACHINES);
+        world.raise(V5);
         let early = world.refused(command.clone());
         assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-        world.raise(OVERLAY);
+        world.raise(V6);
         let (mut other, elsewhere) = (World::new(), set(&world, &["192.0.2.2"]));
-        other.raise(MACHINES);
-        other.raise(OVERLAY);
+        other.raise(V5);
+        other.raise(V6);
         other.done(elsewhere);
         world.done(command.clone());
         assert_ne!(world.ledger.chain(), other.ledger.chain());
@@ -92,10 +92,10 @@ mod tests {
             node,
             endpoint: endpoint.clone(),
         });
-        world.raise(OVERLAY);
+        world.raise(V6);
         let early = world.refused(command.clone());
         assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-        world.raise(AUDIT);
+        world.raise(V7);
         world.done(command);
         let restored = Ledger::from_records(world.ledger.records()).expect("whole");
         assert_eq!(restored.node(node).expect("there").endpoint, Some(endpoint));
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn an_unusable_endpoint_is_refused() {
         let mut world = World::new();
-        world.raise(OVERLAY);
+        world.raise(V6);
         let two = ["192.0.2.1", "192.0.2.2"];
         for addresses in [&[][..], &["0.0.0.0"], &["ff02::1"], &two] {
             let refusal = world.refused(set(&world, addresses));

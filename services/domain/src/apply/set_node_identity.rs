@@ -12,7 +12,7 @@ pub(super) fn decide(context: &Context, command: &SetNodeIdentity) -> Decided {
     if before.identity == command.identity {
         return Ok(Decision::nothing(Outcome::Done));
     }
-    if let Some(why) = obstacle(context, before, command) {
+    if let Some(why) = why_cannot_change(context, before, command) {
         let reason = format!(
             "node {} cannot get a new machine ID, because {why}; run `berthctl check` if this recurs",
             before.name
@@ -33,7 +33,11 @@ pub(super) fn decide(context: &Context, command: &SetNodeIdentity) -> Decided {
     })
 }
 
-fn obstacle(context: &Context, node: &Node, command: &SetNodeIdentity) -> Option<&'static str> {
+fn why_cannot_change(
+    context: &Context,
+    node: &Node,
+    command: &SetNodeIdentity,
+) -> Option<&'static str> {
     if node.pool.is_some() {
         Some("it is a cloud instance")
     } else if context.ledger.open_session(node.id).is_some() {
@@ -50,7 +54,7 @@ mod tests {
     use crate::apply::testing::*;
     use crate::command::{Command, OpenSession, SetNodeIdentity};
     use crate::id::{BootId, NodeIdentity, Revision};
-    use crate::version::{AUDIT, LIFE_CYCLE};
+    use crate::version::{V7, V8};
 
     /// Promise: a new identity needs version 8, and is never another node's or set under an open session.
     #[test]
@@ -62,9 +66,9 @@ mod tests {
             let identity = id(text);
             Command::SetNodeIdentity(SetNodeIdentity { node, identity })
         };
-        world.raise(AUDIT);
+        world.raise(V7);
         world.refused(set("new"));
-        world.raise(LIFE_CYCLE);
+        world.raise(V8);
         world.refused(set("i-2"));
         world.done(set("new"));
         assert!(world.ledger.node_identified(&id("new")).is_some());

@@ -7,7 +7,7 @@ use crate::command::SetNodePool;
 use crate::id::{EniId, NodePoolId, VSwitchId};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, IdleSettings, NodePool, Tag, VSwitch};
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::sync::Arc;
 
 /// The maximum number of vSwitches in a pool. It is several times the number of zones in any
@@ -18,7 +18,7 @@ const VSWITCHES_MAX: usize = 64;
 const TAGS_MAX: usize = 16;
 /// The prefixes that a user's ENI tag keys must not have. The cloud reserves the first three, and
 /// Berth reserves the last.
-const RESERVED: [&str; 4] = ["acs:", "aliyun", "http", "berth-"];
+const RESERVED_TAG_PREFIXES: [&str; 4] = ["acs:", "aliyun", "http", "berth-"];
 /// The upper limit (one week) for `reclaim_after` and `reclaim_every`, which delay the return of
 /// unused addresses. With a longer delay, they would in effect never be returned.
 const RECLAIM_MAX_MS: u64 = 7 * 24 * 3_600_000;
@@ -26,7 +26,7 @@ const RECLAIM_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// nodes instead.
 const BLOCKED_MAX: usize = 256;
 /// The maximum number of nodes that an error message lists.
-const NAMED: usize = 3;
+const NODES_LISTED_MAX: usize = 3;
 
 pub(super) fn decide(context: &Context, command: &SetNodePool) -> Decided {
     let known = context.ledger.node_pool_named(&command.name);
@@ -44,7 +44,7 @@ pub(super) fn decide(context: &Context, command: &SetNodePool) -> Decided {
         security_groups: match command.security_groups.as_slice() {
             // An empty list is allowed only from cluster version 7 on. Earlier versions refused it,
             // and replaying their log entries must give the same result.
-            [] if context.ledger.version() >= AUDIT => Vec::new(),
+            [] if context.ledger.version() >= V7 => Vec::new(),
             groups => security_groups::sorted(groups)?,
         },
         idle: command.idle,
@@ -94,8 +94,8 @@ fn check_vswitches(context: &Context, command: &SetNodePool) -> Result<(), Refus
             format!("{} is listed twice", row.name),
         ));
     }
-    let stranger = |id: &&VSwitchId| !command.vswitches.contains(id);
-    match command.draining.iter().find(stranger) {
+    let is_unlisted = |id: &&VSwitchId| !command.vswitches.contains(id);
+    match command.draining.iter().find(is_unlisted) {
         None => Ok(()),
         Some(id) => {
             let name = &context.vswitch(*id)?.row.name;
@@ -137,7 +137,7 @@ fn check_vswitch(row: &VSwitch, first: &VSwitch) -> Result<(), Refusal> {
 }
 
 fn check_data_path(command: &SetNodePool) -> Result<(), Refusal> {
-    match command.acceleration && !command.mode.shares() {
+    match command.acceleration && !command.mode.shares_enis() {
         true => Err(invalid(
             "acceleration",
             "DataPath V2 and IPVLAN need shared ENIs, but the pool's mode is exclusive; turn acceleration off, or use another mode",
@@ -185,7 +185,9 @@ fn eni_tags(tags: &[Tag]) -> Result<Vec<Tag>, Refusal> {
     }
     let reserved = |tag: &&Tag| {
         let key = tag.key.as_str().to_ascii_lowercase();
-        RESERVED.iter().any(|prefix| key.starts_with(prefix))
+        RESERVED_TAG_PREFIXES
+            .iter()
+            .any(|prefix| key.starts_with(prefix))
     };
     if let Some(tag) = sorted.iter().find(reserved) {
         let reason = format!(
@@ -221,7 +223,10 @@ fn blocked(enis: &[EniId]) -> Result<Vec<EniId>, Refusal> {
 fn check_nodes(context: &Context, before: &NodePool, after: &NodePool) -> Result<(), Refusal> {
     let nodes: Vec<_> = context.ledger.nodes_of(before.id).collect();
     if before.mode != after.mode && !nodes.is_empty() {
-        let names = nodes.iter().take(NAMED).map(|node| node.name.to_string());
+        let names = nodes
+            .iter()
+            .take(NODES_LISTED_MAX)
+            .map(|node| node.name.to_string());
         let names: Vec<String> = names.collect();
         return Err(Refusal::InUse {
             what: "node pool",

@@ -33,7 +33,7 @@ mod tests {
     use crate::command::{Command, SetNodeUid};
     use crate::id::NodeUid;
     use crate::outcome::Refusal;
-    use crate::version::{MACHINES, OVERLAY};
+    use crate::version::{V5, V6};
 
     /// Promise: a uid needs version 6, is written once, and outlives a new registration and a snapshot.
     #[test]
@@ -44,10 +44,10 @@ mod tests {
             node,
             uid: uid.clone(),
         });
-        world.raise(MACHINES);
+        world.raise(V5);
         let early = world.refused(command.clone());
         assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-        world.raise(OVERLAY);
+        world.raise(V6);
         world.done(command.clone());
         let revision = world.ledger.revision();
         world.done(command);

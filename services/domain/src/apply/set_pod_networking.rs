@@ -34,8 +34,8 @@ pub(super) fn decide(context: &Context, command: &SetPodNetworking) -> Decided {
         id: known.map_or(PodNetworkingId(context.revision.0), |row| row.id),
         name: command.name.clone(),
         spec: PodNetworkingSpec {
-            selector: selector::checked(&spec.selector)?,
-            security_groups: groups(&spec.security_groups)?,
+            selector: selector::validated(&spec.selector)?,
+            security_groups: validated_groups(&spec.security_groups)?,
             ..spec.clone()
         },
     };
@@ -57,8 +57,8 @@ pub(super) fn decide(context: &Context, command: &SetPodNetworking) -> Decided {
 
 /// Validates and sorts the rule's security groups. An empty list means that the node pool's groups
 /// apply.
-fn groups(said: &[SecurityGroup]) -> Result<Vec<SecurityGroup>, Refusal> {
-    match said {
+fn validated_groups(given: &[SecurityGroup]) -> Result<Vec<SecurityGroup>, Refusal> {
+    match given {
         [] => Ok(Vec::new()),
         some => security_groups::sorted(some),
     }

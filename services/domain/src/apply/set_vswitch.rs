@@ -1,7 +1,7 @@
 //! Changes an existing vSwitch's CIDRs, exclusions, cooling period or other settings. The change is
 //! refused if it would remove an address that is in use.
 
-use super::create_vswitch::{lived_in, with_exclusions};
+use super::create_vswitch::{quarantine_reported_addresses, with_exclusions};
 use super::note_vswitch::with_reservations;
 use super::{Context, Decided, Decision, invalid, outside, warm};
 use crate::address::{Family, Subnet, address};
@@ -10,16 +10,16 @@ use crate::id::VSwitchName;
 use crate::ledger::vswitches::Entry;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Lease, Phase, VSwitch};
-use crate::version::{MACHINES, OWNERS};
+use crate::version::{V5, V9};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The maximum number of addresses that an error message lists.
-const NAMED: usize = 3;
+const ADDRESSES_LISTED_MAX: usize = 3;
 
 pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
-    let before = named(context, &command.name)?;
+    let before = find_vswitch(context, &command.name)?;
     let row = VSwitch {
         ipv4: command.ipv4,
         ipv6: command.ipv6,
@@ -32,13 +32,13 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
                 since: context.revision,
             },
         },
-        outside: outside::checked(
+        outside: outside::validated(
             command.outside.as_ref().unwrap_or(&before.outside),
             before.kind,
         )?,
         ..(**before).clone()
     };
-    let may_move = context.ledger.version() >= OWNERS && before.cloud.is_none();
+    let may_move = context.ledger.version() >= V9 && before.cloud.is_none();
     for family in Family::ALL {
         check_family(before.subnet(family), row.subnet(family), family, may_move)?;
     }
@@ -46,7 +46,7 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
     replace(context, before, with_reservations(after)?)
 }
 
-pub(super) fn named<'a>(
+pub(super) fn find_vswitch<'a>(
     context: &'a Context,
     name: &VSwitchName,
 ) -> Result<&'a Arc<VSwitch>, Refusal> {
@@ -67,14 +67,14 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     }
     check_overlap(context, &after)?;
     outside::check_hosts(context, Some(before), &after)?;
-    let goes = |at: IpAddr| !after.contains(at) || after.excludes(at);
-    let warm = warm::given_back(context, before, goes);
-    check_use(context, before, &warm, goes)?;
+    let is_removed = |at: IpAddr| !after.contains(at) || after.excludes(at);
+    let warm = warm::free_warm_addresses(context, before, is_removed);
+    check_use(context, before, &warm, is_removed)?;
     // A restore can bring back an old exclusion that covers a running pod's address. If this change
     // removes that exclusion, the address must be quarantined. Before cluster version 5, it became
     // free instead.
-    let was_excluded = |at| before.excludes(at) && context.ledger.version() >= MACHINES;
-    let grown = lived_in(context, &after)
+    let was_excluded = |at| before.excludes(at) && context.ledger.version() >= V5;
+    let grown = quarantine_reported_addresses(context, &after)
         .into_iter()
         .filter(|change| match change {
             Change::Address { address, .. } => !before.contains(*address) || was_excluded(*address),
@@ -118,7 +118,7 @@ fn check_family(
                     field,
                     format!(
                         "{} neither contains nor is inside the current CIDR {}; a cloud's vSwitch cannot move, nor can any before \
-                         cluster version {OWNERS}, so create another vSwitch for that CIDR",
+                         cluster version {V9}, so create another vSwitch for that CIDR",
                         after.cidr, before.cidr
                     ),
                 )),
@@ -135,13 +135,17 @@ fn check_overlap(context: &Context, after: &VSwitch) -> Result<(), Refusal> {
     let others = context.ledger.vswitches.iter();
     let mut others = others.filter(|entry: &&Entry| entry.row.id != after.id);
     let hit = others.find_map(|entry| {
-        let theirs = entry.row.subnets();
-        let mut pairs = theirs.flat_map(|theirs| after.subnets().map(move |ours| (theirs, ours)));
-        let (theirs, ours) = pairs.find(|(theirs, ours)| {
-            let ((first, last), (start, end)) = (theirs.span(), ours.span());
+        let other_subnet = entry.row.subnets();
+        let mut pairs = other_subnet.flat_map(|other_subnet| {
+            after
+                .subnets()
+                .map(move |own_subnet| (other_subnet, own_subnet))
+        });
+        let (other_subnet, own_subnet) = pairs.find(|(other_subnet, own_subnet)| {
+            let ((first, last), (start, end)) = (other_subnet.span(), own_subnet.span());
             first <= end && start <= last
         })?;
-        Some((theirs.cidr, ours.cidr, entry.row.name.clone()))
+        Some((other_subnet.cidr, own_subnet.cidr, entry.row.name.clone()))
     });
     match hit {
         None => Ok(()),
@@ -155,13 +159,13 @@ fn check_overlap(context: &Context, after: &VSwitch) -> Result<(), Refusal> {
 
 /// Returns an error if the change removes an address that is or may be in use.
 ///
-/// The predicate `goes` selects the addresses that the change removes. `warm` lists the changes
+/// The predicate `is_removed` selects the addresses that the change removes. `warm` lists the changes
 /// with which the same command frees pre-allocated addresses, so those do not count as in use.
 fn check_use(
     context: &Context,
     before: &VSwitch,
     warm: &[Change],
-    goes: impl Fn(IpAddr) -> bool,
+    is_removed: impl Fn(IpAddr) -> bool,
 ) -> Result<(), Refusal> {
     let freed = warm.iter().filter_map(|change| match change {
         Change::Address { address, .. } => Some(*address),
@@ -173,9 +177,9 @@ fn check_use(
     for subnet in before.subnets() {
         for (number, place) in context.ledger.addresses.span(subnet.span()) {
             let at = address(number);
-            if goes(at) && !is_forgettable(place.phase()) && !freed.contains(&at) {
+            if is_removed(at) && !is_forgettable(place.phase()) && !freed.contains(&at) {
                 count += 1;
-                if used.len() < NAMED {
+                if used.len() < ADDRESSES_LISTED_MAX {
                     used.push(format!("{at} ({})", place.phase().name()));
                 }
             }

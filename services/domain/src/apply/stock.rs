@@ -1,6 +1,6 @@
 //! Pre-allocates free addresses to a node, so that they are ready for its next pods.
 
-use super::bind::addresses::is_ours;
+use super::bind::addresses::is_managed_eni;
 use super::{Context, Decided, Decision, given, invalid};
 use crate::address::Family;
 use crate::command::Stock;
@@ -8,10 +8,10 @@ use crate::outcome::Outcome;
 use crate::row::{AddressState, Change};
 
 pub(super) fn decide(context: &Context, command: &Stock) -> Decided {
-    given::distinct(&command.addresses)?;
+    given::check_distinct(&command.addresses)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
     let node = context.node(command.node)?;
-    if is_ours(context, command.node, command.eni.as_ref()) {
+    if is_managed_eni(context, command.node, command.eni.as_ref()) {
         return Err(invalid(
             "eni",
             "cannot add addresses to this ENI directly: Berth manages it, so its addresses are added only by a cloud job; Berth retries \
@@ -19,17 +19,17 @@ pub(super) fn decide(context: &Context, command: &Stock) -> Decided {
         ));
     }
     for family in Family::ALL {
-        let come = command
+        let incoming = command
             .addresses
             .iter()
             .filter(|at| Family::of(**at) == family)
             .count();
-        given::room(node, family, come as u32, 0)?;
+        given::check_node_room(node, family, incoming as u32, 0)?;
     }
     let mut changes = Vec::with_capacity(command.addresses.len());
     for address in &command.addresses {
-        given::in_range(vswitch, *address)?;
-        let before = given::free(context, *address)?;
+        given::check_in_range(vswitch, *address)?;
+        let before = given::check_free(context, *address)?;
         let after = AddressState::Idle {
             node: command.node,
             eni: command.eni.clone(),

@@ -48,11 +48,11 @@ pub(super) fn check(
     command: &Command,
     changes: &[Change],
 ) -> Result<(), Refusal> {
-    if reports_what_exists(command) {
+    if only_records_existing_use(command) {
         return Ok(());
     }
     for change in changes {
-        let (before, Some(after)) = sides(change) else {
+        let (before, Some(after)) = before_and_after(change) else {
             continue;
         };
         if before.is_some_and(|before| before.is_same_grant(&after)) {
@@ -69,7 +69,7 @@ pub(super) fn check(
 /// Returns true if the command only records addresses that a pod already uses. Such commands are
 /// exempt from limits. If one were refused, the ledger would treat the address as free, and could
 /// assign it a second time.
-fn reports_what_exists(command: &Command) -> bool {
+fn only_records_existing_use(command: &Command) -> bool {
     match command {
         Command::BindLent(lent) => lent.given_wall_ms.is_some(),
         Command::Adopt(_) | Command::ConfirmNode(_) | Command::Recover(_) | Command::Repair(_) => {
@@ -80,7 +80,7 @@ fn reports_what_exists(command: &Command) -> bool {
 }
 
 /// The fields of an allocation or a claim that matter for quotas and namespace restrictions.
-struct Holding<'a> {
+struct QuotaItem<'a> {
     cluster: &'a ClusterName,
     namespace: &'a Namespace,
     vswitch: VSwitchId,
@@ -91,7 +91,7 @@ struct Holding<'a> {
     is_counted: bool,
 }
 
-impl<'a> Holding<'a> {
+impl<'a> QuotaItem<'a> {
     fn of_allocation(row: &'a Allocation) -> Self {
         Self {
             cluster: &row.key.cluster,
@@ -124,15 +124,15 @@ impl<'a> Holding<'a> {
 
 /// Returns the allocation or claim before and after the change. Both are `None` for other kinds of
 /// rows.
-fn sides(change: &Change) -> (Option<Holding<'_>>, Option<Holding<'_>>) {
+fn before_and_after(change: &Change) -> (Option<QuotaItem<'_>>, Option<QuotaItem<'_>>) {
     match change {
         Change::Allocation { before, after, .. } => (
-            before.as_deref().map(Holding::of_allocation),
-            after.as_deref().map(Holding::of_allocation),
+            before.as_deref().map(QuotaItem::of_allocation),
+            after.as_deref().map(QuotaItem::of_allocation),
         ),
         Change::Claim { before, after, .. } => (
-            before.as_deref().map(Holding::of_claim),
-            after.as_deref().map(Holding::of_claim),
+            before.as_deref().map(QuotaItem::of_claim),
+            after.as_deref().map(QuotaItem::of_claim),
         ),
         _ => (None, None),
     }
@@ -140,12 +140,12 @@ fn sides(change: &Change) -> (Option<Holding<'_>>, Option<Holding<'_>>) {
 
 /// Refuses changes that increase a namespace's usage beyond its quota. A namespace that is over its
 /// quota can still replace a sandbox or use an existing claim.
-fn check_quota(context: &Context, new: &Holding, changes: &[Change]) -> Result<(), Refusal> {
+fn check_quota(context: &Context, new: &QuotaItem, changes: &[Change]) -> Result<(), Refusal> {
     let Some(usage) = context.ledger.quota(new.cluster, new.namespace) else {
         return Ok(());
     };
     let (mut all, mut claims) = (0, 0);
-    for (before, after) in changes.iter().map(sides) {
+    for (before, after) in changes.iter().map(before_and_after) {
         for (side, step) in [(before, -1), (after, 1)] {
             if let Some(side) = side.filter(|side| side.is_counted && side.is_same_owner(new)) {
                 all += step;

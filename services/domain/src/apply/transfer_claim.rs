@@ -7,19 +7,19 @@ use crate::command::TransferClaim;
 use crate::id::{AttachmentKey, ClaimIdentity};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Claim, ClaimState, LifeCycle};
-use crate::version::LIFE_CYCLE;
+use crate::version::V8;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
-    let claim = extend_claim::found(context, command.claim)?;
-    extend_claim::not_a_slot(claim, "transferred")?;
-    migration::none_under_way(claim)?;
+    let claim = extend_claim::find_claim(context, command.claim)?;
+    extend_claim::check_not_slot(claim, "transferred")?;
+    migration::check_not_migrating(claim)?;
     create_claim::check_name(context, &command.to)?;
     create_claim::check_policy(&command.to, claim.policy)?;
     let mut changes = match &claim.state {
-        ClaimState::Held { .. } => vec![ending::changed(claim, (**claim).clone())],
+        ClaimState::Held { .. } => vec![ending::claim_change(claim, (**claim).clone())],
         ClaimState::Bound { key, .. } if command.override_holder => end_holder(context, key),
-        ClaimState::Bound { key, .. } => return Err(held(claim, key)),
+        ClaimState::Bound { key, .. } => return Err(in_use_error(claim, key)),
     };
     let keeps_its_owner = matches!(claim.name.identity, ClaimIdentity::Vm(_))
         && matches!(command.to.identity, ClaimIdentity::IpamClaim(_));
@@ -33,7 +33,7 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
             after.first_add_wall_ms = 0;
             // Reset the claim's TTL and life cycle, so that it waits for its new owner, whose pod
             // may not exist yet.
-            if context.ledger.version() >= LIFE_CYCLE
+            if context.ledger.version() >= V8
                 && !keeps_its_owner
                 && let ClaimState::Held { release_at_ms, .. } = &mut after.state
             {
@@ -51,7 +51,7 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
     })
 }
 
-fn held(claim: &Claim, key: &AttachmentKey) -> Refusal {
+fn in_use_error(claim: &Claim, key: &AttachmentKey) -> Refusal {
     Refusal::InUse {
         what: "claim",
         name: claim.name.to_string(),
@@ -68,7 +68,7 @@ fn end_holder(context: &Context, key: &Arc<AttachmentKey>) -> Vec<Change> {
     let mut changes = Vec::new();
     if let Some(holder) = context.ledger.allocation(key) {
         ending::end(context, &mut changes, holder, Ending::default());
-        changes.push(ending::row_removed(holder));
+        changes.push(ending::allocation_removal(holder));
         let (boot, invoked_at_ms) = (&holder.boot, holder.invoked_at_ms);
         changes.push(ending::tombstone(context, key, boot, invoked_at_ms));
     }

@@ -2,33 +2,33 @@
 //! not block an administrator's change.
 
 use super::Context;
-use super::bind::addresses::is_ours;
+use super::bind::addresses::is_managed_eni;
 use crate::row::{AddressState, Change, VSwitch};
-use crate::version::MACHINES;
+use crate::version::V5;
 use std::net::IpAddr;
 
 /// Returns the changes that free the vSwitch's pre-allocated addresses that match the predicate
-/// `goes`. Before cluster version 5, it frees nothing.
+/// `is_removed`. Before cluster version 5, it frees nothing.
 ///
 /// Two kinds of addresses are skipped:
 /// - those on an ENI that Berth manages, because only a cloud job can remove them, and
 /// - those lent to an agent, because a pod may be using them by now.
-pub(super) fn given_back(
+pub(super) fn free_warm_addresses(
     context: &Context,
     vswitch: &VSwitch,
-    goes: impl Fn(IpAddr) -> bool,
+    is_removed: impl Fn(IpAddr) -> bool,
 ) -> Vec<Change> {
     let ledger = context.ledger;
     // Free nothing during a recovery, because a pod may be using an address that looks
     // pre-allocated.
-    if ledger.version() < MACHINES || ledger.is_recovering() {
+    if ledger.version() < V5 || ledger.is_recovering() {
         return Vec::new();
     }
     let rows = ledger
         .addresses(vswitch.id)
-        .filter(|(address, _)| goes(*address));
+        .filter(|(address, _)| is_removed(*address));
     let warm = rows.filter(|(_, state)| {
-        matches!(state, AddressState::Idle { node, eni } if !is_ours(context, *node, eni.as_ref()))
+        matches!(state, AddressState::Idle { node, eni } if !is_managed_eni(context, *node, eni.as_ref()))
     });
     let free = |(address, before)| {
         let after = AddressState::Free {

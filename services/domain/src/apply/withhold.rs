@@ -6,11 +6,11 @@ use super::{Context, Decided, Decision, given};
 use crate::command::Withhold;
 use crate::outcome::Outcome;
 use crate::row::{AddressState, Change, Phase, VSwitch};
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::net::IpAddr;
 
 pub(super) fn decide(context: &Context, command: &Withhold) -> Decided {
-    given::distinct(&command.addresses)?;
+    given::check_distinct(&command.addresses)?;
     let addresses = command.addresses.iter();
     let changes: Vec<Change> = addresses
         .filter_map(|address| withhold(context, command, *address))
@@ -22,7 +22,7 @@ pub(super) fn decide(context: &Context, command: &Withhold) -> Decided {
 /// Returns true if the address was withheld because an unknown host or pod uses it. If that turns
 /// out to be a pod that is being imported, the import may assign the address to it.
 pub(super) fn is_withheld(context: &Context, vswitch: &VSwitch, address: IpAddr) -> bool {
-    context.ledger.version() >= AUDIT
+    context.ledger.version() >= V7
         && vswitch.cloud.is_none()
         && context.ledger.address_state(address) == Some(AddressState::Foreign)
 }

@@ -29,22 +29,22 @@ pub fn all() -> impl Iterator<Item = (&'static str, InstanceLimits)> {
 }
 
 /// Returns up to four known instance types whose names are similar to this one, closest first.
-pub fn like(instance_type: &str) -> Vec<&'static str> {
-    near::near(instance_type, TABLE.iter().map(|row| row.instance_type))
+pub fn similar_types(instance_type: &str) -> Vec<&'static str> {
+    near::closest_names(instance_type, TABLE.iter().map(|row| row.instance_type))
 }
 
 /// Builds the error message for an instance type that is not in the catalogue. It suggests similar
 /// names if there are any.
-pub fn unknown(instance_type: &str) -> String {
-    let like = like(instance_type);
-    match like.is_empty() {
+pub fn describe_unknown(instance_type: &str) -> String {
+    let similar = similar_types(instance_type);
+    match similar.is_empty() {
         true => format!(
             "{instance_type} is not a known instance type; expected a name such as {}",
             TABLE[0].instance_type
         ),
         false => format!(
             "{instance_type} is not a known instance type; similar types: {}",
-            like.join(", ")
+            similar.join(", ")
         ),
     }
 }

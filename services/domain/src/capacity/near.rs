@@ -7,11 +7,11 @@ const CHANGES_MAX: usize = 6;
 
 /// Returns the names that are most similar to `typed`, closest first. Equally close names keep
 /// their order.
-pub(super) fn near<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+pub(super) fn closest_names<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     // Skip names of a very different length. They cannot be close, and computing the distance is
     // expensive for long strings.
     let about = names.filter(|name| name.len().abs_diff(typed.len()) <= CHANGES_MAX);
-    let measured = about.map(|name| (changes(typed, name), name));
+    let measured = about.map(|name| (edit_distance(typed, name), name));
     let mut measured: Vec<(usize, &str)> = measured
         .filter(|(changes, _)| *changes <= CHANGES_MAX)
         .collect();
@@ -22,18 +22,18 @@ pub(super) fn near<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Vec
 
 /// Returns the Levenshtein distance: how many bytes must be inserted, deleted or replaced to turn
 /// one string into the other.
-pub fn changes(one: &str, other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (at, left) in one.bytes().enumerate() {
+pub fn edit_distance(source: &str, target: &str) -> usize {
+    let mut row: Vec<usize> = (0..=target.len()).collect();
+    for (at, left) in source.bytes().enumerate() {
         let mut diagonal = at;
         row[0] = at + 1;
-        for (column, right) in other.bytes().enumerate() {
+        for (column, right) in target.bytes().enumerate() {
             let replaced = diagonal + usize::from(left != right);
             diagonal = row[column + 1];
             row[column + 1] = replaced.min(diagonal + 1).min(row[column] + 1);
         }
     }
-    row[other.len()]
+    row[target.len()]
 }
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ mod tests {
             ("same", "same", 0),
         ];
         for (one, other, distance) in table {
-            assert_eq!(changes(one, other), distance, "{one} {other}");
+            assert_eq!(edit_distance(one, other), distance, "{one} {other}");
         }
     }
 
@@ -61,10 +61,13 @@ mod tests {
     fn few_and_near() {
         let names = ["aaaa", "aaab", "aabb", "abbb", "bbbb", "zzzzzzzzzzzz"];
         assert_eq!(
-            near("aaaa", names.into_iter()),
+            closest_names("aaaa", names.into_iter()),
             ["aaaa", "aaab", "aabb", "abbb"]
         );
-        assert_eq!(near("zzzzzzzzz", names.into_iter()), ["zzzzzzzzzzzz"]);
-        assert!(near("qqqqqqqqqqqq", names.into_iter()).is_empty());
+        assert_eq!(
+            closest_names("zzzzzzzzz", names.into_iter()),
+            ["zzzzzzzzzzzz"]
+        );
+        assert!(closest_names("qqqqqqqqqqqq", names.into_iter()).is_empty());
     }
 }

@@ -102,7 +102,7 @@ pub(super) fn all(limits: &InstanceLimits, setup: &NodeSetup, pods: u64) -> Vec<
 
 fn too_few_pods(setup: &NodeSetup, pods: u64) -> Option<Obstacle> {
     let mode = setup.mode;
-    let threshold = match mode.shares() {
+    let threshold = match mode.shares_enis() {
         true => setup.thresholds.shared,
         false => setup.thresholds.exclusive,
     };
@@ -117,7 +117,7 @@ fn without_ipv6(limits: &InstanceLimits, mode: NodeMode) -> Option<Obstacle> {
     let ipv4 = limits.addresses_per_eni;
     match limits.ipv6_per_eni {
         None => Some(Obstacle::Ipv6Unknown),
-        Some(ipv6) if mode.shares() => {
+        Some(ipv6) if mode.shares_enis() => {
             (ipv6 != ipv4).then_some(Obstacle::Ipv6Differs { ipv4, ipv6 })
         }
         Some(ipv6) => (ipv6 == 0).then_some(Obstacle::Ipv6Missing),

@@ -168,12 +168,12 @@ fn rdma_keeps_enis() {
                 rdma: true,
                 ..setup(mode)
             });
-            let each = if mode.shares() { 30 } else { 1 };
+            let each = if mode.shares_enis() { 30 } else { 1 };
             assert_eq!(without.pods - with.pods, u64::from(kept) * each);
             assert_eq!((without.rdma_enis, with.rdma_enis), (0, kept));
             assert_eq!(with.rdma_pods, u64::from(kept) * 30);
             // In shared mode the same addresses are divided otherwise, so the host's network has what it had.
-            if mode.shares() {
+            if mode.shares_enis() {
                 assert_eq!(with.host_network_pods, HOST_NETWORK_PODS);
             }
         }

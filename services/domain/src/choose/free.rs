@@ -5,22 +5,22 @@
 
 use super::Families;
 use crate::address::{AddressRange, Family, address, number};
-use crate::apply::{in_range, in_use, is_primary};
+use crate::apply::{check_in_range, in_use_error, is_shared_eni_primary};
 use crate::id::{EniId, NodeId};
 use crate::ledger::Ledger;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, Phase, VSwitch};
-use crate::version::OWNERS;
+use crate::version::V9;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The maximum number of addresses that one search examines. It equals the size of the largest
 /// cloud vSwitch, and takes only milliseconds.
-const LOOKS_MAX: usize = 65_536;
+const EXAMINED_MAX: usize = 65_536;
 
 /// The error when there are fewer available addresses than requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Short {
+pub struct Shortage {
     /// The number of complete address sets that were found.
     pub found: usize,
     /// A message that explains why one of the requested addresses is unavailable.
@@ -42,7 +42,7 @@ pub fn free_sets(
     vswitch: &VSwitch,
     ranges: &[AddressRange],
     count: usize,
-) -> Result<Vec<IpAddr>, Short> {
+) -> Result<Vec<IpAddr>, Shortage> {
     complete_sets(
         ledger,
         vswitch,
@@ -66,9 +66,9 @@ pub fn complete_sets(
     ranges: &[AddressRange],
     own_cooling: &BTreeSet<IpAddr>,
     mut sets: Vec<Vec<IpAddr>>,
-) -> Result<Vec<IpAddr>, Short> {
+) -> Result<Vec<IpAddr>, Shortage> {
     let effort = |address| effort(ledger, vswitch, own_cooling, address);
-    let is_unnamed = |family: &Family| listed(ranges, *family).next().is_none();
+    let is_unnamed = |family: &Family| addresses_in_ranges(ranges, *family).next().is_none();
     let mut families: Vec<Family> = Families::of(vswitch).iter().collect();
     families.sort_by_key(is_unnamed);
     let mut taken: BTreeSet<IpAddr> = sets.iter().flatten().copied().collect();
@@ -78,7 +78,7 @@ pub fn complete_sets(
         let mut found = if is_unnamed(&family) {
             free(ledger, vswitch, family, count).into_iter()
         } else {
-            easiest(listed(ranges, family), effort, count).into_iter()
+            easiest(addresses_in_ranges(ranges, family), effort, count).into_iter()
         };
         for set in sets.iter_mut().filter(|set| lacks(set)) {
             let beside = set
@@ -86,7 +86,9 @@ pub fn complete_sets(
                 .filter(|_| is_unnamed(&family))
                 .and_then(|named| {
                     on_same_eni(ledger, *named, |at| {
-                        Family::of(at) == family && !taken.contains(&at) && !is_tied(ledger, at)
+                        Family::of(at) == family
+                            && !taken.contains(&at)
+                            && !is_tied_to_eni(ledger, at)
                     })
                 });
             set.extend(beside.or_else(|| found.next()));
@@ -95,7 +97,7 @@ pub fn complete_sets(
         }
         let found = sets.iter().filter(|set| !lacks(set)).count();
         if found < sets.len() {
-            let others = listed(ranges, family).filter(|at| !taken.contains(at));
+            let others = addresses_in_ranges(ranges, family).filter(|at| !taken.contains(at));
             // There are too few addresses, so pick an unavailable one to explain in the error.
             // Prefer a recently released address, which will soon be free. Avoid an address that
             // belongs to a claim, because that claim is probably from the same template.
@@ -105,22 +107,25 @@ pub fn complete_sets(
                     ledger.claim_with(*at).is_some(),
                 )
             });
-            let why = best.and_then(|at| obstacle(ledger, vswitch, at));
-            return Err(Short { found, why });
+            let why = best.and_then(|at| why_unavailable(ledger, vswitch, at));
+            return Err(Shortage { found, why });
         }
     }
     Ok(sets.concat())
 }
 
-/// Iterates over the addresses of one IP family in these ranges, in order, up to `LOOKS_MAX`
+/// Iterates over the addresses of one IP family in these ranges, in order, up to `EXAMINED_MAX`
 /// addresses.
-pub fn listed(ranges: &[AddressRange], family: Family) -> impl Iterator<Item = IpAddr> {
+pub fn addresses_in_ranges(
+    ranges: &[AddressRange],
+    family: Family,
+) -> impl Iterator<Item = IpAddr> {
     let own = ranges
         .iter()
         .filter(move |range| Family::of(range.first) == family);
     own.flat_map(|range| number(range.first)..=number(range.last))
         .map(address)
-        .take(LOOKS_MAX)
+        .take(EXAMINED_MAX)
 }
 
 /// Returns the `count` addresses that are easiest to obtain, in their original order.
@@ -151,7 +156,7 @@ fn effort(
     own_cooling: &BTreeSet<IpAddr>,
     address: IpAddr,
 ) -> Option<Effort> {
-    in_range(vswitch, address).ok()?;
+    check_in_range(vswitch, address).ok()?;
     let effort = match ledger.address_state(address) {
         None | Some(AddressState::Free { .. }) => return Some(Effort::Free),
         Some(AddressState::Cooling { .. }) if own_cooling.contains(&address) => Effort::OwnCooling,
@@ -161,8 +166,8 @@ fn effort(
         }
         _ => return None,
     };
-    let is_supported = vswitch.cloud.is_none() || ledger.version() >= OWNERS;
-    (is_supported && !is_tied(ledger, address)).then_some(effort)
+    let is_supported = vswitch.cloud.is_none() || ledger.version() >= V9;
+    (is_supported && !is_tied_to_eni(ledger, address)).then_some(effort)
 }
 
 /// Returns the node and ENI of an address that is pre-allocated or recently released, if it is on
@@ -180,10 +185,10 @@ fn eni_of(state: &AddressState) -> Option<(NodeId, &EniId)> {
     }
 }
 
-fn is_tied(ledger: &Ledger, address: IpAddr) -> bool {
+fn is_tied_to_eni(ledger: &Ledger, address: IpAddr) -> bool {
     let state = ledger.address_state(address);
     let place = state.as_ref().and_then(eni_of);
-    place.is_some_and(|(node, eni)| is_primary(ledger, (node, Some(eni)), address))
+    place.is_some_and(|(node, eni)| is_shared_eni_primary(ledger, (node, Some(eni)), address))
 }
 
 /// Finds an address that satisfies `fits`, and has the same state and ENI as `named`. A claim's two
@@ -191,20 +196,20 @@ fn is_tied(ledger: &Ledger, address: IpAddr) -> bool {
 fn on_same_eni(ledger: &Ledger, named: IpAddr, fits: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
     let state = ledger.address_state(named)?;
     let (node, _) = eni_of(&state)?;
-    let mut standing = ledger.node_standing(node);
-    standing.find_map(|(at, its)| (its == state && fits(at)).then_some(at))
+    let mut standing = ledger.node_unbound_addresses(node);
+    standing.find_map(|(at, other_state)| (other_state == state && fits(at)).then_some(at))
 }
 
 /// Returns a message that explains why a requested address is unavailable.
-fn obstacle(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<String> {
-    if is_tied(ledger, address) {
+fn why_unavailable(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<String> {
+    if is_tied_to_eni(ledger, address) {
         return Some(format!(
             "{address} is the primary address of a shared ENI, and cannot leave it; choose another address"
         ));
     }
-    let refusal = in_range(vswitch, address)
+    let refusal = check_in_range(vswitch, address)
         .err()
-        .or_else(|| in_use(ledger, address));
+        .or_else(|| in_use_error(ledger, address));
     refusal.as_ref().map(Refusal::to_string)
 }
 
@@ -214,7 +219,7 @@ pub fn free(ledger: &Ledger, vswitch: &VSwitch, family: Family, count: usize) ->
 }
 
 /// Iterates over the free addresses of one IP family, starting at the end of the vSwitch. It
-/// examines at most `LOOKS_MAX` addresses.
+/// examines at most `EXAMINED_MAX` addresses.
 pub fn all_free(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -226,10 +231,10 @@ pub fn all_free(
         .into_iter();
     let looked = spans
         .flat_map(|(first, last)| (first..=last).rev())
-        .take(LOOKS_MAX)
+        .take(EXAMINED_MAX)
         .map(address);
     looked.filter(|at| {
-        in_range(vswitch, *at).is_ok()
+        check_in_range(vswitch, *at).is_ok()
             && matches!(ledger.phase(*at), Phase::NeverUsed | Phase::Free)
     })
 }
@@ -272,7 +277,7 @@ mod tests {
         let short = free_sets(&world.ledger, &row, &[], 300).expect_err("253 only");
         assert_eq!(
             short,
-            Short {
+            Shortage {
                 found: 253,
                 why: None
             }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// More addresses are requested only when a node's warm addresses fall below its target divided by
 /// this number. That way, they are requested in batches.
-const LOW_PART: u32 = 2;
+const REFILL_DIVISOR: u32 = 2;
 
 /// Tracks one node's warm (pre-allocated) addresses on the leader. It is built from the ledger, and
 /// then updated with every applied change.
@@ -27,12 +27,12 @@ pub struct NodeStock {
     lent: BTreeMap<u128, (VSwitchId, Option<EniId>)>,
     /// The addresses that were chosen for a pending command, such as an ADD, each with its vSwitch
     /// and ENI.
-    promised: BTreeMap<u128, (VSwitchId, Option<EniId>)>,
+    set_aside: BTreeMap<u128, (VSwitchId, Option<EniId>)>,
     /// The number of IPv4 and IPv6 addresses on each ENI, whether or not a pod uses them.
     enis: BTreeMap<EniId, [u32; 2]>,
     /// For each vSwitch, the number of address sets that were requested but have not arrived yet. A
     /// set has one address of each IP family.
-    asked: BTreeMap<VSwitchId, u32>,
+    requested: BTreeMap<VSwitchId, u32>,
     /// True while a recovery is open. Pods may then be using addresses that look warm.
     recovering: bool,
 }
@@ -64,19 +64,23 @@ impl NodeStock {
             node,
             warm: BTreeMap::new(),
             lent: BTreeMap::new(),
-            promised: BTreeMap::new(),
+            set_aside: BTreeMap::new(),
             enis: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            requested: BTreeMap::new(),
             recovering: ledger.is_recovering(),
         };
         for allocation in ledger.node_allocations(id) {
             for address in &allocation.addresses {
-                stock.load(allocation.eni.as_ref(), Family::counted(*address), true);
+                stock.count_on_eni(
+                    allocation.eni.as_ref(),
+                    Family::of_canonical(*address),
+                    true,
+                );
             }
         }
-        for (address, state) in ledger.node_standing(id) {
+        for (address, state) in ledger.node_unbound_addresses(id) {
             if let Some(vswitch) = ledger.vswitch_containing(address) {
-                stock.pass(vswitch.id, address, None, Some(&state));
+                stock.apply_transition(vswitch.id, address, None, Some(&state));
             }
         }
         Some(stock)
@@ -107,16 +111,16 @@ impl NodeStock {
                 before,
                 after,
             } => {
-                self.pass(*vswitch, *address, before.as_ref(), after.as_ref());
+                self.apply_transition(*vswitch, *address, before.as_ref(), after.as_ref());
             }
             // Count assigned addresses through their allocation, because the state `Bound` does not
             // include the ENI.
             Change::Allocation { before, after, .. } => {
-                for (row, come) in [(before, false), (after, true)] {
+                for (row, is_added) in [(before, false), (after, true)] {
                     let row = row.as_ref().filter(|row| row.node == self.node.id);
                     for address in row.iter().flat_map(|row| &row.addresses) {
                         let eni = row.and_then(|row| row.eni.as_ref());
-                        self.load(eni, Family::counted(*address), come);
+                        self.count_on_eni(eni, Family::of_canonical(*address), is_added);
                     }
                 }
             }
@@ -124,29 +128,29 @@ impl NodeStock {
         }
     }
 
-    fn pass(
+    fn apply_transition(
         &mut self,
         vswitch: VSwitchId,
         address: IpAddr,
         before: Option<&AddressState>,
         after: Option<&AddressState>,
     ) {
-        let family = Family::counted(address);
+        let family = Family::of_canonical(address);
         self.lent.remove(&number(address));
         if let Some(AddressState::Lent { node, eni, .. }) = after
             && *node == self.node.id
         {
             self.lent.insert(number(address), (vswitch, eni.clone()));
         }
-        if let Some((eni, warm)) = self.standing(before) {
-            self.load(eni.as_ref(), family, false);
+        if let Some((eni, warm)) = self.locate_on_node(before) {
+            self.count_on_eni(eni.as_ref(), family, false);
             if warm {
-                self.promised.remove(&number(address));
+                self.set_aside.remove(&number(address));
                 self.warm_mut(vswitch, family, eni).remove(&number(address));
             }
         }
-        if let Some((eni, warm)) = self.standing(after) {
-            self.load(eni.as_ref(), family, true);
+        if let Some((eni, warm)) = self.locate_on_node(after) {
+            self.count_on_eni(eni.as_ref(), family, true);
             if warm {
                 self.warm_mut(vswitch, family, eni).insert(number(address));
             }
@@ -156,7 +160,7 @@ impl NodeStock {
 
     /// Checks whether an address in this state is on this node without being assigned to a pod. If
     /// so, returns the address's ENI, and whether a new pod can get the address.
-    fn standing(&self, state: Option<&AddressState>) -> Option<(Option<EniId>, bool)> {
+    fn locate_on_node(&self, state: Option<&AddressState>) -> Option<(Option<EniId>, bool)> {
         match state? {
             AddressState::Idle { node, eni } if *node == self.node.id => Some((eni.clone(), true)),
             AddressState::Lent { node, eni, .. }
@@ -181,11 +185,11 @@ impl NodeStock {
         self.warm.entry((vswitch, family, eni)).or_default()
     }
 
-    fn load(&mut self, eni: Option<&EniId>, family: Family, come: bool) {
+    fn count_on_eni(&mut self, eni: Option<&EniId>, family: Family, is_added: bool) {
         let Some(eni) = eni else { return };
         let load = self.enis.entry(eni.clone()).or_default();
         let count = &mut load[family as usize];
-        *count = if come {
+        *count = if is_added {
             *count + 1
         } else {
             count.saturating_sub(1)
@@ -202,45 +206,53 @@ impl NodeStock {
         vswitch: VSwitchId,
         families: Families,
     ) -> Option<(Option<EniId>, AddressSet)> {
-        self.take_beside(vswitch, families, Barred::default())
+        self.take_except(vswitch, families, Barred::default())
     }
 
     /// Like `take`, but avoids the ENIs and addresses in `barred`. It prefers the fullest ENI, so
     /// that other ENIs become empty sooner.
-    pub fn take_beside(
+    pub fn take_except(
         &mut self,
         vswitch: VSwitchId,
         families: Families,
         barred: Barred<'_>,
     ) -> Option<(Option<EniId>, AddressSet)> {
-        let eni = self.complete_on(vswitch, families, barred)?;
+        let eni = self.fullest_complete_eni(vswitch, families, barred)?;
         let mut set = AddressSet::with_capacity(2);
         for family in families.iter() {
             let warm = self.warm_mut(vswitch, family, eni.clone());
             let number = warm.iter().copied().find(|at| !barred.has(*at))?;
             warm.remove(&number);
-            self.promised.insert(number, (vswitch, eni.clone()));
+            self.set_aside.insert(number, (vswitch, eni.clone()));
             set.push(address(number));
         }
         self.warm.retain(|_, numbers| !numbers.is_empty());
         Some((eni, set))
     }
 
-    /// Returns true if [`Self::take_beside`] would find addresses.
-    pub fn has_beside(&self, vswitch: VSwitchId, families: Families, barred: Barred<'_>) -> bool {
-        self.complete_on(vswitch, families, barred).is_some()
+    /// Returns true if [`Self::take_except`] would find addresses.
+    pub fn has_any_except(
+        &self,
+        vswitch: VSwitchId,
+        families: Families,
+        barred: Barred<'_>,
+    ) -> bool {
+        self.fullest_complete_eni(vswitch, families, barred)
+            .is_some()
     }
 
     /// Returns the fullest ENI that has an available address of each IP family, apart from those in
     /// `barred`. `Some(None)` means that there are such addresses, but they are on no ENI.
-    fn complete_on(
+    fn fullest_complete_eni(
         &self,
         vswitch: VSwitchId,
         families: Families,
         barred: Barred<'_>,
     ) -> Option<Option<EniId>> {
-        let enis: BTreeSet<Option<EniId>> =
-            self.of(vswitch).map(|(_, eni, _)| eni.clone()).collect();
+        let enis: BTreeSet<Option<EniId>> = self
+            .warm_counts(vswitch)
+            .map(|(_, eni, _)| eni.clone())
+            .collect();
         let complete = |eni: &Option<EniId>| {
             let has = |family| {
                 let warm = self.warm.get(&(vswitch, family, eni.clone()));
@@ -289,16 +301,16 @@ impl NodeStock {
     /// Returns how many address sets (one address of each IP family) are lent to the node's agent,
     /// across all vSwitches.
     pub fn lent_sets(&self) -> u32 {
-        let of = |family| {
+        let count_of = |family| {
             let lent = self.lent.keys();
-            lent.filter(|at| Family::counted(address(**at)) == family)
+            lent.filter(|at| Family::of_canonical(address(**at)) == family)
                 .count()
         };
-        let most = Family::ALL.into_iter().map(of).max();
+        let most = Family::ALL.into_iter().map(count_of).max();
         u32::try_from(most.unwrap_or(0)).unwrap_or(u32::MAX)
     }
 
-    fn of(&self, id: VSwitchId) -> impl Iterator<Item = (Family, &Option<EniId>, usize)> {
+    fn warm_counts(&self, id: VSwitchId) -> impl Iterator<Item = (Family, &Option<EniId>, usize)> {
         let rows = self
             .warm
             .iter()
@@ -309,8 +321,8 @@ impl NodeStock {
     /// Makes addresses available again that were chosen for a command but not used.
     pub fn give_back(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
-            if let Some((vswitch, eni)) = self.promised.remove(&number(*address)) {
-                self.warm_mut(vswitch, Family::counted(*address), eni)
+            if let Some((vswitch, eni)) = self.set_aside.remove(&number(*address)) {
+                self.warm_mut(vswitch, Family::of_canonical(*address), eni)
                     .insert(number(*address));
             }
         }
@@ -318,39 +330,41 @@ impl NodeStock {
 
     /// Returns how many warm addresses of this vSwitch and IP family are available for new pods.
     pub fn warm(&self, vswitch: VSwitchId, family: Family) -> usize {
-        let rows = self.of(vswitch).filter(|(of, ..)| *of == family);
+        let rows = self
+            .warm_counts(vswitch)
+            .filter(|(row_family, ..)| *row_family == family);
         rows.map(|(.., count)| count).sum()
     }
 
     /// Returns how many address sets to request from the vSwitch to reach the node's target of warm
     /// addresses. To batch the requests, it returns 0 as long as at least half of the target is
     /// available or already requested.
-    pub fn wanted(&self, vswitch: VSwitchId, families: Families) -> u32 {
+    pub fn sets_to_request(&self, vswitch: VSwitchId, families: Families) -> u32 {
         let target = self.node.warm_target;
         let warm = families
             .iter()
             .map(|family| self.warm(vswitch, family))
             .min()
             .unwrap_or(0);
-        let asked = self.asked.get(&vswitch).copied().unwrap_or(0);
+        let asked = self.requested.get(&vswitch).copied().unwrap_or(0);
         let have = u32::try_from(warm)
             .unwrap_or(u32::MAX)
             .saturating_add(asked)
             .saturating_add(self.lent_sets());
-        match have < target.div_ceil(LOW_PART) && !self.recovering {
+        match have < target.div_ceil(REFILL_DIVISOR) && !self.recovering {
             true => (target - have).min(self.room(families)),
             false => 0,
         }
     }
 
     /// Records that `count` address sets were requested from the vSwitch.
-    pub fn asked(&mut self, vswitch: VSwitchId, count: u32) {
-        *self.asked.entry(vswitch).or_default() += count;
+    pub fn record_request(&mut self, vswitch: VSwitchId, count: u32) {
+        *self.requested.entry(vswitch).or_default() += count;
     }
 
     /// Records that `count` requested address sets have arrived or were refused.
-    pub fn answered(&mut self, vswitch: VSwitchId, count: u32) {
-        let asked = self.asked.entry(vswitch).or_default();
+    pub fn record_response(&mut self, vswitch: VSwitchId, count: u32) {
+        let asked = self.requested.entry(vswitch).or_default();
         *asked = asked.saturating_sub(count);
     }
 

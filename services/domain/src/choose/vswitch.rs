@@ -35,8 +35,8 @@ impl VSwitchPool {
         };
         let mut families = Family::ALL.map(pool);
         for (address, state) in ledger.addresses(id) {
-            if let Some(pool) = &mut families[Family::counted(address) as usize] {
-                pool.pass(number(address), None, Some(&state));
+            if let Some(pool) = &mut families[Family::of_canonical(address) as usize] {
+                pool.apply_transition(number(address), None, Some(&state));
             }
         }
         let counts = ledger.vswitches.get(id)?.counts;
@@ -83,7 +83,7 @@ impl VSwitchPool {
             }
             Change::OwedReport { node, after, .. } => {
                 if let Some(row) = self.recovery.as_mut().map(Arc::make_mut) {
-                    row.owe(*node, *after);
+                    row.set_report_pending(*node, *after);
                 }
             }
             _ => {}
@@ -100,12 +100,12 @@ impl VSwitchPool {
         if *vswitch != self.vswitch.id {
             return;
         }
-        let family = Family::counted(*address);
+        let family = Family::of_canonical(*address);
         if let Some(counts) = self.counts.family_mut(family) {
-            counts.pass(Phase::of(before.as_ref()), Phase::of(after.as_ref()));
+            counts.record_transition(Phase::of(before.as_ref()), Phase::of(after.as_ref()));
         }
         if let Some(pool) = self.family_mut(family) {
-            pool.pass(number(*address), before.as_ref(), after.as_ref());
+            pool.apply_transition(number(*address), before.as_ref(), after.as_ref());
         }
     }
 
@@ -167,19 +167,19 @@ impl VSwitchPool {
 
     /// Sets a specific address aside for the caller. Returns false if it is not free, or is already
     /// set aside.
-    pub fn promise(&mut self, address: IpAddr) -> bool {
+    pub fn set_aside(&mut self, address: IpAddr) -> bool {
         if self.recovery.is_some() {
             return false;
         }
-        let pool = self.family_mut(Family::counted(address));
-        pool.is_some_and(|pool| pool.promise(number(address)))
+        let pool = self.family_mut(Family::of_canonical(address));
+        pool.is_some_and(|pool| pool.set_aside(number(address)))
     }
 
     /// Stops setting these addresses aside, because the command that uses them has taken effect.
     /// Their new state arrives through [`Self::observe`].
     pub fn settle(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
-            if let Some(pool) = self.family_mut(Family::counted(*address)) {
+            if let Some(pool) = self.family_mut(Family::of_canonical(*address)) {
                 pool.settle(number(*address));
             }
         }
@@ -189,7 +189,7 @@ impl VSwitchPool {
     /// changed meanwhile.
     pub fn give_back(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
-            if let Some(pool) = self.family_mut(Family::counted(*address)) {
+            if let Some(pool) = self.family_mut(Family::of_canonical(*address)) {
                 pool.give_back(number(*address));
             }
         }
@@ -199,24 +199,24 @@ impl VSwitchPool {
     pub fn available(&self, family: Family) -> u128 {
         let counts = self.counts();
         let free = counts.family(family).map_or(0, |counts| counts.free);
-        let promised = self.family(family).map_or(0, FamilyPool::promised);
+        let promised = self.family(family).map_or(0, FamilyPool::set_aside_count);
         free.saturating_sub(promised as u128)
     }
 
     /// Chooses up to `count` pre-allocated addresses to take back. Each comes from the node that
-    /// currently has the most. Nodes for which `is_passed` returns true are skipped.
+    /// currently has the most. Nodes for which `is_skipped` returns true are skipped.
     ///
-    /// A chosen address is not chosen again until its state changes or [`Self::keep`] is called.
+    /// A chosen address is not chosen again until its state changes or [`Self::cancel_reclaim`] is called.
     pub fn reclaim(
         &mut self,
         count: u32,
         family: Family,
-        is_passed: impl Fn(NodeId) -> bool,
+        is_skipped: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, Vec<IpAddr>)> {
         let recovering = self.recovery.is_some();
         let pool = self.family_mut(family).filter(|_| !recovering);
         let taken = pool
-            .map(|pool| pool.reclaim(count as usize, is_passed))
+            .map(|pool| pool.reclaim(count as usize, is_skipped))
             .unwrap_or_default();
         let addresses = |numbers: Vec<u128>| numbers.into_iter().map(address).collect();
         taken
@@ -227,10 +227,10 @@ impl VSwitchPool {
 
     /// Records that these addresses stay on their node, because the ledger refused to take them
     /// back.
-    pub fn keep(&mut self, addresses: &[IpAddr]) {
+    pub fn cancel_reclaim(&mut self, addresses: &[IpAddr]) {
         for address in addresses {
-            if let Some(pool) = self.family_mut(Family::counted(*address)) {
-                pool.keep(number(*address));
+            if let Some(pool) = self.family_mut(Family::of_canonical(*address)) {
+                pool.cancel_reclaim(number(*address));
             }
         }
     }

@@ -4,7 +4,7 @@ use super::Command;
 use crate::event::Writer;
 use crate::id::{Principal, Reason, RequestId};
 use crate::stored::{Error, Field, Input, Message, Output, stored};
-use crate::version::{BASE, ClusterVersion, applies};
+use crate::version::{ClusterVersion, V1, supported_versions};
 
 stored! {
     /// The timestamps that the leader puts on a log entry. The ledger never reads a clock itself.
@@ -93,7 +93,7 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     to.field(5, &entry.proposals);
     // Omit version 1, because the first release wrote no version field and its bytes must not
     // change.
-    if entry.version != BASE {
+    if entry.version != V1 {
         to.field(6, &entry.version);
     }
     to.into_bytes()
@@ -105,34 +105,34 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
     Input::whole(bytes, "an entry", |from| {
         let version: ClusterVersion = from.field(6)?;
         let entry = Entry {
-            version: applied(version.max(BASE))?,
+            version: check_supported(version.max(V1))?,
             header: Header::read_fields(from)?,
             leader_boot: from.field(3)?,
             batch: from.field(4)?,
-            proposals: from.field(5).map_err(of_a_command)?,
+            proposals: from.field(5).map_err(map_unknown_command)?,
         };
         // Also reject a known command if it needs a cluster version that this release does not
         // support.
         for Proposal { command, .. } in &entry.proposals {
-            applied(command.since().max(command.written_at(BASE)))?;
+            check_supported(command.min_version().max(command.written_at(V1)))?;
         }
         Ok(entry)
     })
 }
 
-fn applied(version: ClusterVersion) -> Result<ClusterVersion, Error> {
-    match applies().contains(version) {
+fn check_supported(version: ClusterVersion) -> Result<ClusterVersion, Error> {
+    match supported_versions().contains(version) {
         true => Ok(version),
         false => Err(Error::Version {
             found: version,
-            applies: applies(),
+            applies: supported_versions(),
         }),
     }
 }
 
 /// Converts a decoding error into `UnknownCommand` if the proposal has no command that this release
 /// knows. Such a proposal must have come from a newer release.
-fn of_a_command(error: Error) -> Error {
+fn map_unknown_command(error: Error) -> Error {
     match error {
         Error::Missing(what) | Error::UnknownFields { what, .. } if what == Command::WHAT => {
             Error::UnknownCommand

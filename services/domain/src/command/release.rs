@@ -78,7 +78,7 @@ stored! {
 impl Proof {
     /// Returns true if the release results from a container runtime's call. Such a release frees
     /// nothing if it was invoked before the ADD or on another node.
-    pub fn is_a_runtimes(self) -> bool {
+    pub fn is_from_runtime(self) -> bool {
         matches!(
             self,
             Self::Del | Self::Collect | Self::LinkGone { .. } | Self::Answered { .. }
@@ -130,8 +130,8 @@ impl Message for Proof {
             4 => Self::LinkGone { session },
             5 => Self::Absent { session },
             6 => {
-                let stranger = from.take(80)?.ok_or(Error::Missing("stranger"))?;
-                stranger.message("stranger", |from| {
+                let answer = from.take(80)?.ok_or(Error::Missing("stranger"))?;
+                answer.message("stranger", |from| {
                     Ok(Self::Answered {
                         session,
                         address: from.field(1)?,

@@ -8,36 +8,33 @@
 use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Repair, Report, Vote, Word};
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Outside, Policy};
-use crate::version::{
-    AUDIT, BASE, CARE, CLOUD, ClusterVersion, INTEGRITY, LIFE_CYCLE, LOSSES, MACHINES, OVERLAY,
-    OWNERS, REHEARSAL, STATIC,
-};
+use crate::version::{ClusterVersion, REHEARSAL, V1, V2, V3, V4, V5, V6, V7, V8, V9, V10, V11};
 
-/// Returns the cluster version that introduced cloud support if `of_a_cloud` is true, and the first
+/// Returns the cluster version that introduced cloud support if `uses_cloud` is true, and the first
 /// version otherwise.
-fn or_cloud(of_a_cloud: bool) -> ClusterVersion {
-    match of_a_cloud {
-        true => CLOUD,
-        false => BASE,
+fn version_for_cloud(uses_cloud: bool) -> ClusterVersion {
+    match uses_cloud {
+        true => V3,
+        false => V1,
     }
 }
 
 /// Returns the minimum cluster version for a claim. The first release supports only claims that are
 /// named after a pod, and lacks the policy `OnScaleDown`.
-fn of_claim(name: &ClaimName, policy: Policy) -> ClusterVersion {
+fn version_for_claim(name: &ClaimName, policy: Policy) -> ClusterVersion {
     match matches!(name.identity, ClaimIdentity::Pod(_)) && policy != Policy::OnScaleDown {
-        true => BASE,
-        false if name.has_owner() => OVERLAY,
-        false => STATIC,
+        true => V1,
+        false if name.has_owner() => V6,
+        false => V4,
     }
 }
 
-fn of_bind(claim: &BindClaim) -> ClusterVersion {
+fn version_for_bind(claim: &BindClaim) -> ClusterVersion {
     match claim {
-        BindClaim::None | BindClaim::Existing(_) => BASE,
-        BindClaim::New { name, policy } => of_claim(name, *policy),
-        BindClaim::Slot { .. } | BindClaim::Key { .. } | BindClaim::Elsewhere(_) => STATIC,
-        BindClaim::Owned { .. } | BindClaim::Standby { .. } => OVERLAY,
+        BindClaim::None | BindClaim::Existing(_) => V1,
+        BindClaim::New { name, policy } => version_for_claim(name, *policy),
+        BindClaim::Slot { .. } | BindClaim::Key { .. } | BindClaim::Elsewhere(_) => V4,
+        BindClaim::Owned { .. } | BindClaim::Standby { .. } => V6,
     }
 }
 
@@ -47,150 +44,146 @@ impl Command {
     /// Returns the minimum cluster version for this command, given the fields that it sets. Below
     /// that version, the leader does not propose the command and the ledger refuses it. The match
     /// has no wildcard, so that each new command must be listed.
-    pub fn since(&self) -> ClusterVersion {
+    pub fn min_version(&self) -> ClusterVersion {
         match self {
-            Self::RefuseBoot(_) | Self::Forget(_) | Self::NoteClockStep(_) => LOSSES,
-            Self::SetEgress(_) => LOSSES,
-            Self::CreateClaim(create) if create.name.is_egress() => LOSSES,
-            Self::DescribeClaim(describe) if describe.name.is_egress() => LOSSES,
-            Self::TransferClaim(transfer) if transfer.to.is_egress() => LOSSES,
-            Self::OpenSession(open) if open.long_lease => LOSSES,
-            Self::SetNodeEndpoint(set) if set.endpoint.tunnel_epoch.is_some() => LOSSES,
-            Self::NoteVSwitch(command) if matches!(command.note, Note::AutoAssign(_)) => LOSSES,
-            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_11) => LOSSES,
-            Self::Repair(Repair::RebuildAddress { .. } | Repair::MendEni { .. }) => INTEGRITY,
-            Self::NoteCloud(super::NoteCloud::TakeOver) => INTEGRITY,
-            Self::Bind(bind) if bind.machine.is_some() => INTEGRITY,
-            Self::BindLent(lent) if lent.bind.machine.is_some() => INTEGRITY,
-            Self::BindAll(all) if all.binds.iter().any(|bind| bind.machine.is_some()) => INTEGRITY,
-            Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => OWNERS,
-            Self::Bind(bind) if bind.owners.is_some() => OWNERS,
-            Self::BindLent(lent) if lent.bind.owners.is_some() => OWNERS,
-            Self::BindAll(all) if all.binds.iter().any(|bind| bind.owners.is_some()) => OWNERS,
-            Self::SetClaimTemplate(set) if set.template.selector.is_some() => OWNERS,
-            Self::SetFence(_) => OWNERS,
-            Self::CreateVSwitch(create) if create.overlay_fencing => OWNERS,
-            Self::SetVSwitch(set) if set.overlay_fencing => OWNERS,
-            Self::Import(import) if import.steps.iter().any(ImportStep::has_overlay_fencing) => {
-                OWNERS
-            }
-            Self::SetClaimTemplate(set) if !set.template.ranges.is_empty() => OWNERS,
-            Self::SetClaimTemplate(set) if !set.adopted.is_empty() => OWNERS,
-            Self::CreateVSwitch(create) if create.outside.needs_version_8() => LIFE_CYCLE,
-            Self::SetVSwitch(set) if set.outside.iter().any(Outside::needs_version_8) => LIFE_CYCLE,
-            Self::SetNodeEndpoint(set) if !set.endpoint.macs.is_empty() => LIFE_CYCLE,
-            Self::SetBgpPeer(set) if !set.peer.vswitches.is_empty() => LIFE_CYCLE,
-            Self::CreateVSwitch(create) if create.outside.is_set() => AUDIT,
-            Self::SetVSwitch(set) if set.outside.is_some() => AUDIT,
-            Self::SetNodeEndpoint(set) if !set.endpoint.networks.is_empty() => AUDIT,
-            Self::Acknowledge(_) | Self::Unacknowledge(_) => LIFE_CYCLE,
-            Self::SetBgpPeer(_) | Self::DeleteBgpPeer(_) => AUDIT,
-            Self::CreateVSwitch(create) if create.lease => STATIC,
-            Self::CreateVSwitch(create) => or_cloud(create.cloud.is_some()),
-            Self::RegisterNode(register) if register.joined => MACHINES,
-            Self::RegisterNode(register) => or_cloud(register.pool.is_some()),
-            Self::Reclaim(reclaim) if reclaim.node == crate::row::NO_NODE => OVERLAY,
+            Self::RefuseBoot(_) | Self::Forget(_) | Self::NoteClockStep(_) => V11,
+            Self::SetEgress(_) => V11,
+            Self::CreateClaim(create) if create.name.is_egress() => V11,
+            Self::DescribeClaim(describe) if describe.name.is_egress() => V11,
+            Self::TransferClaim(transfer) if transfer.to.is_egress() => V11,
+            Self::OpenSession(open) if open.long_lease => V11,
+            Self::SetNodeEndpoint(set) if set.endpoint.tunnel_epoch.is_some() => V11,
+            Self::NoteVSwitch(command) if matches!(command.note, Note::AutoAssign(_)) => V11,
+            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_11) => V11,
+            Self::Repair(Repair::RebuildAddress { .. } | Repair::MendEni { .. }) => V10,
+            Self::NoteCloud(super::NoteCloud::TakeOver) => V10,
+            Self::Bind(bind) if bind.machine.is_some() => V10,
+            Self::BindLent(lent) if lent.bind.machine.is_some() => V10,
+            Self::BindAll(all) if all.binds.iter().any(|bind| bind.machine.is_some()) => V10,
+            Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => V9,
+            Self::Bind(bind) if bind.owners.is_some() => V9,
+            Self::BindLent(lent) if lent.bind.owners.is_some() => V9,
+            Self::BindAll(all) if all.binds.iter().any(|bind| bind.owners.is_some()) => V9,
+            Self::SetClaimTemplate(set) if set.template.selector.is_some() => V9,
+            Self::SetFence(_) => V9,
+            Self::CreateVSwitch(create) if create.overlay_fencing => V9,
+            Self::SetVSwitch(set) if set.overlay_fencing => V9,
+            Self::Import(import) if import.steps.iter().any(ImportStep::has_overlay_fencing) => V9,
+            Self::SetClaimTemplate(set) if !set.template.ranges.is_empty() => V9,
+            Self::SetClaimTemplate(set) if !set.adopted.is_empty() => V9,
+            Self::CreateVSwitch(create) if create.outside.needs_version_8() => V8,
+            Self::SetVSwitch(set) if set.outside.iter().any(Outside::needs_version_8) => V8,
+            Self::SetNodeEndpoint(set) if !set.endpoint.macs.is_empty() => V8,
+            Self::SetBgpPeer(set) if !set.peer.vswitches.is_empty() => V8,
+            Self::CreateVSwitch(create) if create.outside.is_set() => V7,
+            Self::SetVSwitch(set) if set.outside.is_some() => V7,
+            Self::SetNodeEndpoint(set) if !set.endpoint.networks.is_empty() => V7,
+            Self::Acknowledge(_) | Self::Unacknowledge(_) => V8,
+            Self::SetBgpPeer(_) | Self::DeleteBgpPeer(_) => V7,
+            Self::CreateVSwitch(create) if create.lease => V4,
+            Self::CreateVSwitch(create) => version_for_cloud(create.cloud.is_some()),
+            Self::RegisterNode(register) if register.joined => V5,
+            Self::RegisterNode(register) => version_for_cloud(register.pool.is_some()),
+            Self::Reclaim(reclaim) if reclaim.node == crate::row::NO_NODE => V6,
             Self::DeleteVSwitch(_)
             | Self::RemoveNode(_)
             | Self::DeleteClaim(_)
             | Self::Stock(_)
             | Self::Reclaim(_)
             | Self::Expire(_)
-            | Self::RemoveMember(_) => BASE,
-            Self::CreateClaim(create) if create.name.has_owner() => OVERLAY,
-            Self::TransferClaim(transfer) if transfer.to.has_owner() => OVERLAY,
+            | Self::RemoveMember(_) => V1,
+            Self::CreateClaim(create) if create.name.has_owner() => V6,
+            Self::TransferClaim(transfer) if transfer.to.has_owner() => V6,
             Self::NoteClaim(command) if matches!(command.note, super::ClaimNote::GivesWay(_)) => {
-                crate::version::OWNERS
+                crate::version::V9
             }
-            Self::NoteClaim(_) => LIFE_CYCLE,
-            Self::SwitchSandbox(_) => OVERLAY,
-            Self::CreateClaim(create) if !create.security_groups.is_empty() => STATIC,
-            Self::CreateClaim(create) => of_claim(&create.name, create.policy),
-            Self::Bind(bind) if bind.parameters == BOUND_AHEAD => of_bind(&bind.claim).max(STATIC),
+            Self::NoteClaim(_) => V8,
+            Self::SwitchSandbox(_) => V6,
+            Self::CreateClaim(create) if !create.security_groups.is_empty() => V4,
+            Self::CreateClaim(create) => version_for_claim(&create.name, create.policy),
+            Self::Bind(bind) if bind.parameters == BOUND_AHEAD => {
+                version_for_bind(&bind.claim).max(V4)
+            }
             Self::Bind(bind) => match bind.session {
-                None => of_bind(&bind.claim),
-                Some(_) => of_bind(&bind.claim).max(STATIC),
+                None => version_for_bind(&bind.claim),
+                Some(_) => version_for_bind(&bind.claim).max(V4),
             },
             Self::Release(release) => match release.proof {
-                Proof::Del | Proof::Collect | Proof::Admin | Proof::NodeDead => BASE,
-                Proof::LinkGone { .. } | Proof::Absent { .. } | Proof::Answered { .. } => STATIC,
+                Proof::Del | Proof::Collect | Proof::Admin | Proof::NodeDead => V1,
+                Proof::LinkGone { .. } | Proof::Absent { .. } | Proof::Answered { .. } => V4,
             },
             Self::RegisterMember(register) => match register.vote {
-                Vote::AsKnown => BASE,
-                Vote::Withheld | Vote::Given => CARE,
+                Vote::AsKnown => V1,
+                Vote::Withheld | Vote::Given => V2,
             },
             // This command is applied before the version rises, so it needs no minimum.
             // `written_at` marks its log entry with the new version.
-            Self::SetClusterVersion(_) => BASE,
-            Self::SetVSwitch(set) if set.lease => STATIC,
-            Self::OpenSession(_) | Self::ExpireSession(_) => STATIC,
+            Self::SetClusterVersion(_) => V1,
+            Self::SetVSwitch(set) if set.lease => V4,
+            Self::OpenSession(_) | Self::ExpireSession(_) => V4,
             Self::SetClaimTemplate(_)
             | Self::DeleteClaimTemplate(_)
             | Self::ExtendClaim(_)
             | Self::TransferClaim(_)
-            | Self::MoveClaim(_) => STATIC,
-            Self::NoteCloud(_) => AUDIT,
-            Self::Lend(_) => STATIC,
-            Self::BindLent(lent) => of_bind(&lent.bind.claim).max(STATIC),
+            | Self::MoveClaim(_) => V4,
+            Self::NoteCloud(_) => V7,
+            Self::Lend(_) => V4,
+            Self::BindLent(lent) => version_for_bind(&lent.bind.claim).max(V4),
             Self::BindAll(all) => {
-                let binds = all.binds.iter().map(|bind| of_bind(&bind.claim));
-                binds.fold(STATIC, Ord::max)
+                let binds = all.binds.iter().map(|bind| version_for_bind(&bind.claim));
+                binds.fold(V4, Ord::max)
             }
-            Self::Recover(recover) if recover.kind.is_in_place() => LIFE_CYCLE,
+            Self::Recover(recover) if recover.kind.is_in_place() => V8,
             Self::ConfirmNode(report) if matches!(report.word, Word::Timeout | Word::Outvoted) => {
-                LIFE_CYCLE
+                V8
             }
-            Self::ConfirmNode(report) if report.live.iter().any(|live| live.bind.is_some()) => {
-                AUDIT
-            }
-            Self::Repair(_) | Self::Recover(_) | Self::ConfirmNode(_) => CARE,
+            Self::ConfirmNode(report) if report.live.iter().any(|live| live.bind.is_some()) => V7,
+            Self::Repair(_) | Self::Recover(_) | Self::ConfirmNode(_) => V2,
             Self::BeginJob(begin) => match &begin.plan {
                 Plan::CreateEni { .. } | Plan::Assign { .. } | Plan::Unassign { .. }
                     if begin.node == crate::row::NO_NODE =>
                 {
-                    OWNERS
+                    V9
                 }
                 Plan::CreateEni {
                     has_own_groups: true,
                     ..
-                } => LIFE_CYCLE,
-                Plan::Assign { addresses, .. } if Plan::is_large_assign(addresses) => LIFE_CYCLE,
-                Plan::TakeOver { .. } | Plan::MoveEni { .. } | Plan::KeepEni { .. } => STATIC,
+                } => V8,
+                Plan::Assign { addresses, .. } if Plan::is_large_assign(addresses) => V8,
+                Plan::TakeOver { .. } | Plan::MoveEni { .. } | Plan::KeepEni { .. } => V4,
                 Plan::CreateEni {
                     kind: EniKind::Member,
                     ..
-                } => STATIC,
-                _ => CLOUD,
+                } => V4,
+                _ => V3,
             },
             Self::AdvanceJob(advance) => match &advance.report {
-                Report::Refused { owner: Some(_), .. } | Report::AttachedToTrunk { .. } => STATIC,
-                _ => CLOUD,
+                Report::Refused { owner: Some(_), .. } | Report::AttachedToTrunk { .. } => V4,
+                _ => V3,
             },
-            Self::NoteVSwitch(command) if command.note.needs_version_6() => OVERLAY,
-            Self::SetNodePool(set) if set.network_policy_exempt => OVERLAY,
+            Self::NoteVSwitch(command) if command.note.needs_version_6() => V6,
+            Self::SetNodePool(set) if set.network_policy_exempt => V6,
             Self::NoteForeign(_)
             | Self::SetNodePool(_)
             | Self::DeleteNodePool(_)
-            | Self::SetVSwitch(_) => CLOUD,
-            Self::SetPodNetworking(_) | Self::DeletePodNetworking(_) => STATIC,
-            Self::AdoptEni(adopt) if adopt.has_own_groups => LIFE_CYCLE,
-            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_8) => {
-                LIFE_CYCLE
-            }
-            Self::AdoptEni(_) => AUDIT,
-            Self::RecoverEni(_) => OWNERS,
-            Self::Adopt(adopt) if adopt.boot.is_some() => AUDIT,
-            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_7) => AUDIT,
-            Self::SetQuota(_) | Self::Adopt(_) => OVERLAY,
-            Self::Withhold(_) => crate::version::AUDIT,
-            Self::NoteVSwitch(command) if matches!(command.note, Note::Namespaces(_)) => OVERLAY,
-            Self::NoteVSwitch(command) if matches!(command.note, Note::Ranges(_)) => AUDIT,
-            Self::NoteVSwitch(_) => MACHINES,
-            Self::SetNodeIdentity(_) => LIFE_CYCLE,
-            Self::SetNodeGroups(_) => AUDIT,
-            Self::SetNodeEndpoint(_) | Self::SetNodeUid(_) => OVERLAY,
-            Self::SetRevoked(_) | Self::SetNodeCertificate(_) => OVERLAY,
-            Self::Import(_) | Self::DescribeClaim(_) => OVERLAY,
+            | Self::SetVSwitch(_) => V3,
+            Self::SetPodNetworking(_) | Self::DeletePodNetworking(_) => V4,
+            Self::AdoptEni(adopt) if adopt.has_own_groups => V8,
+            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_8) => V8,
+            Self::AdoptEni(_) => V7,
+            Self::RecoverEni(_) => V9,
+            Self::Adopt(adopt) if adopt.boot.is_some() => V7,
+            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_7) => V7,
+            Self::SetQuota(_) | Self::Adopt(_) => V6,
+            Self::Withhold(_) => crate::version::V7,
+            Self::NoteVSwitch(command) if matches!(command.note, Note::Namespaces(_)) => V6,
+            Self::NoteVSwitch(command) if matches!(command.note, Note::Ranges(_)) => V7,
+            Self::NoteVSwitch(_) => V5,
+            Self::SetNodeIdentity(_) => V8,
+            Self::SetNodeGroups(_) => V7,
+            Self::SetNodeEndpoint(_) | Self::SetNodeUid(_) => V6,
+            Self::SetRevoked(_) | Self::SetNodeCertificate(_) => V6,
+            Self::Import(_) | Self::DescribeClaim(_) => V6,
             Self::Rehearse(_) => REHEARSAL,
         }
     }

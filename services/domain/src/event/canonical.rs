@@ -22,7 +22,7 @@ const NO_TEXT: u32 = u32::MAX;
 const IN_A_POOL: u32 = 1 << 31;
 /// A marker that is written instead of a vSwitch's network kind, and means that a cloud ID follows.
 /// No network kind has this number.
-const NAMED: u8 = 2;
+const CLOUD_ID_FOLLOWS: u8 = 2;
 /// A marker before a vSwitch's network kind, which indicates that the fencing mode `lease` was set.
 /// No network kind has this number.
 const LEASED: u8 = 4;
@@ -111,8 +111,8 @@ impl Writer<'_> {
     pub(crate) fn network(&mut self, kind: NetworkKind, cloud: &Option<CloudVSwitchId>) {
         match (cloud, kind) {
             (None, kind) => self.put(&kind),
-            (Some(cloud), NetworkKind::Vpc) => self.numbered(NAMED, cloud),
-            (Some(cloud), NetworkKind::Routed) => self.numbered(NAMED + 1, cloud),
+            (Some(cloud), NetworkKind::Vpc) => self.numbered(CLOUD_ID_FOLLOWS, cloud),
+            (Some(cloud), NetworkKind::Routed) => self.numbered(CLOUD_ID_FOLLOWS + 1, cloud),
         }
     }
 

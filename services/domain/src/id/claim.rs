@@ -6,7 +6,7 @@ use super::{
 };
 use crate::event::Writer;
 use crate::stored::{self, Input, Message, Output, stored};
-use crate::version::{AUDIT, ClusterVersion, STATIC};
+use crate::version::{ClusterVersion, V4, V7};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -116,7 +116,7 @@ impl ClaimName {
     /// Returns the name of the claim that belongs to this pod interface. Before cluster version 4,
     /// all interfaces of a pod map to the same name.
     pub fn of_sandbox(key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> Self {
-        let identity = match version < STATIC || key.is_of_cluster_network() {
+        let identity = match version < V4 || key.is_of_cluster_network() {
             true => ClaimIdentity::Pod(pod.name.clone()),
             false => ClaimIdentity::of_interface(pod.name.clone(), key.interface.clone()),
         };
@@ -166,7 +166,7 @@ impl ClaimName {
     /// From cluster version 7 on, a claim like "db-0@net1" is valid for any secondary interface of
     /// the pod. So the claim still applies if its network gets a different interface name.
     pub fn admits(&self, key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> bool {
-        let may_follow = version >= AUDIT && !key.is_of_cluster_network();
+        let may_follow = version >= V7 && !key.is_of_cluster_network();
         if matches!(&self.identity, ClaimIdentity::Interface(of) if of.interface != key.interface && !may_follow)
         {
             return false;
@@ -342,7 +342,7 @@ impl ClaimIdentity {
         // Check for an interface before checking for a slot, because an interface name may contain
         // '#'.
         if let Some((pod, interface)) = text.split_once(AT) {
-            return Self::interface(pod, interface);
+            return Self::parse_interface(pod, interface);
         }
         let Some((template, number)) = text.rsplit_once(SLOT) else {
             return PodName::new(text).map(Self::Pod);
@@ -357,7 +357,7 @@ impl ClaimIdentity {
 
     /// Parses the two parts of "pod@interface". Rejects "db-0@eth0", because an ADD for `eth0`
     /// looks up the claim "db-0" instead. The address of such a claim would never be used.
-    fn interface(pod: &str, interface: &str) -> Result<Self, Error> {
+    fn parse_interface(pod: &str, interface: &str) -> Result<Self, Error> {
         let interface = InterfaceName::new(interface)?;
         let reason = match (pod, interface.as_str()) {
             ("", _) => "is empty: write it before the interface, as in db-0@net1".into(),
@@ -441,8 +441,8 @@ impl fmt::Display for ClaimTemplateName {
 impl ClaimId {
     /// Builds a claim ID from the revision that creates the claim and the claim's index within that
     /// command. For index 0, the ID equals the revision.
-    pub fn of(revision: Revision, place: u8) -> Self {
-        Self(revision.0 | u64::from(place) << REVISION_BITS)
+    pub fn of(revision: Revision, index: u8) -> Self {
+        Self(revision.0 | u64::from(index) << REVISION_BITS)
     }
 
     /// Returns the ledger revision that created the claim.

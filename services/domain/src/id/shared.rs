@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// A thread's table of interned strings must reach this size before unused strings are removed from
 /// it.
-const KEPT_MIN: usize = 256;
+const PRUNE_THRESHOLD_MIN: usize = 256;
 
 /// An interned string. It compares and hashes by its bytes, so it makes no difference whether two
 /// values share the same copy.
@@ -20,7 +20,7 @@ pub(super) struct Shared(Arc<Text<46>>);
 
 /// The strings that one thread has interned.
 #[derive(Default)]
-struct Known {
+struct Interner {
     texts: HashSet<Shared, RandomState>,
     /// The number of strings that were still in use after the last cleanup.
     used: usize,
@@ -29,7 +29,7 @@ struct Known {
 thread_local! {
     /// Each thread has its own table, so that no lock is needed and threads do not contend for the
     /// same reference counts.
-    static KNOWN: RefCell<Known> = RefCell::default();
+    static KNOWN: RefCell<Interner> = RefCell::default();
 }
 
 impl Shared {
@@ -52,9 +52,9 @@ impl Shared {
     }
 }
 
-impl Known {
+impl Interner {
     fn add(&mut self, text: &str) -> Shared {
-        if self.texts.len() >= KEPT_MIN.max(2 * self.used) {
+        if self.texts.len() >= PRUNE_THRESHOLD_MIN.max(2 * self.used) {
             self.texts.retain(|text| Arc::strong_count(&text.0) > 1);
             self.used = self.texts.len();
         }
@@ -86,7 +86,7 @@ mod tests {
         let used = Shared::new("shop");
         (0..10_000).for_each(|number| drop(Shared::new(&number.to_string())));
         assert!(Arc::ptr_eq(&used.0, &Shared::new("shop").0));
-        assert!(KNOWN.with_borrow(|known| known.texts.len()) <= KEPT_MIN);
+        assert!(KNOWN.with_borrow(|known| known.texts.len()) <= PRUNE_THRESHOLD_MIN);
     }
 
     /// Promise: a text equals itself from another thread, and texts sort by their bytes.

@@ -1,32 +1,32 @@
 //! Invariants about address counters and leaked addresses (A9, A13 and A15).
 
 use super::{Violation, violation};
-use crate::address::{Family, address, lists};
+use crate::address::{Family, address, contains_address};
 use crate::id::NodeId;
-use crate::ledger::addresses::Place;
-use crate::ledger::vswitches::fresh;
+use crate::ledger::addresses::CompactState;
+use crate::ledger::vswitches::initial_counts;
 use crate::ledger::{Counts, Ledger, NodeUsage};
 use crate::row::{AddressState, NO_NODE, Phase};
 use std::collections::BTreeMap;
 
 /// Checks that the counters of all vSwitches and nodes match a full recount, and that each
 /// vSwitch's counters add up to its size (invariant A9).
-pub(super) fn conserved(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn counters_match_recount(ledger: &Ledger) -> Result<(), Violation> {
     let mut rows = 0;
     for vswitch in ledger.vswitches() {
-        let mut recounted = fresh(vswitch);
+        let mut recounted = initial_counts(vswitch);
         for subnet in vswitch.subnets() {
             for (number, place) in ledger.addresses.span(subnet.span()) {
                 rows += 1;
                 if let Some(counts) = recounted.family_mut(Family::of(address(number))) {
-                    counts.pass(Phase::NeverUsed, place.phase());
+                    counts.record_transition(Phase::NeverUsed, place.phase());
                 }
             }
         }
         let entry = ledger.vswitches.get(vswitch.id);
         let counts = entry.map(|entry| entry.counts).unwrap_or_default();
         let shown = ledger.counts(vswitch.id).unwrap_or_default();
-        let sums = |counts: &Counts| counts.families().all(|(_, family)| family.conserved());
+        let sums = |counts: &Counts| counts.families().all(|(_, family)| family.sums_to_size());
         if !sums(&counts) || !sums(&shown) || counts != recounted {
             let name = &vswitch.name;
             return violation(
@@ -46,10 +46,10 @@ pub(super) fn conserved(ledger: &Ledger) -> Result<(), Violation> {
             ),
         );
     }
-    nodes_conserved(ledger)
+    node_counters_match_recount(ledger)
 }
 
-fn nodes_conserved(ledger: &Ledger) -> Result<(), Violation> {
+fn node_counters_match_recount(ledger: &Ledger) -> Result<(), Violation> {
     let mut recounted: BTreeMap<NodeId, NodeUsage> = BTreeMap::new();
     for (number, place) in ledger.addresses.span((0, u128::MAX)) {
         let Some(node) = place.node() else { continue };
@@ -101,7 +101,7 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
         let kept = match ledger.state_of(place) {
             Some(AddressState::Bound { key, .. }) => ledger
                 .allocation(&key)
-                .is_some_and(|row| lists(&row.addresses, address(number))),
+                .is_some_and(|row| contains_address(&row.addresses, address(number))),
             Some(AddressState::Idle { node, .. } | AddressState::Lent { node, .. }) => {
                 node == NO_NODE || ledger.node(node).is_some()
             }
@@ -127,7 +127,7 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
             );
         }
     }
-    let cooling = |(_, place): &(u128, &Place)| {
+    let cooling = |(_, place): &(u128, &CompactState)| {
         matches!(
             ledger.state_of(place),
             Some(AddressState::Cooling { .. } | AddressState::Answered { .. })
@@ -152,14 +152,14 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
 
 /// Checks that each subnet's free count equals its size minus all excluded and non-free addresses
 /// (invariant A15). During a recovery, the free count must be 0.
-pub(super) fn free_is_free(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn free_counts_are_correct(ledger: &Ledger) -> Result<(), Violation> {
     for vswitch in ledger.vswitches() {
         for subnet in vswitch.subnets() {
             let taken = ledger.addresses.span(subnet.span());
             let taken = taken
                 .filter(|(_, place)| place.phase() != Phase::Free)
                 .count();
-            let counts = fresh(vswitch);
+            let counts = initial_counts(vswitch);
             let usable = counts
                 .family(subnet.family())
                 .map_or(0, |counts| counts.free);

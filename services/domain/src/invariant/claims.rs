@@ -1,7 +1,7 @@
 //! The invariant that a claim's addresses go only to the pods that it is for (A3).
 
 use super::{Violation, violation};
-use crate::address::lists;
+use crate::address::contains_address;
 use crate::command::{Bind, BindClaim};
 use crate::event::EventGroup;
 use crate::id::ClaimIdentity;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// Checks that each claim's addresses are either kept for it or assigned to its pod, and belong to
 /// nothing else (invariant A3). The pod must match the claim's name, and a slot must belong to an
 /// existing claim template.
-pub(super) fn kept_for_their_own(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn claims_own_their_addresses(ledger: &Ledger) -> Result<(), Violation> {
     let mut owners = BTreeMap::new();
     for claim in ledger.claims() {
         for address in &claim.addresses {
@@ -23,7 +23,7 @@ pub(super) fn kept_for_their_own(ledger: &Ledger) -> Result<(), Violation> {
                 );
             }
             let state = ledger.address_state(*address);
-            if !state.is_some_and(|state| fits(claim, &state)) {
+            if !state.is_some_and(|state| state_matches_claim(claim, &state)) {
                 return violation(
                     "A3",
                     format!(
@@ -59,10 +59,10 @@ pub(super) fn kept_for_their_own(ledger: &Ledger) -> Result<(), Violation> {
             }
         }
     }
-    named_by_their_claims(ledger)
+    claims_list_their_users(ledger)
 }
 
-fn fits(claim: &Claim, state: &AddressState) -> bool {
+fn state_matches_claim(claim: &Claim, state: &AddressState) -> bool {
     match (&claim.state, state) {
         (
             ClaimState::Held { .. },
@@ -112,7 +112,11 @@ fn has_its_template(ledger: &Ledger, claim: &Claim) -> bool {
 /// Depending on the kind of claim, the pod's name, workload, key or owning object must match.
 ///
 /// `was` is the ledger before the ADD, and `group` has the ADD's changes.
-pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result<(), Violation> {
+pub fn claim_given_to_entitled_pod(
+    was: &Ledger,
+    bind: &Bind,
+    group: &EventGroup,
+) -> Result<(), Violation> {
     for change in &group.changes {
         let Change::Claim {
             after: Some(claim), ..
@@ -123,7 +127,7 @@ pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result
         if !matches!(&claim.state, ClaimState::Bound { key, .. } if *key == bind.key) {
             continue;
         }
-        let says_why = match (&claim.name.identity, &bind.claim) {
+        let is_entitled = match (&claim.name.identity, &bind.claim) {
             (ClaimIdentity::Pod(pod), _) => *pod == bind.pod.name,
             (ClaimIdentity::Interface(of), _) => of.pod == bind.pod.name,
             (ClaimIdentity::Slot { .. }, BindClaim::Slot { workload, .. }) => {
@@ -135,7 +139,7 @@ pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result
             (_, BindClaim::Owned { name, .. }) => name.has_owner() && *name == claim.name,
             _ => false,
         };
-        if !says_why || !claim.name.admits(&bind.key, &bind.pod, was.version()) {
+        if !is_entitled || !claim.name.admits(&bind.key, &bind.pod, was.version()) {
             let what = format!(
                 "claim {} was given to pod interface {}, which is not entitled to it",
                 claim.name, bind.key
@@ -146,7 +150,7 @@ pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result
     Ok(())
 }
 
-fn named_by_their_claims(ledger: &Ledger) -> Result<(), Violation> {
+fn claims_list_their_users(ledger: &Ledger) -> Result<(), Violation> {
     for node in ledger.nodes() {
         for allocation in ledger.node_allocations(node.id) {
             // Skip the inactive sandbox of a live migration, which invariant A1 checks.
@@ -170,7 +174,7 @@ fn named_by_their_claims(ledger: &Ledger) -> Result<(), Violation> {
             if let AddressState::Held { claim, .. } | AddressState::Disputed { claim } = state
                 && !ledger
                     .claim(claim)
-                    .is_some_and(|claim| lists(&claim.addresses, address))
+                    .is_some_and(|claim| contains_address(&claim.addresses, address))
             {
                 return violation(
                     "A3",

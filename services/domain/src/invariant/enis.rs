@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 /// Checks that each ENI's addresses belong to its vSwitch, and that no node or ENI exceeds its
 /// limits (invariant E1). ENIs without a row are not managed by Berth, and are not checked.
-pub(super) fn where_they_are(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn addresses_match_enis(ledger: &Ledger) -> Result<(), Violation> {
     let mut names: BTreeMap<&EniId, EniNumber> = BTreeMap::new();
     for eni in ledger.enis() {
         if let Some(other) = eni.id.as_ref().and_then(|id| names.insert(id, eni.number)) {
@@ -23,7 +23,7 @@ pub(super) fn where_they_are(ledger: &Ledger) -> Result<(), Violation> {
             );
         }
         let on_it = ledger.addresses_on(eni);
-        fits(ledger, eni, &on_it)?;
+        eni_within_limits(ledger, eni, &on_it)?;
         let elsewhere = |at: &&IpAddr| {
             let vswitch = ledger.vswitch_containing(**at);
             vswitch.is_none_or(|vswitch| vswitch.id != eni.vswitch)
@@ -60,7 +60,7 @@ pub(super) fn where_they_are(ledger: &Ledger) -> Result<(), Violation> {
     Ok(())
 }
 
-fn fits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
+fn eni_within_limits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
     let Some(node) = ledger.node(eni.node) else {
         return Ok(());
     };
@@ -69,7 +69,7 @@ fn fits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
     // ones later.
     let is_exact = ledger
         .recovery()
-        .is_none_or(|row| !row.inherits(eni.number));
+        .is_none_or(|row| !row.is_older_eni(eni.number));
     for family in Family::ALL {
         let used = on_it.iter().filter(|at| Family::of(**at) == family).count();
         if is_exact && used > node.addresses_per_eni as usize {
@@ -94,11 +94,11 @@ fn fits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
 
 /// Checks that every address or ENI that is being changed in the cloud belongs to a cloud job, and
 /// that no two jobs share an address (invariant E2).
-pub(super) fn jobs_have_their_own(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn jobs_own_their_addresses(ledger: &Ledger) -> Result<(), Violation> {
     let mut named: BTreeMap<IpAddr, JobId> = BTreeMap::new();
     let mut worked_on: BTreeSet<EniNumber> = BTreeSet::new();
     for job in ledger.jobs() {
-        owns(ledger, job)?;
+        job_owns_its_addresses(ledger, job)?;
         worked_on.insert(job.eni);
         for at in &job.addresses {
             if let Some(other) = named.insert(*at, job.id) {
@@ -125,7 +125,7 @@ pub(super) fn jobs_have_their_own(ledger: &Ledger) -> Result<(), Violation> {
     enis_are_settled(ledger, &worked_on)
 }
 
-fn owns(ledger: &Ledger, job: &Job) -> Result<(), Violation> {
+fn job_owns_its_addresses(ledger: &Ledger, job: &Job) -> Result<(), Violation> {
     let Some(eni) = ledger.eni(job.eni) else {
         return Ok(()); // A20 reports it
     };
@@ -141,7 +141,7 @@ fn owns(ledger: &Ledger, job: &Job) -> Result<(), Violation> {
     for at in &job.addresses {
         let its_own = match ledger.address_state(*at) {
             Some(AddressState::Reserved { job: by, node }) => {
-                by == job.id && node == job.node && job.work.brings()
+                by == job.id && node == job.node && job.work.adds_addresses()
             }
             Some(AddressState::Releasing { job: by, node }) => {
                 by == job.id && node.is_none_or(|node| node == job.node)

@@ -2,7 +2,7 @@
 
 use super::{Violation, violation};
 use crate::event::Chain;
-use crate::event::{EventGroup, chained};
+use crate::event::{EventGroup, next_chain_hash};
 use crate::id::Revision;
 use crate::ledger::Ledger;
 
@@ -47,7 +47,7 @@ pub fn chain_follows(
                 ),
             );
         }
-        if chained(&chain, group, &mut scratch) != group.chain {
+        if next_chain_hash(&chain, group, &mut scratch) != group.chain {
             return violation(
                 "H3",
                 format!(
@@ -82,15 +82,15 @@ pub fn replays(start: &Ledger, groups: &[EventGroup], now: &Ledger) -> Result<()
 }
 
 /// Checks that two ledgers that applied the same log are identical (invariant A18).
-pub fn same_apply(one: &Ledger, other: &Ledger) -> Result<(), Violation> {
-    match one.revision() == other.revision() && one.digest() == other.digest() {
+pub fn same_apply(first: &Ledger, second: &Ledger) -> Result<(), Violation> {
+    match first.revision() == second.revision() && first.digest() == second.digest() {
         true => Ok(()),
         false => violation(
             "A18",
             format!(
                 "two replicas applied the same log, but their ledgers differ (revisions {} and {})",
-                one.revision(),
-                other.revision()
+                first.revision(),
+                second.revision()
             ),
         ),
     }

@@ -50,7 +50,7 @@ pub(super) fn one_holder(ledger: &Ledger) -> Result<(), Violation> {
             }
         }
     }
-    migrations::are_pairs(ledger)
+    migrations::migration_pairs_match(ledger)
 }
 
 /// Checks that allocations have unique keys and generations, and can be found by key, pod and node

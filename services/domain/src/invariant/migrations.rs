@@ -23,7 +23,7 @@ pub(super) fn has_its_claim(ledger: &Ledger, standby: &Allocation) -> Result<(),
 
 /// Checks that every migrating claim is in use, and that its second sandbox has the same interface
 /// name and addresses, but is on another node.
-pub(super) fn are_pairs(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn migration_pairs_match(ledger: &Ledger) -> Result<(), Violation> {
     let mut migrating = ledger.claims().filter(|claim| claim.migration.is_some());
     match migrating.find(|claim| !is_pair(ledger, claim)) {
         None => Ok(()),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 /// Checks that each PodNetworking rule has a unique name, and selects every pod only through
 /// `match_all` (invariant E4).
-pub(super) fn whole(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn rules_are_valid(ledger: &Ledger) -> Result<(), Violation> {
     let mut names = BTreeSet::new();
     for rule in ledger.pod_networkings() {
         let name = &rule.name;
@@ -19,7 +19,7 @@ pub(super) fn whole(ledger: &Ledger) -> Result<(), Violation> {
             .flatten()
             .peekable();
         let is_given = given.peek().is_some();
-        let leaves_some_out = given.any(|one| !one.requirements.is_empty());
+        let leaves_some_out = given.any(|label_selector| !label_selector.requirements.is_empty());
         if is_given && (selector.match_all || !leaves_some_out) {
             let what = format!(
                 "PodNetworking {name} has an empty selector, or a selector together with matchAll"

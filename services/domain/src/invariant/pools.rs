@@ -6,7 +6,7 @@ use crate::row::{AddressState, Node, NodePool, UNKNOWN_PARAMETERS};
 
 /// Checks that each node in a pool has a vSwitch in its zone, and uses only addresses that are on
 /// its ENIs (invariant E3).
-pub(super) fn on_enis_alone(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn pool_nodes_use_only_enis(ledger: &Ledger) -> Result<(), Violation> {
     for pool in ledger.node_pools() {
         if pool.idle.min > pool.idle.max {
             let what = format!(
@@ -44,7 +44,7 @@ fn in_its_zone(ledger: &Ledger, node: &Node, pool: &NodePool) -> Result<(), Viol
 /// recovered allocations are exempt. After a recovery, the ENI need not have a row yet, because the
 /// audit adds missing ENIs later.
 fn on_its_enis(ledger: &Ledger, node: &Node) -> Result<(), Violation> {
-    let ours = |eni: &Option<_>| {
+    let is_managed = |eni: &Option<_>| {
         eni.as_ref().is_some_and(|id| {
             ledger.recovery().is_some() || ledger.eni_named(node.id, id).is_some()
         })
@@ -52,16 +52,16 @@ fn on_its_enis(ledger: &Ledger, node: &Node) -> Result<(), Violation> {
     let bound = ledger
         .node_allocations(node.id)
         .filter(|row| row.parameters != UNKNOWN_PARAMETERS);
-    if let Some(row) = bound.into_iter().find(|row| !ours(&row.eni)) {
+    if let Some(row) = bound.into_iter().find(|row| !is_managed(&row.eni)) {
         let what = format!(
             "allocation {} is not on any ENI of its node {}",
             row.key, node.name
         );
         return violation("E3", what);
     }
-    let astray = |state: &AddressState| matches!(state, AddressState::Idle { eni, .. } | AddressState::Lent { eni, .. } if !ours(eni));
+    let astray = |state: &AddressState| matches!(state, AddressState::Idle { eni, .. } | AddressState::Lent { eni, .. } if !is_managed(eni));
     match ledger
-        .node_standing(node.id)
+        .node_unbound_addresses(node.id)
         .find(|(_, state)| astray(state))
     {
         None => Ok(()),
@@ -94,7 +94,7 @@ mod tests {
             pool: Some(id),
             ..register_node("worker-5", "i-5")
         });
-        assert_eq!(on_enis_alone(&cloud.world.ledger), Ok(()));
+        assert_eq!(pool_nodes_use_only_enis(&cloud.world.ledger), Ok(()));
         let pool = cloud.world.ledger.node_pool(id).expect("there").clone();
         let other = NodePool {
             vswitches: Vec::new(),
@@ -117,7 +117,7 @@ mod tests {
         for planted in [warm, unknown, pool_becomes(Some(other))] {
             let mut ledger = cloud.world.ledger.clone();
             ledger.install(std::slice::from_ref(&planted));
-            assert!(on_enis_alone(&ledger).is_err(), "{planted:?}");
+            assert!(pool_nodes_use_only_enis(&ledger).is_err(), "{planted:?}");
         }
     }
 }

@@ -21,12 +21,12 @@ pub(super) fn in_range(ledger: &Ledger) -> Result<(), Violation> {
     for node in ledger.nodes() {
         ledger
             .node_allocations(node.id)
-            .try_for_each(|row| complete(ledger, row))?;
+            .try_for_each(|row| has_all_families(ledger, row))?;
     }
     Ok(())
 }
 
-fn complete(ledger: &Ledger, row: &Allocation) -> Result<(), Violation> {
+fn has_all_families(ledger: &Ledger, row: &Allocation) -> Result<(), Violation> {
     let families = row.addresses.iter().map(|address| Family::of(*address));
     let own = ledger.vswitch(row.vswitch);
     let whole = own.is_some_and(|vswitch| {

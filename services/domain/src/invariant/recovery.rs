@@ -8,7 +8,7 @@ use crate::row::{Change, Phase};
 /// Checks that no new pod can get the address of a stray (invariant A2). A stray is a running
 /// sandbox that a node reported after a restore, and that did not fit the ledger. Each stray must
 /// also be in the index by address.
-pub(super) fn strays_are_kept(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn stray_addresses_are_withheld(ledger: &Ledger) -> Result<(), Violation> {
     for stray in ledger.strays() {
         for address in &stray.addresses {
             if !ledger.strays_at(*address).any(|found| found == stray) {
@@ -39,7 +39,10 @@ pub(super) fn strays_are_kept(ledger: &Ledger) -> Result<(), Violation> {
 
 /// Checks that a command assigned no address while a recovery was open (invariant A2). The recovery
 /// itself and the nodes' reports are exempt. `before` is the ledger before the command.
-pub fn nothing_given_out(before: &Ledger, group: &EventGroup) -> Result<(), Violation> {
+pub fn nothing_assigned_during_recovery(
+    before: &Ledger,
+    group: &EventGroup,
+) -> Result<(), Violation> {
     if !before.is_recovering() || matches!(group.cause, "confirm-node" | "recover") {
         return Ok(());
     }

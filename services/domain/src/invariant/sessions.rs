@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// Checks that no session or allocation belongs to one of its node's previous boots (invariant
 /// A10).
-pub(super) fn of_living_boots(ledger: &Ledger) -> Result<(), Violation> {
+pub(super) fn none_from_ended_boots(ledger: &Ledger) -> Result<(), Violation> {
     for session in ledger.sessions_from(crate::id::NodeId(0)) {
         let (node, boot) = (session.node, &session.boot);
         if session.has_ended(boot) {
@@ -38,7 +38,7 @@ pub(super) fn of_living_boots(ledger: &Ledger) -> Result<(), Violation> {
 /// node only if the old node's session has expired in a way that proves the address is blocked.
 ///
 /// Live migrations are exempt, and so are the nodes' reports after a recovery.
-pub fn handed_over(before: &Ledger, group: &EventGroup) -> Result<(), Violation> {
+pub fn handover_has_proof(before: &Ledger, group: &EventGroup) -> Result<(), Violation> {
     let is_use =
         |change: &Change| matches!(change, Change::Address { .. } | Change::Allocation { .. });
     if group.cause == "expire-session" && group.changes.iter().any(is_use) {
@@ -68,7 +68,7 @@ pub fn handed_over(before: &Ledger, group: &EventGroup) -> Result<(), Violation>
         let silenced = before
             .session(*node)
             .zip(before.vswitch(was.vswitch))
-            .is_some_and(|(session, vswitch)| session.silences(*generation, was.id, vswitch));
+            .is_some_and(|(session, vswitch)| session.proves_fenced(*generation, was.id, vswitch));
         let has_migrated = was.standby() == Some(key);
         if node != now && !silenced && !has_migrated && group.cause != "confirm-node" {
             let what = format!(

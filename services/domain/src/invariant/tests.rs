@@ -6,7 +6,7 @@ use crate::apply::testing::*;
 use crate::command::{Command, Header, Release};
 use crate::event::Chain;
 use crate::id::*;
-use crate::ledger::addresses::Place;
+use crate::ledger::addresses::CompactState;
 use crate::row::*;
 use std::sync::Arc;
 
@@ -227,7 +227,7 @@ fn a13() {
 #[test]
 fn a15() {
     let mut world = world();
-    let place = Place::Held { claim: ClaimId(1) };
+    let place = CompactState::Held { claim: ClaimId(1) };
     world
         .ledger
         .addresses
@@ -319,14 +319,14 @@ fn steps() {
     assert_eq!(id(steps_allowed(&group(held(), bound()))), "A3");
     assert_eq!(steps_allowed(&group(free(), bound())), Ok(()));
     assert_eq!(
-        id(cooled_down(&group(
+        id(cooling_period_respected(&group(
             cooling(last.ledger_time_ms + 1),
             free()
         ))),
         "A11"
     );
     assert_eq!(
-        cooled_down(&group(cooling(last.ledger_time_ms), free())),
+        cooling_period_respected(&group(cooling(last.ledger_time_ms), free())),
         Ok(())
     );
 }
@@ -340,17 +340,21 @@ fn dels() {
     let del = world.del("a");
     world.release(del.clone());
     let again = proposal(Command::Release(del.clone()), "");
-    assert_eq!(released_once(&world.ledger, &again), Ok(()));
+    assert_eq!(repeated_del_changes_nothing(&world.ledger, &again), Ok(()));
     let other = proposal(Command::Release(world.del("b")), "");
     assert_eq!(
-        released_once(&world.ledger, &other)
+        repeated_del_changes_nothing(&world.ledger, &other)
             .expect_err("an effect")
             .id,
         "A6"
     );
     let group = world.groups.last().expect("a group").clone();
-    assert_eq!(released_its_own(&del, &group), Ok(()));
-    let id = |del: &Release| released_its_own(del, &group).expect_err("not its own").id;
+    assert_eq!(del_released_only_its_target(&del, &group), Ok(()));
+    let id = |del: &Release| {
+        del_released_only_its_target(del, &group)
+            .expect_err("not its own")
+            .id
+    };
     assert_eq!(id(&world.del("b")), "A7");
     let elsewhere = Release {
         node: world.nodes[1],
@@ -470,12 +474,12 @@ fn a2() {
 #[test]
 fn a2_while_a_recovery_is_open() {
     let mut world = world();
-    world.raise(crate::version::CARE);
+    world.raise(crate::version::V2);
     let bind = world.add("late", "10.0.0.30");
     let before = world.ledger.clone();
     world.bind(bind);
     let group = world.groups.last().expect("the bind").clone();
-    nothing_given_out(&before, &group).expect("none is open");
+    nothing_assigned_during_recovery(&before, &group).expect("none is open");
     let mut open = before;
     let header = Header {
         ledger_time_ms: 1,
@@ -488,7 +492,7 @@ fn a2_while_a_recovery_is_open() {
         unknown_nodes: false,
     });
     open.apply(&header, vec![proposal(recover, "")]);
-    let found = nothing_given_out(&open, &group).expect_err("given out too early");
+    let found = nothing_assigned_during_recovery(&open, &group).expect_err("given out too early");
     assert_eq!(found.id, "A2");
 }
 
@@ -538,11 +542,14 @@ fn a10() {
             before: Some(claim.clone()),
             after: Some(Arc::new(went_to(node))),
         }];
-        assert_eq!(handed_over(&before, &group).is_err(), is_broken);
+        assert_eq!(handover_has_proof(&before, &group).is_err(), is_broken);
     }
     group.cause = "expire-session";
     group.changes = vec![address(&world, "10.0.0.5", None)];
-    assert_eq!(handed_over(&before, &group).expect_err("freed").id, "A10");
+    assert_eq!(
+        handover_has_proof(&before, &group).expect_err("freed").id,
+        "A10"
+    );
 }
 
 /// Promise (A19): two peers for one router are found.

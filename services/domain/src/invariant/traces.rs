@@ -6,7 +6,10 @@ use crate::command::{Header, Proposal, Release};
 use crate::event::EventGroup;
 use crate::id::NodeId;
 use crate::ledger::Ledger;
-use crate::row::{AddressState, BOUND_AHEAD, Change, ClaimPhase, Phase, allowed, claim_allowed};
+use crate::row::{
+    AddressState, BOUND_AHEAD, Change, ClaimPhase, Phase, is_claim_transition_allowed,
+    is_transition_allowed,
+};
 
 /// Checks that addresses and claims made only allowed state transitions, and that a static address
 /// was assigned only through its own claim (invariant A3).
@@ -22,7 +25,7 @@ pub fn steps_allowed(group: &EventGroup) -> Result<(), Violation> {
         else {
             continue;
         };
-        if !allowed(before.as_ref(), after.as_ref()) {
+        if !is_transition_allowed(before.as_ref(), after.as_ref()) {
             let (from, to) = (
                 Phase::of(before.as_ref()).name(),
                 Phase::of(after.as_ref()).name(),
@@ -60,7 +63,7 @@ fn claim_step_allowed(change: &Change, cause: &str) -> Result<(), Violation> {
         return Ok(());
     };
     let (before, after) = (before.as_deref(), after.as_deref());
-    if claim_allowed(before, after, cause) {
+    if is_claim_transition_allowed(before, after, cause) {
         return Ok(());
     }
     let [from, to] = [before, after].map(|claim| ClaimPhase::of(claim).name());
@@ -72,7 +75,7 @@ fn claim_step_allowed(change: &Change, cause: &str) -> Result<(), Violation> {
 
 /// Checks that no released or temporarily withheld address was reused before its waiting period
 /// ended (invariant A11).
-pub fn cooled_down(group: &EventGroup) -> Result<(), Violation> {
+pub fn cooling_period_respected(group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         if let Change::Address {
             address,
@@ -106,7 +109,7 @@ pub fn cooled_down(group: &EventGroup) -> Result<(), Violation> {
 
 /// Checks that repeating a DEL changes nothing (invariant A6). `after` is the ledger after the
 /// first DEL.
-pub fn released_once(after: &Ledger, del: &Proposal) -> Result<(), Violation> {
+pub fn repeated_del_changes_nothing(after: &Ledger, del: &Proposal) -> Result<(), Violation> {
     let header = Header {
         ledger_time_ms: after.ledger_time_ms(),
         wall_time_ms: after.wall_time_ms(),
@@ -133,7 +136,7 @@ pub fn released_once(after: &Ledger, del: &Proposal) -> Result<(), Violation> {
 ///
 /// There is one exception. The DEL may also release other interfaces of the sandbox that got their
 /// addresses in advance.
-pub fn released_its_own(del: &Release, group: &EventGroup) -> Result<(), Violation> {
+pub fn del_released_only_its_target(del: &Release, group: &EventGroup) -> Result<(), Violation> {
     for change in &group.changes {
         let Change::Allocation {
             key,
@@ -148,7 +151,7 @@ pub fn released_its_own(del: &Release, group: &EventGroup) -> Result<(), Violati
             continue;
         }
         let named = del.generation.is_none_or(|named| named == row.generation);
-        let by_shim = del.proof.is_a_runtimes();
+        let by_shim = del.proof.is_from_runtime();
         let later = by_shim && row.boot == del.boot && row.invoked_at_ms > del.invoked_at_ms;
         let elsewhere = by_shim && del.node != NodeId(0) && del.node != row.node;
         if **key != del.key || !named || later || elsewhere {

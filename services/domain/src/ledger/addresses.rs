@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The compact in-memory form of an [`AddressState`]. An assigned address stores the slot number of
 /// its allocation instead of the allocation's key.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum CompactState {
     Free {
         since: Revision,
     },
@@ -56,13 +56,13 @@ pub(super) const CHUNK_DUE: usize = 256;
 
 #[derive(Clone, Debug)]
 struct Block {
-    places: [Option<Place>; BLOCK],
+    places: [Option<CompactState>; BLOCK],
     used: usize,
 }
 
 // === impl Place ===
 
-impl Place {
+impl CompactState {
     /// Converts a state into its compact form. `slot` is called only for an assigned address, and
     /// returns its allocation's slot.
     pub(crate) fn of(state: &AddressState, slot: impl FnOnce() -> Option<u32>) -> Option<Self> {
@@ -144,7 +144,7 @@ fn block_of(number: u128) -> (u128, usize) {
 // === impl Addresses ===
 
 impl Addresses {
-    pub(crate) fn get(&self, number: u128) -> Option<&Place> {
+    pub(crate) fn get(&self, number: u128) -> Option<&CompactState> {
         let (block, place) = block_of(number);
         let row = self.rows.get(*self.blocks.get(&block)?)?;
         row.places[place].as_ref()
@@ -156,10 +156,14 @@ impl Addresses {
 
     /// Sets an address's state, and returns the previous state. `None` means that the address has
     /// no row.
-    pub(crate) fn set(&mut self, number: u128, after: Option<Place>) -> Option<Place> {
-        let until_ms = after.as_ref().and_then(Place::until_ms);
+    pub(crate) fn set(
+        &mut self,
+        number: u128,
+        after: Option<CompactState>,
+    ) -> Option<CompactState> {
+        let until_ms = after.as_ref().and_then(CompactState::until_ms);
         let before = self.put(number, after);
-        if let Some(until_ms) = before.as_ref().and_then(Place::until_ms) {
+        if let Some(until_ms) = before.as_ref().and_then(CompactState::until_ms) {
             self.cooling.remove(&(until_ms, number));
         }
         if let Some(until_ms) = until_ms {
@@ -168,7 +172,7 @@ impl Addresses {
         before
     }
 
-    fn put(&mut self, number: u128, after: Option<Place>) -> Option<Place> {
+    fn put(&mut self, number: u128, after: Option<CompactState>) -> Option<CompactState> {
         let (block, place) = block_of(number);
         let slot = match self.blocks.get(&block) {
             Some(slot) => *slot,
@@ -180,9 +184,9 @@ impl Addresses {
             }
         };
         let row = self.rows.get_mut(slot)?;
-        let come = after.is_some();
+        let is_present = after.is_some();
         let before = std::mem::replace(&mut row.places[place], after);
-        match (before.is_some(), come) {
+        match (before.is_some(), is_present) {
             (false, true) => {
                 row.used += 1;
                 self.length += 1;
@@ -201,7 +205,10 @@ impl Addresses {
     }
 
     /// Iterates in order over the addresses from `first` to `last` (inclusive) that have a row.
-    pub(crate) fn span(&self, (first, last): (u128, u128)) -> impl Iterator<Item = (u128, &Place)> {
+    pub(crate) fn span(
+        &self,
+        (first, last): (u128, u128),
+    ) -> impl Iterator<Item = (u128, &CompactState)> {
         let blocks = self.blocks.from(block_of(first).0);
         let rows = blocks.filter_map(|(block, slot)| Some((block, self.rows.get(*slot)?)));
         rows.flat_map(|(block, row)| {

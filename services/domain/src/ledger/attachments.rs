@@ -155,10 +155,10 @@ impl Attachments {
         let slot = self.put(hash, found, Attachment::of(after.clone(), tombstone));
         let at = slot.or(found);
         if let (Some(at), Some(allocation)) = (at, &before) {
-            self.forget_pod(at, allocation);
+            self.unindex_pod(at, allocation);
         }
         if let (Some(at), Some(allocation)) = (at, &after) {
-            self.know_pod(at, allocation);
+            self.index_pod(at, allocation);
         }
         (slot, before)
     }
@@ -202,7 +202,7 @@ impl Attachments {
         }
     }
 
-    fn know_pod(&mut self, slot: u32, allocation: &Allocation) {
+    fn index_pod(&mut self, slot: u32, allocation: &Allocation) {
         let Allocation { key, pod, .. } = allocation;
         self.live += 1;
         // Do not index sandboxes without a pod name, because they would all have the same hash.
@@ -215,7 +215,7 @@ impl Attachments {
         }
     }
 
-    fn forget_pod(&mut self, slot: u32, allocation: &Allocation) {
+    fn unindex_pod(&mut self, slot: u32, allocation: &Allocation) {
         let Allocation { key, pod, .. } = allocation;
         self.live -= 1;
         // Sandboxes without a pod name are not in the index.

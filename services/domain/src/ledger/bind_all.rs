@@ -18,7 +18,7 @@ use crate::outcome::{Answer, Outcome, Refusal};
 impl Ledger {
     /// Applies a [`Command::BindAll`], and appends its event groups to `groups`.
     pub(super) fn bind_all(&mut self, proposal: Proposal, groups: &mut Vec<EventGroup>) -> Answer {
-        let (fit, _) = self.apply_one(proposal.clone());
+        let (validation, _) = self.apply_one(proposal.clone());
         let Proposal {
             principal,
             request_id,
@@ -28,10 +28,10 @@ impl Ledger {
             command: Command::BindAll(all),
         } = proposal
         else {
-            return fit;
+            return validation;
         };
-        if fit.result.is_err() {
-            return fit;
+        if validation.result.is_err() {
+            return validation;
         }
         // Save the ledger for a rollback. The clone is cheap, because it shares all data.
         let (before, made) = (self.clone(), groups.len());

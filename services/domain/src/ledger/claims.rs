@@ -78,7 +78,7 @@ impl Claims {
             .find(|claim| claim.name == *name)
     }
 
-    pub(crate) fn with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
+    pub(crate) fn with_address(&self, address: IpAddr) -> Option<&Arc<Claim>> {
         self.get(*self.by_address.get(&number(address))?)
     }
 
@@ -113,23 +113,23 @@ impl Claims {
     ) -> impl Iterator<Item = &Arc<Claim>> {
         let hash = namespace_hash(cluster, namespace);
         let near = self.by_namespace.from((hash, ClaimId(0)));
-        near.take_while(move |((of, _), ())| *of == hash)
+        near.take_while(move |((entry_hash, _), ())| *entry_hash == hash)
             .filter_map(|((_, id), ())| self.get(id))
             .filter(move |claim| {
                 claim.name.cluster == *cluster && claim.name.namespace == *namespace
             })
     }
 
-    fn count(&mut self, (id, name): (ClaimId, &ClaimName), comes: bool) {
+    fn update_namespace_index(&mut self, (id, name): (ClaimId, &ClaimName), is_added: bool) {
         let near = (namespace_hash(&name.cluster, &name.namespace), id);
-        match comes {
+        match is_added {
             true => self.by_namespace.insert(near, ()),
             false => self.by_namespace.remove(&near),
         };
         let namespaces = Arc::make_mut(&mut self.namespaces);
         let place = (name.cluster.clone(), name.namespace.clone());
         let count = namespaces.entry(place.clone()).or_default();
-        *count = if comes {
+        *count = if is_added {
             *count + 1
         } else {
             count.saturating_sub(1)
@@ -181,11 +181,11 @@ impl Claims {
         if before.map(|claim| &claim.name) != after.map(|claim| &claim.name) {
             if let Some(before) = before {
                 self.by_name.remove(name_hash(&before.name), slot);
-                self.count((before.id, &before.name), false);
+                self.update_namespace_index((before.id, &before.name), false);
             }
             if let Some(after) = after {
                 self.by_name.insert(name_hash(&after.name), slot);
-                self.count((after.id, &after.name), true);
+                self.update_namespace_index((after.id, &after.name), true);
             }
         }
         if before.map(|claim| &claim.addresses) != after.map(|claim| &claim.addresses) {

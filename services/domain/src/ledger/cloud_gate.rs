@@ -7,7 +7,7 @@ use super::Ledger;
 use crate::id::{EniNumber, NodeId, Revision};
 use crate::planted::{self, Planted};
 use crate::row::{Change, Recovery, UNKNOWN_PARAMETERS};
-use crate::version::INTEGRITY;
+use crate::version::V10;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl CloudGate {
                 self.reported.clear();
             }
             _ if began.is_none() => {}
-            Change::Cluster { after, .. } if after.version >= INTEGRITY => {
+            Change::Cluster { after, .. } if after.version >= V10 => {
                 self.is_closed = after.took_over_in != began
             }
             Change::Node {
@@ -92,14 +92,18 @@ impl CloudGate {
     }
 
     /// Returns true if the ENI's row is older than the last recovery, and so may be out of date.
-    pub fn inherits(&self, eni: EniNumber) -> bool {
-        self.recovery.as_ref().is_some_and(|row| row.inherits(eni))
+    pub fn is_older_eni(&self, eni: EniNumber) -> bool {
+        self.recovery
+            .as_ref()
+            .is_some_and(|row| row.is_older_eni(eni))
     }
 
     /// Returns true if the ledger may change this ENI of the node, or create an ENI for the node if
     /// `eni` is `None`.
     pub fn may_change(&self, node: NodeId, eni: Option<EniNumber>) -> bool {
-        !self.is_closed || self.reported.contains(&node) || is_own(self.recovery.as_ref(), eni)
+        !self.is_closed
+            || self.reported.contains(&node)
+            || is_created_after_in_place_recovery(self.recovery.as_ref(), eni)
     }
 }
 
@@ -107,8 +111,12 @@ impl CloudGate {
 ///
 /// That is the case if the running cluster recovered in place, and the ENI is newer than that
 /// recovery. Such a recovery is never a drill. `None` stands for an ENI that is yet to be created.
-fn is_own(recovery: Option<&Arc<Recovery>>, eni: Option<EniNumber>) -> bool {
-    recovery.is_some_and(|row| row.kind.is_in_place() && !eni.is_some_and(|eni| row.inherits(eni)))
+fn is_created_after_in_place_recovery(
+    recovery: Option<&Arc<Recovery>>,
+    eni: Option<EniNumber>,
+) -> bool {
+    recovery
+        .is_some_and(|row| row.kind.is_in_place() && !eni.is_some_and(|eni| row.is_older_eni(eni)))
 }
 
 impl Ledger {
@@ -120,7 +128,9 @@ impl Ledger {
     /// Returns true if the ledger may change this ENI of the node, or create an ENI for the node if
     /// `eni` is `None`. Only a recovery restricts that.
     pub fn may_change(&self, node: NodeId, eni: Option<EniNumber>) -> bool {
-        self.has_taken_over() || self.has_reported(node) || is_own(self.recovery(), eni)
+        self.has_taken_over()
+            || self.has_reported(node)
+            || is_created_after_in_place_recovery(self.recovery(), eni)
     }
 
     /// Returns true if Berth may change all ENIs in the ledger. Either there was never a recovery,
@@ -132,7 +142,7 @@ impl Ledger {
         let Some(recovery) = self.recovery() else {
             return true;
         };
-        if self.version() >= INTEGRITY {
+        if self.version() >= V10 {
             return self.cluster_row.took_over_in == Some(recovery.began);
         }
         let pooled = self.nodes().filter(|node| node.pool.is_some());

@@ -39,7 +39,7 @@ impl Ledger {
         let lineage = self
             .recovery()
             .filter(|_| !planted::has(Planted::LineageForgotten));
-        rows.extend(lineage.map(|row| Record::Recovery(closed(row))));
+        rows.extend(lineage.map(|row| Record::Recovery(as_closed(row))));
         rows.extend(self.vswitches().cloned().map(Record::VSwitch));
         rows.extend(self.node_pools().cloned().map(Record::NodePool));
         rows.extend(self.pod_networkings().cloned().map(Record::PodNetworking));
@@ -143,7 +143,7 @@ impl Ledger {
         let release_at_ms = match &claim.state {
             ClaimState::Held { release_at_ms, .. } => *release_at_ms,
             ClaimState::Bound { key, .. } => {
-                row.remember(self.allocation(key), self.version());
+                row.record_holder(self.allocation(key), self.version());
                 None
             }
         };
@@ -167,7 +167,7 @@ impl Ledger {
         };
         Self::from_records(records.map(|mut record| {
             if let Record::Claim(row) = &mut record {
-                start_waiting(Arc::make_mut(row), &header);
+                reset_claim_from_copy(Arc::make_mut(row), &header);
             }
             record
         }))
@@ -197,7 +197,7 @@ impl Ledger {
     pub fn with_pods_of(mut self, older: &Self) -> Self {
         for record in older.records() {
             match &record {
-                Record::Allocation(row) if self.has_place_for(row) => self.install_pod(row),
+                Record::Allocation(row) if self.can_hold_allocation(row) => self.install_pod(row),
                 Record::Address {
                     address,
                     state: AddressState::Foreign | AddressState::Free { .. },
@@ -227,7 +227,7 @@ impl Ledger {
     /// Returns true if an allocation from an older ledger still fits into this copy. Always false
     /// for a pod on an ENI, because the copy lacks most ENIs. Such pods are reported by their
     /// node's agent instead.
-    fn has_place_for(&self, pod: &Allocation) -> bool {
+    fn can_hold_allocation(&self, pod: &Allocation) -> bool {
         let has_addresses = match pod.claim {
             Some(id) => self.claim(id).is_some_and(|claim| {
                 claim.addresses == pod.addresses
@@ -264,7 +264,7 @@ impl Ledger {
     }
 }
 
-fn closed(row: &Recovery) -> Arc<Recovery> {
+fn as_closed(row: &Recovery) -> Arc<Recovery> {
     Arc::new(Recovery {
         waiting: BTreeSet::new(),
         closed: Some(row.began),
@@ -292,7 +292,7 @@ fn without_progress(session: &Session) -> Arc<Session> {
     })
 }
 
-fn start_waiting(claim: &mut Claim, header: &SnapshotHeader) {
+fn reset_claim_from_copy(claim: &mut Claim, header: &SnapshotHeader) {
     // Raise the claim's generation to the copy's revision, to show that the claim was still current
     // then. Otherwise it could be mistaken for outdated, and be deleted because of an old sandbox's
     // report or a newer claim template.

@@ -176,12 +176,12 @@ impl FamilyCounts {
     }
 
     /// Returns true if the counts of all states add up to the subnet's size.
-    pub fn conserved(&self) -> bool {
+    pub fn sums_to_size(&self) -> bool {
         let sum: u128 = self.states().iter().map(|(_, count)| count).sum();
         sum == self.size && self.never_used <= self.free
     }
 
-    fn of(&mut self, phase: Phase) -> &mut u128 {
+    fn counter_mut(&mut self, phase: Phase) -> &mut u128 {
         match phase {
             Phase::NeverUsed | Phase::Free => &mut self.free,
             Phase::Reserved => &mut self.reserved,
@@ -198,12 +198,12 @@ impl FamilyCounts {
     }
 
     /// Updates the counts after one address has changed from the state `before` to `after`.
-    pub(crate) fn pass(&mut self, before: Phase, after: Phase) {
+    pub(crate) fn record_transition(&mut self, before: Phase, after: Phase) {
         // Saturate rather than panic, because a panic would stop every replica that applies this
         // entry. Invariant A9 detects a wrong count.
-        let from = self.of(before);
+        let from = self.counter_mut(before);
         *from = from.saturating_sub(1);
-        let to = self.of(after);
+        let to = self.counter_mut(after);
         *to = to.saturating_add(1);
         match (before, after) {
             (Phase::NeverUsed, Phase::NeverUsed) => {}

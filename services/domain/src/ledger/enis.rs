@@ -47,21 +47,21 @@ impl Enis {
     pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Eni>> {
         let numbers = self.of_node.from((node, EniNumber(0)));
         numbers
-            .take_while(move |((of, _), ())| *of == node)
+            .take_while(move |((owner, _), ())| *owner == node)
             .filter_map(|((_, number), ())| self.rows.get(&number))
     }
 
     /// Returns the node's cloud jobs, in the order in which they started.
     pub(crate) fn jobs_of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Job>> {
         let ids = self.jobs_of_node.from((node, JobId(0)));
-        ids.take_while(move |((of, _), ())| *of == node)
+        ids.take_while(move |((owner, _), ())| *owner == node)
             .filter_map(|((_, id), ())| self.jobs.get(&id))
     }
 
     /// Returns the jobs that are moving an ENI away from this node, and have not detached it yet.
     pub(crate) fn jobs_from_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Job>> {
         let ids = self.jobs_from_node.from((node, JobId(0)));
-        ids.take_while(move |((of, _), ())| *of == node)
+        ids.take_while(move |((origin, _), ())| *origin == node)
             .filter_map(|((_, id), ())| self.jobs.get(&id))
     }
 

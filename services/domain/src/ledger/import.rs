@@ -20,9 +20,9 @@ impl Ledger {
         let no_id = RequestId::new("").expect("the empty id is valid");
         let mut request_id = Some(std::mem::replace(&mut proposal.request_id, no_id));
         // Apply an empty import first, which only checks the cluster version.
-        let (timely, _) = self.apply_one(proposal.clone());
-        let (Command::Import(import), Ok(_)) = (command, &timely.result) else {
-            return timely;
+        let (version_check, _) = self.apply_one(proposal.clone());
+        let (Command::Import(import), Ok(_)) = (command, &version_check.result) else {
+            return version_check;
         };
         let (before, made) = (self.clone(), groups.len());
         for step in import.steps {

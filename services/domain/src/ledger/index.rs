@@ -98,7 +98,7 @@ impl Index {
             return;
         };
         pending.sort_unstable_by_key(|(hash, _)| *hash);
-        for run in pending.chunk_by(|one, next| bucket(one.0) == bucket(next.0)) {
+        for run in pending.chunk_by(|previous, next| bucket(previous.0) == bucket(next.0)) {
             if let Some(bucket) = self.bucket_mut(run[0].0) {
                 bucket.extend(run.iter().map(|(hash, slot)| entry(*hash, *slot)));
                 bucket.sort_unstable();

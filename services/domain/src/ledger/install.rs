@@ -3,7 +3,7 @@
 //!
 //! Both new commands and replayed history go through it, so they always have the same effect.
 
-use super::addresses::Place;
+use super::addresses::CompactState;
 use super::{Ledger, copy};
 use crate::address::{Family, address, number};
 use crate::id::{AttachmentKey, NodeId, Revision, VSwitchId};
@@ -27,14 +27,19 @@ impl Ledger {
             Change::Address {
                 vswitch,
                 address,
-                after: Some(AddressState::Bound { node, key: of, .. }),
+                after:
+                    Some(AddressState::Bound {
+                        node,
+                        key: bound_key,
+                        ..
+                    }),
                 ..
             },
         ] = changes
-            && Arc::ptr_eq(key, of)
+            && Arc::ptr_eq(key, bound_key)
         {
             let slot = self.install_allocation(key, Some(row));
-            let place = slot.map(|slot| Place::Bound { node: *node, slot });
+            let place = slot.map(|slot| CompactState::Bound { node: *node, slot });
             return self.install_place(*vswitch, number(*address), place);
         }
         if changes.iter().any(copy::is_affected_by) {
@@ -84,7 +89,9 @@ impl Ledger {
                 }
                 self.recoveries.last = after.clone();
             }
-            Change::OwedReport { node, after, .. } => self.recoveries.set_owed(*node, *after),
+            Change::OwedReport { node, after, .. } => {
+                self.recoveries.set_report_pending(*node, *after)
+            }
             Change::NodePool { id, after, .. } => match after {
                 Some(pool) => Arc::make_mut(&mut self.node_pools).insert(*id, pool.clone()),
                 None => Arc::make_mut(&mut self.node_pools).remove(id),
@@ -119,7 +126,7 @@ impl Ledger {
     fn install_address(&mut self, vswitch: VSwitchId, number: u128, after: Option<&AddressState>) {
         let slot = |key: &AttachmentKey| self.attachments.slot(key);
         let place = after.and_then(|state| {
-            Place::of(state, || match state {
+            CompactState::of(state, || match state {
                 AddressState::Bound { key, .. } => slot(key),
                 _ => None,
             })
@@ -131,24 +138,26 @@ impl Ledger {
     pub(super) fn install_bound(&mut self, row: &Arc<Allocation>) {
         let (node, slot) = (row.node, self.install_allocation(&row.key, Some(row)));
         for address in &row.addresses {
-            let place = slot.map(|slot| Place::Bound { node, slot });
+            let place = slot.map(|slot| CompactState::Bound { node, slot });
             self.install_place(row.vswitch, number(*address), place);
         }
     }
 
-    fn install_place(&mut self, vswitch: VSwitchId, number: u128, place: Option<Place>) {
-        let after = place.as_ref().map_or(Phase::NeverUsed, Place::phase);
-        let after_node = place.as_ref().and_then(Place::node);
+    fn install_place(&mut self, vswitch: VSwitchId, number: u128, place: Option<CompactState>) {
+        let after = place.as_ref().map_or(Phase::NeverUsed, CompactState::phase);
+        let after_node = place.as_ref().and_then(CompactState::node);
         let before = self.addresses.set(number, place);
-        let before_node = before.as_ref().and_then(Place::node);
-        let before = before.as_ref().map_or(Phase::NeverUsed, Place::phase);
+        let before_node = before.as_ref().and_then(CompactState::node);
+        let before = before
+            .as_ref()
+            .map_or(Phase::NeverUsed, CompactState::phase);
         self.vswitches
-            .pass(vswitch, Family::of(address(number)), before, after);
+            .record_transition(vswitch, Family::of(address(number)), before, after);
         if let Some(node) = before_node {
-            self.nodes.leave(node, number, before);
+            self.nodes.remove_address(node, number, before);
         }
         if let Some(node) = after_node {
-            self.nodes.come(node, number, after);
+            self.nodes.add_address(node, number, after);
         }
     }
 
@@ -159,12 +168,12 @@ impl Ledger {
     ) -> Option<u32> {
         let (slot, before) = self.attachments.set_allocation(key, after.cloned());
         if let Some(before) = before {
-            self.nodes.forget_allocation(before.node, before.generation);
+            self.nodes.remove_allocation(before.node, before.generation);
             self.count_for_quota(&before, -1);
         }
         if let (Some(slot), Some(after)) = (slot, after) {
             self.nodes
-                .know_allocation(after.node, after.generation, slot);
+                .add_allocation(after.node, after.generation, slot);
             self.count_for_quota(after, 1);
         }
         slot
@@ -178,23 +187,24 @@ impl Ledger {
     /// that the vSwitch no longer contains or now excludes.
     fn install_vswitch(&mut self, id: VSwitchId, after: Option<&Arc<VSwitch>>) {
         let before = self.vswitches.get(id).map(|entry| entry.row.clone());
-        let stays = |number: &u128| {
+        let is_kept = |number: &u128| {
             let at = address(*number);
             after.is_some_and(|row| row.contains(at) && !row.excludes(at))
         };
         let subnets = before.iter().flat_map(|row| row.subnets());
         let used = subnets.flat_map(|subnet| self.addresses.span(subnet.span()));
         let used: Vec<u128> = used.map(|(number, _)| number).collect();
-        let (stay, go): (Vec<u128>, Vec<u128>) = used.into_iter().partition(stays);
+        let (stay, go): (Vec<u128>, Vec<u128>) = used.into_iter().partition(is_kept);
         for number in go {
             self.install_address(id, number, None);
         }
         self.vswitches.set(id, after.cloned());
         for number in stay {
             let place = self.addresses.get(number);
-            let phase = place.map_or(Phase::NeverUsed, Place::phase);
+            let phase = place.map_or(Phase::NeverUsed, CompactState::phase);
             let family = Family::of(address(number));
-            self.vswitches.pass(id, family, Phase::NeverUsed, phase);
+            self.vswitches
+                .record_transition(id, family, Phase::NeverUsed, phase);
         }
     }
 }

@@ -26,7 +26,7 @@ struct Segment<T> {
     /// The overlays that hold changes made while `base` was shared, newest last. Each maps an index
     /// within the segment to a changed or appended element. Writes go only to an overlay that is
     /// not shared.
-    over: Vec<Arc<BTreeMap<usize, Box<T>>>>,
+    overlays: Vec<Arc<BTreeMap<usize, Box<T>>>>,
 }
 
 /// The maximum number of overlays in a segment. Beyond that, they are merged into one, because
@@ -34,7 +34,7 @@ struct Segment<T> {
 const LAYERS_MAX: usize = 3;
 /// Each write also merges this many other elements from the overlays back into the segment. This
 /// empties the overlays over time, without making any single write slow.
-const SUNK_AT_ONCE: usize = 1;
+const MERGED_PER_WRITE: usize = 1;
 
 // === impl Layered ===
 
@@ -55,7 +55,7 @@ impl<T: Clone, const SEGMENT: usize> Layered<T, SEGMENT> {
     pub(crate) fn get(&self, index: usize) -> Option<&T> {
         let segment = self.segments.get(index / SEGMENT)?;
         let place = index % SEGMENT;
-        match segment.over.is_empty() {
+        match segment.overlays.is_empty() {
             true => segment.base.get(place),
             false => segment.read(place),
         }
@@ -64,7 +64,7 @@ impl<T: Clone, const SEGMENT: usize> Layered<T, SEGMENT> {
     pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut T> {
         let segment = self.segments.get_mut(index / SEGMENT)?;
         let place = index % SEGMENT;
-        if segment.sink(place) {
+        if segment.merge_overlays(place) {
             return Arc::get_mut(&mut segment.base)?.get_mut(place);
         }
         if !segment.top()?.contains_key(&place) {
@@ -81,7 +81,10 @@ impl<T: Clone, const SEGMENT: usize> Layered<T, SEGMENT> {
         if place == 0 {
             let base = Arc::new(Vec::with_capacity(SEGMENT));
             let over = Vec::new();
-            self.segments.push(Segment { base, over });
+            self.segments.push(Segment {
+                base,
+                overlays: over,
+            });
         }
         let segment = &mut self.segments[index / SEGMENT];
         match Arc::get_mut(&mut segment.base) {
@@ -104,7 +107,7 @@ impl<T: Clone, const SEGMENT: usize> Layered<T, SEGMENT> {
 
 impl<T: Clone> Segment<T> {
     fn read(&self, place: usize) -> Option<&T> {
-        let layers = self.over.iter().rev();
+        let layers = self.overlays.iter().rev();
         let over = layers.filter_map(|layer| layer.get(&place)).next();
         over.map_or_else(|| self.base.get(place), |element| Some(element))
     }
@@ -113,32 +116,32 @@ impl<T: Clone> Segment<T> {
     /// shared with a clone. The result is always `Some`.
     fn top(&mut self) -> Option<&mut BTreeMap<usize, Box<T>>> {
         if self
-            .over
+            .overlays
             .last_mut()
             .is_none_or(|top| Arc::get_mut(top).is_none())
         {
-            if self.over.len() >= LAYERS_MAX {
-                let layers = std::mem::take(&mut self.over).into_iter();
+            if self.overlays.len() >= LAYERS_MAX {
+                let layers = std::mem::take(&mut self.overlays).into_iter();
                 let all = layers.flat_map(Arc::unwrap_or_clone).collect();
-                self.over.push(Arc::new(all));
+                self.overlays.push(Arc::new(all));
             } else {
-                self.over.push(Arc::default());
+                self.overlays.push(Arc::default());
             }
         }
-        self.over.last_mut().and_then(Arc::get_mut)
+        self.overlays.last_mut().and_then(Arc::get_mut)
     }
 
     /// If the segment is no longer shared, merges the element at `place` and a few others from the
     /// overlays into the base. Returns true if that element can now be changed directly in the
     /// base.
-    fn sink(&mut self, place: usize) -> bool {
+    fn merge_overlays(&mut self, place: usize) -> bool {
         let Some(base) = Arc::get_mut(&mut self.base) else {
             return false;
         };
         // A clone that is being dropped on another thread may have released the base, but not yet
         // the overlays.
         if self
-            .over
+            .overlays
             .iter_mut()
             .any(|layer| Arc::get_mut(layer).is_none())
         {
@@ -148,19 +151,19 @@ impl<T: Clone> Segment<T> {
         // if the loop below appends it to the base, a newer overlay may hold a more recent value.
         let in_base = place < base.len();
         if in_base {
-            let layers = self.over.iter_mut().filter_map(Arc::get_mut);
+            let layers = self.overlays.iter_mut().filter_map(Arc::get_mut);
             let newest = layers.filter_map(|layer| layer.remove(&place)).last();
             newest
                 .into_iter()
                 .for_each(|element| put(base, place, *element));
         }
-        for _ in 0..SUNK_AT_ONCE {
-            let Some(oldest) = self.over.first_mut() else {
+        for _ in 0..MERGED_PER_WRITE {
+            let Some(oldest) = self.overlays.first_mut() else {
                 break;
             };
             match Arc::get_mut(oldest).and_then(BTreeMap::pop_first) {
                 Some((place, element)) => put(base, place, *element),
-                None => drop(self.over.remove(0)),
+                None => drop(self.overlays.remove(0)),
             }
         }
         in_base
@@ -219,7 +222,10 @@ mod tests {
         let mut layered: Layered<u32, 1024> = Layered::default();
         (0..800).for_each(|n| _ = layered.push(n));
         let over = |layered: &Layered<u32, 1024>| -> usize {
-            let layers = layered.segments.iter().flat_map(|segment| &segment.over);
+            let layers = layered
+                .segments
+                .iter()
+                .flat_map(|segment| &segment.overlays);
             layers.map(|layer| layer.len()).sum()
         };
         let mut frozen = Vec::new();
@@ -228,14 +234,14 @@ mod tests {
             (0..10).for_each(|n| *layered.get_mut(n * 7 + round).expect("is there") += 1_000);
             assert!(over(&layered) <= 11 * (round + 1), "{}", over(&layered));
             layered.push(1);
-            assert!(layered.segments[0].over.len() <= LAYERS_MAX + 1);
+            assert!(layered.segments[0].overlays.len() <= LAYERS_MAX + 1);
         }
         let (before, all) = (over(&layered), layered.iter().copied().collect::<Vec<_>>());
         frozen.clear();
         layered.get_mut(799).expect("is there");
         let after = over(&layered);
         assert!(
-            after < before && after + 2 * SUNK_AT_ONCE >= before,
+            after < before && after + 2 * MERGED_PER_WRITE >= before,
             "{before} then {after}"
         );
         (0..before).for_each(|_| _ = layered.get_mut(799));

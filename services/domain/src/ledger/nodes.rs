@@ -20,17 +20,17 @@ pub struct NodeUsage {
     /// The number of pod interfaces that have addresses.
     pub allocations: u32,
     /// The address counts for IPv4 and IPv6, in that order.
-    pub families: [Standing; 2],
+    pub families: [NodeAddressCounts; 2],
 }
 
 impl std::fmt::Display for NodeUsage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} allocations", self.allocations)?;
-        for (family, of) in ["IPv4", "IPv6"].iter().zip(&self.families) {
+        for (family, counts) in ["IPv4", "IPv6"].iter().zip(&self.families) {
             write!(
                 f,
                 ", {family} ({} bound, {} idle, {} cooling, {} in transit, {} held)",
-                of.bound, of.idle, of.cooling, of.in_transit, of.held
+                counts.bound, counts.idle, counts.cooling, counts.in_transit, counts.held
             )?;
         }
         Ok(())
@@ -40,7 +40,7 @@ impl std::fmt::Display for NodeUsage {
 /// The number of addresses of one IP family on a node, by state. All of them count against the
 /// capacity of its ENIs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct NodeAddressCounts {
     /// The addresses that are assigned to the node's pods.
     pub bound: u32,
     /// The addresses that are pre-allocated to the node.
@@ -62,7 +62,7 @@ pub(crate) struct Entry {
     pub(crate) allocations: Sorted<Generation, u32, CHUNK_ALLOCATIONS>,
     /// The addresses on the node that are not assigned to a pod, such as pre-allocated or recently
     /// released ones.
-    pub(crate) standing: Sorted<u128, (), CHUNK_ALLOCATIONS>,
+    pub(crate) unbound: Sorted<u128, (), CHUNK_ALLOCATIONS>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -75,29 +75,29 @@ pub(crate) struct Nodes {
     by_name: Arc<BTreeMap<NodeName, NodeId>>,
     /// Maps lower-case names to the nodes whose stored names contain capital letters. Only older
     /// releases registered such names.
-    by_small_name: Arc<BTreeMap<NodeName, NodeId>>,
+    by_lowercase_name: Arc<BTreeMap<NodeName, NodeId>>,
     by_identity: Arc<BTreeMap<NodeIdentity, NodeId>>,
     /// The addresses on detached ENIs, which belong to no node.
-    kept: Sorted<u128, (), CHUNK_ALLOCATIONS>,
+    on_detached_enis: Sorted<u128, (), CHUNK_ALLOCATIONS>,
 }
 
 // === impl NodeUsage ===
 
 impl NodeUsage {
-    pub fn family(&self, family: Family) -> &Standing {
+    pub fn family(&self, family: Family) -> &NodeAddressCounts {
         &self.families[family as usize]
     }
 }
 
 // === impl Standing ===
 
-impl Standing {
+impl NodeAddressCounts {
     /// Returns the number of addresses that count against the node's capacity.
     pub fn total(&self) -> u32 {
         self.bound + self.idle + self.cooling + self.in_transit + self.held
     }
 
-    fn of(&mut self, phase: Phase) -> Option<&mut u32> {
+    fn counter_mut(&mut self, phase: Phase) -> Option<&mut u32> {
         match phase {
             Phase::Bound => Some(&mut self.bound),
             Phase::Idle => Some(&mut self.idle),
@@ -124,7 +124,7 @@ impl Nodes {
     /// name in different letter case.
     pub(crate) fn named(&self, name: &NodeName) -> Option<NodeId> {
         let named = self.by_name.get(name);
-        named.or_else(|| self.by_small_name.get(name)).copied()
+        named.or_else(|| self.by_lowercase_name.get(name)).copied()
     }
 
     pub(crate) fn identified(&self, identity: &NodeIdentity) -> Option<NodeId> {
@@ -146,8 +146,8 @@ impl Nodes {
         if let Some(before) = self.get(id).map(|entry| entry.row.clone()) {
             Arc::make_mut(&mut self.by_name).remove(&before.name);
             Arc::make_mut(&mut self.by_identity).remove(&before.identity);
-            if self.by_small_name.get(&before.name.small()) == Some(&id) {
-                Arc::make_mut(&mut self.by_small_name).remove(&before.name.small());
+            if self.by_lowercase_name.get(&before.name.to_lowercase()) == Some(&id) {
+                Arc::make_mut(&mut self.by_lowercase_name).remove(&before.name.to_lowercase());
             }
         }
         let Some(row) = after else {
@@ -158,8 +158,8 @@ impl Nodes {
             return;
         };
         Arc::make_mut(&mut self.by_name).insert(row.name.clone(), id);
-        if row.name.small() != row.name {
-            Arc::make_mut(&mut self.by_small_name).insert(row.name.small(), id);
+        if row.name.to_lowercase() != row.name {
+            Arc::make_mut(&mut self.by_lowercase_name).insert(row.name.to_lowercase(), id);
         }
         Arc::make_mut(&mut self.by_identity).insert(row.identity.clone(), id);
         match self.entry_mut(id) {
@@ -169,7 +169,7 @@ impl Nodes {
                     row,
                     usage: NodeUsage::default(),
                     allocations: Sorted::default(),
-                    standing: Sorted::default(),
+                    unbound: Sorted::default(),
                 };
                 let slot = self.rows.insert(Arc::new(entry));
                 self.by_id.insert(id, slot);
@@ -178,14 +178,14 @@ impl Nodes {
         }
     }
 
-    pub(crate) fn know_allocation(&mut self, id: NodeId, generation: Generation, slot: u32) {
+    pub(crate) fn add_allocation(&mut self, id: NodeId, generation: Generation, slot: u32) {
         if let Some(entry) = self.entry_mut(id) {
             entry.usage.allocations += 1;
             entry.allocations.insert(generation, slot);
         }
     }
 
-    pub(crate) fn forget_allocation(&mut self, id: NodeId, generation: Generation) {
+    pub(crate) fn remove_allocation(&mut self, id: NodeId, generation: Generation) {
         if let Some(entry) = self.entry_mut(id) {
             entry.usage.allocations = entry.usage.allocations.saturating_sub(1);
             entry.allocations.remove(&generation);
@@ -193,43 +193,43 @@ impl Nodes {
     }
 
     /// Iterates in order over the addresses on the node that are not assigned to a pod.
-    pub(crate) fn standing(&self, id: NodeId) -> impl Iterator<Item = u128> {
+    pub(crate) fn unbound_addresses(&self, id: NodeId) -> impl Iterator<Item = u128> {
         let here = self.get(id).into_iter();
-        let here = here.flat_map(|entry| entry.standing.iter());
-        let kept = (id == NO_NODE).then(|| self.kept.iter());
+        let here = here.flat_map(|entry| entry.unbound.iter());
+        let kept = (id == NO_NODE).then(|| self.on_detached_enis.iter());
         here.chain(kept.into_iter().flatten())
             .map(|(number, ())| number)
     }
 
     /// Records that an address in this state is now on the node.
-    pub(crate) fn come(&mut self, id: NodeId, number: u128, phase: Phase) {
+    pub(crate) fn add_address(&mut self, id: NodeId, number: u128, phase: Phase) {
         if id == NO_NODE {
-            self.kept.insert(number, ());
+            self.on_detached_enis.insert(number, ());
         }
         let Some(entry) = self.entry_mut(id) else {
             return;
         };
-        if let Some(count) = entry.standing_mut(number, phase) {
+        if let Some(count) = entry.counter_mut(number, phase) {
             *count += 1;
         }
         if phase != Phase::Bound {
-            entry.standing.insert(number, ());
+            entry.unbound.insert(number, ());
         }
     }
 
     /// Records that an address in this state is no longer on the node.
-    pub(crate) fn leave(&mut self, id: NodeId, number: u128, phase: Phase) {
+    pub(crate) fn remove_address(&mut self, id: NodeId, number: u128, phase: Phase) {
         if id == NO_NODE {
-            self.kept.remove(&number);
+            self.on_detached_enis.remove(&number);
         }
         let Some(entry) = self.entry_mut(id) else {
             return;
         };
-        if let Some(count) = entry.standing_mut(number, phase) {
+        if let Some(count) = entry.counter_mut(number, phase) {
             *count = count.saturating_sub(1);
         }
         if phase != Phase::Bound {
-            entry.standing.remove(&number);
+            entry.unbound.remove(&number);
         }
     }
 
@@ -242,7 +242,7 @@ impl Nodes {
 // === impl Entry ===
 
 impl Entry {
-    fn standing_mut(&mut self, number: u128, phase: Phase) -> Option<&mut u32> {
-        self.usage.families[Family::of(address(number)) as usize].of(phase)
+    fn counter_mut(&mut self, number: u128, phase: Phase) -> Option<&mut u32> {
+        self.usage.families[Family::of(address(number)) as usize].counter_mut(phase)
     }
 }

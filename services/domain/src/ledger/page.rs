@@ -2,7 +2,7 @@
 //! thread as writes.
 
 use super::Ledger;
-use super::addresses::Place;
+use super::addresses::CompactState;
 use crate::address::{address, number};
 use crate::id::{ClusterName, Generation, Namespace, NodeId, PodName, VSwitchId};
 use crate::row::Allocation;
@@ -108,7 +108,7 @@ impl Ledger {
                 page.next = Some(Cursor::Address(address(at - 1)));
                 break;
             }
-            let Place::Bound { slot, .. } = place else {
+            let CompactState::Bound { slot, .. } = place else {
                 continue;
             };
             let row = self.attachments.at(*slot).and_then(|row| row.allocation());

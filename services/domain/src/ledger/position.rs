@@ -41,7 +41,7 @@ impl Ledger {
     /// log entry.
     pub fn position(&self) -> Position {
         let recovery = self.recovery();
-        let first = recovery.and_then(|row| row.formers().next());
+        let first = recovery.and_then(|row| row.former_cluster_ids().next());
         Position {
             cluster: self.cluster.clone(),
             first_cluster: first.unwrap_or(&self.cluster).clone(),

@@ -1,7 +1,7 @@
 //! Read-only queries of the ledger. Each reflects the current revision, and lists have the same
 //! order on every replica.
 
-use super::addresses::{Addresses, Place};
+use super::addresses::{Addresses, CompactState};
 use super::nodes::NodeUsage;
 use super::{Counts, Ledger};
 use crate::address::{address, number};
@@ -90,14 +90,14 @@ impl Ledger {
         let vswitch = self.vswitches.get(id)?.row.clone();
         let state = match vswitch.excludes(address) {
             true => Some(AddressState::Excluded),
-            false => self.as_counted(self.address_state(address)),
+            false => self.displayed_state(self.address_state(address)),
         };
         Some(Located { vswitch, state })
     }
 
     /// Returns the state to report for an address. During a recovery, addresses that look unused
     /// are reported as quarantined, as in [`Self::counts`].
-    fn as_counted(&self, state: Option<AddressState>) -> Option<AddressState> {
+    fn displayed_state(&self, state: Option<AddressState>) -> Option<AddressState> {
         match (self.recoveries.open(), state) {
             (
                 Some(recovery),
@@ -121,14 +121,14 @@ impl Ledger {
         self.state_of(self.addresses.get(number(address))?)
     }
 
-    pub(crate) fn state_of(&self, place: &Place) -> Option<AddressState> {
+    pub(crate) fn state_of(&self, place: &CompactState) -> Option<AddressState> {
         Some(match place {
-            Place::Free { since } => AddressState::Free { since: *since },
-            Place::Idle { node } => AddressState::Idle {
+            CompactState::Free { since } => AddressState::Free { since: *since },
+            CompactState::Idle { node } => AddressState::Idle {
                 node: *node,
                 eni: None,
             },
-            Place::Bound { node, slot } => {
+            CompactState::Bound { node, slot } => {
                 let allocation = self.attachments.at(*slot)?.allocation()?;
                 AddressState::Bound {
                     node: *node,
@@ -136,37 +136,37 @@ impl Ledger {
                     generation: allocation.generation,
                 }
             }
-            Place::Cooling { until_ms } => AddressState::Cooling {
+            CompactState::Cooling { until_ms } => AddressState::Cooling {
                 until_ms: *until_ms,
                 node: None,
                 eni: None,
             },
-            Place::Held { claim } => AddressState::Held {
+            CompactState::Held { claim } => AddressState::Held {
                 claim: *claim,
                 on: None,
             },
-            Place::Other(state) => (**state).clone(),
+            CompactState::Other(state) => (**state).clone(),
         })
     }
 
     /// Returns the address's state without its details. This is cheaper than `address_state`.
     pub(crate) fn phase(&self, address: IpAddr) -> Phase {
         let place = self.addresses.get(number(address));
-        place.map_or(Phase::NeverUsed, Place::phase)
+        place.map_or(Phase::NeverUsed, CompactState::phase)
     }
 
     /// Returns the allocation that currently has the address.
     pub fn holder(&self, address: IpAddr) -> Option<&Arc<Allocation>> {
         match self.addresses.get(number(address))? {
-            Place::Bound { slot, .. } => self.attachments.at(*slot)?.allocation(),
+            CompactState::Bound { slot, .. } => self.attachments.at(*slot)?.allocation(),
             _ => None,
         }
     }
 
     /// Builds an error that explains what is using the address, for callers that requested this
     /// specific address. Returns `None` if it is free or outside every vSwitch.
-    pub fn in_use(&self, address: IpAddr) -> Option<Refusal> {
-        crate::apply::in_use(self, address)
+    pub fn in_use_error(&self, address: IpAddr) -> Option<Refusal> {
+        crate::apply::in_use_error(self, address)
     }
 
     pub fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>> {
@@ -286,8 +286,11 @@ impl Ledger {
     /// Iterates in order over the addresses on the node that are not assigned to a pod, such as
     /// pre-allocated or recently released ones. For [`crate::row::NO_NODE`], it returns the
     /// addresses on detached ENIs.
-    pub fn node_standing(&self, id: NodeId) -> impl Iterator<Item = (IpAddr, AddressState)> {
-        let standing = self.nodes.standing(id);
+    pub fn node_unbound_addresses(
+        &self,
+        id: NodeId,
+    ) -> impl Iterator<Item = (IpAddr, AddressState)> {
+        let standing = self.nodes.unbound_addresses(id);
         standing.filter_map(|number| {
             Some((address(number), self.state_of(self.addresses.get(number)?)?))
         })
@@ -348,7 +351,7 @@ impl Ledger {
     /// all addresses of the ENI's node.
     pub fn addresses_on(&self, eni: &Eni) -> Vec<IpAddr> {
         let on_it = |id: &Option<EniId>| id.is_some() && *id == eni.id;
-        let standing = self.node_standing(eni.node).filter(|(_, state)| {
+        let standing = self.node_unbound_addresses(eni.node).filter(|(_, state)| {
             state
                 .on_eni()
                 .is_some_and(|(_, id)| eni.id.as_ref() == Some(id))
@@ -377,7 +380,7 @@ impl Ledger {
     }
 
     pub fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
-        self.claims.with(address)
+        self.claims.with_address(address)
     }
 
     /// Returns each namespace that has claims, with the number of its claims.
@@ -433,7 +436,7 @@ impl Ledger {
         namespace: &Namespace,
         pod: &PodName,
     ) -> Vec<Arc<Allocation>> {
-        in_order(self.attachments.of_pod(cluster, namespace, pod))
+        sorted_by_generation(self.attachments.of_pod(cluster, namespace, pod))
     }
 
     /// Returns the row with the cluster-wide state.
@@ -496,7 +499,7 @@ impl Ledger {
     /// for them. Each comes with that host's MAC address, and they are in order of expiry.
     ///
     /// This scans the whole queue of addresses that are waiting to become free.
-    pub fn strangers(
+    pub fn answered_addresses(
         &self,
         vswitch: VSwitchId,
     ) -> impl Iterator<Item = (IpAddr, EthernetAddress)> + '_ {
@@ -506,9 +509,10 @@ impl Ledger {
                 _ => None,
             }
         });
-        let of_it =
+        let is_in_vswitch =
             move |(number, _): &(u128, _)| self.vswitches.containing(*number) == Some(vswitch);
-        all.filter(of_it).map(|(number, by)| (address(number), by))
+        all.filter(is_in_vswitch)
+            .map(|(number, by)| (address(number), by))
     }
 
     /// Returns the ledger time at which the next released address becomes reusable.
@@ -568,7 +572,9 @@ pub struct Sizes {
     pub pod_networkings: usize,
 }
 
-fn in_order<'a>(rows: impl Iterator<Item = &'a Arc<Allocation>>) -> Vec<Arc<Allocation>> {
+fn sorted_by_generation<'a>(
+    rows: impl Iterator<Item = &'a Arc<Allocation>>,
+) -> Vec<Arc<Allocation>> {
     let mut rows: Vec<_> = rows.cloned().collect();
     rows.sort_by_key(|row| row.generation);
     rows

@@ -5,7 +5,7 @@
 //! difference.
 
 use super::{Ledger, Record};
-use crate::event::{EventGroup, chained};
+use crate::event::{EventGroup, next_chain_hash};
 use crate::id::Revision;
 use crate::row::Change;
 use crate::stored;
@@ -43,7 +43,7 @@ impl Ledger {
                 changes,
                 ..blank.clone()
             };
-            group.chain = chained(&self.chain, &group, &mut self.scratch);
+            group.chain = next_chain_hash(&self.chain, &group, &mut self.scratch);
             self.chain = group.chain;
             self.revision = group.revision;
             groups.push(group);

@@ -17,7 +17,7 @@ use crate::id::{ClaimId, ClusterId, ClusterName, NodeId, Revision};
 use crate::planted::{self, Planted};
 use crate::row::{Recovery, RequestResult, Tombstone};
 use crate::stored::{self, stored};
-use crate::version::{BASE, CARE, CLOUD, ClusterVersion, MACHINES, STATIC};
+use crate::version::{ClusterVersion, V1, V2, V3, V4, V5};
 use std::sync::Arc;
 
 /// The newest version of the snapshot format. [`UPGRADES`] converts older snapshots, and newer ones
@@ -29,11 +29,11 @@ pub const STATE_VERSION: u32 = 6;
 /// data directory.
 pub fn state_version(version: ClusterVersion) -> u32 {
     match version {
-        BASE => 1,
-        CARE => 2,
-        CLOUD => 3,
-        STATIC => 4,
-        MACHINES => 5,
+        V1 => 1,
+        V2 => 2,
+        V3 => 3,
+        V4 => 4,
+        V5 => 5,
         _ => STATE_VERSION,
     }
 }
@@ -78,7 +78,7 @@ stored! {
 pub struct Records {
     ledger: Ledger,
     /// The records of the current batch that have not been returned yet.
-    waiting: std::vec::IntoIter<Record>,
+    batch: std::vec::IntoIter<Record>,
     /// The slots of the allocations that have not been returned yet.
     slots: std::vec::IntoIter<u32>,
     part: Part,
@@ -132,11 +132,11 @@ impl Iterator for Records {
 
     fn next(&mut self) -> Option<Record> {
         loop {
-            if let Some(record) = self.waiting.next() {
+            if let Some(record) = self.batch.next() {
                 return Some(record);
             }
             let (rows, part) = self.fill()?;
-            self.waiting = rows.into_iter();
+            self.batch = rows.into_iter();
             self.part = part;
         }
     }
@@ -233,14 +233,14 @@ impl Records {
     /// when they are encoded.
     fn allocations(&mut self) -> (Vec<Record>, Part) {
         let ledger = &self.ledger;
-        let slots = self.slots.by_ref().take(warm::TOGETHER);
+        let slots = self.slots.by_ref().take(warm::BATCH_SIZE);
         let (slots, rows): (Vec<_>, Vec<_>) = slots
             .filter_map(|slot| Some((slot, ledger.attachments.at(slot)?.allocation()?)))
             .unzip();
         warm::touch_rows(&rows);
         let mut records = Vec::with_capacity(rows.len());
         for (slot, row) in slots.into_iter().zip(rows) {
-            if self.is_compact && ledger.stands_for_addresses(slot, row) {
+            if self.is_compact && ledger.implies_address_rows(slot, row) {
                 self.implied
                     .extend(row.addresses.iter().copied().map(number));
                 records.push(Record::Bound(Arc::clone(row)));
@@ -336,7 +336,7 @@ impl Chunk {
 
     /// Appends a record to an encoded chunk.
     pub fn append(bytes: &mut Vec<u8>, record: &Record) {
-        let mut to = stored::Output::after(std::mem::take(bytes));
+        let mut to = stored::Output::appending_to(std::mem::take(bytes));
         to.one(1, record);
         *bytes = to.into_bytes();
     }
@@ -375,7 +375,7 @@ impl Ledger {
     pub fn records(&self) -> Records {
         Records {
             ledger: self.clone(),
-            waiting: Vec::new().into_iter(),
+            batch: Vec::new().into_iter(),
             slots: Vec::new().into_iter(),
             part: Part::Header,
             is_compact: false,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-type Place = (Arc<AttachmentKey>, NodeId);
+type StrayKey = (Arc<AttachmentKey>, NodeId);
 
 /// The most recent recovery, and the reported sandboxes that do not fit the ledger. Such sandboxes
 /// are few and rarely change, so they are stored in plain maps. A write copies a whole map if a
@@ -16,8 +16,8 @@ type Place = (Arc<AttachmentKey>, NodeId);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recoveries {
     pub(crate) last: Option<Arc<Recovery>>,
-    strays: Arc<BTreeMap<Place, Arc<Stray>>>,
-    by_address: Arc<BTreeMap<u128, BTreeSet<Place>>>,
+    strays: Arc<BTreeMap<StrayKey, Arc<Stray>>>,
+    by_address: Arc<BTreeMap<u128, BTreeSet<StrayKey>>>,
 }
 
 // === impl Recoveries ===
@@ -27,9 +27,9 @@ impl Recoveries {
         self.last.as_ref().filter(|row| row.is_open())
     }
 
-    pub(crate) fn set_owed(&mut self, node: NodeId, after: bool) {
+    pub(crate) fn set_report_pending(&mut self, node: NodeId, after: bool) {
         if let Some(row) = self.last.as_mut().map(Arc::make_mut) {
-            row.owe(node, after);
+            row.set_report_pending(node, after);
         }
     }
 

@@ -47,13 +47,13 @@ impl Ledger {
     /// That happens if one of these has changed since the agent's last confirmation:
     /// - a vSwitch's `lease` setting, or
     /// - a running pod's address, which has become static.
-    pub fn is_told_otherwise(&self, session: &Session) -> bool {
-        let told = session.told();
-        let later = |vswitch: &Arc<VSwitch>| vswitch.lease.since > told;
+    pub fn has_outdated_fences(&self, session: &Session) -> bool {
+        let synced_revision = session.synced_revision();
+        let later = |vswitch: &Arc<VSwitch>| vswitch.lease.since > synced_revision;
         let became_static = |row: &Arc<Allocation>| {
             let claimed = row.claim.map_or(Revision(0), ClaimId::revision);
             let vswitch = self.vswitch(row.vswitch);
-            claimed > told
+            claimed > synced_revision
                 && claimed.0 > row.generation.0
                 && vswitch.is_some_and(|vswitch| vswitch.fencing() == Fencing::Lease)
         };

@@ -25,7 +25,7 @@ pub(crate) struct Sorted<K, V, const CHUNK: usize = CHUNK_DEFAULT> {
 
 /// Returns the chunk for modification. If it is shared, it is first copied, with capacity for
 /// `room` entries.
-fn own<T: Clone>(shared: &mut Arc<VecDeque<T>>, room: usize) -> &mut VecDeque<T> {
+fn make_unique<T: Clone>(shared: &mut Arc<VecDeque<T>>, room: usize) -> &mut VecDeque<T> {
     if Arc::get_mut(shared).is_none() {
         let mut copy = VecDeque::with_capacity(room.max(shared.len()));
         let (front, back) = shared.as_slices();
@@ -80,7 +80,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
 
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         match self.find(key)? {
-            (chunk, Ok(row)) => Some(&mut own(&mut self.chunks[chunk], CHUNK)[row].1),
+            (chunk, Ok(row)) => Some(&mut make_unique(&mut self.chunks[chunk], CHUNK)[row].1),
             _ => None,
         }
     }
@@ -93,7 +93,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         };
         let row = match place {
             Ok(row) => {
-                let rows = own(&mut self.chunks[chunk], CHUNK);
+                let rows = make_unique(&mut self.chunks[chunk], CHUNK);
                 return Some(std::mem::replace(&mut rows[row].1, value));
             }
             Err(row) => row,
@@ -123,12 +123,12 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         if row == 0 {
             self.firsts[chunk] = entry.0;
         }
-        own(&mut self.chunks[chunk], CHUNK).insert(row, entry);
+        make_unique(&mut self.chunks[chunk], CHUNK).insert(row, entry);
         self.length += 1;
     }
 
     fn split(&mut self, chunk: usize) {
-        let rows = own(&mut self.chunks[chunk], CHUNK);
+        let rows = make_unique(&mut self.chunks[chunk], CHUNK);
         let mut upper = VecDeque::with_capacity(CHUNK);
         upper.extend(rows.drain(CHUNK / 2..));
         self.firsts.insert(chunk + 1, upper[0].0);
@@ -139,7 +139,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         let (chunk, Ok(row)) = self.find(key)? else {
             return None;
         };
-        let rows = own(&mut self.chunks[chunk], CHUNK);
+        let rows = make_unique(&mut self.chunks[chunk], CHUNK);
         let (_, value) = rows.remove(row)?;
         self.length -= 1;
         match rows.front() {
@@ -164,7 +164,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         if self.chunks[chunk].len() + self.chunks[chunk + 1].len() <= CHUNK / 2 {
             let upper = self.chunks.remove(chunk + 1);
             self.firsts.remove(chunk + 1);
-            own(&mut self.chunks[chunk], CHUNK).extend(upper.iter().cloned());
+            make_unique(&mut self.chunks[chunk], CHUNK).extend(upper.iter().cloned());
         }
     }
 

@@ -13,7 +13,7 @@ use crate::planted::{self, Planted};
 use crate::row::{
     Allocation, Change, Eni, NO_NODE, Node, RecoveryKind, ReportedBind, Stray, UNKNOWN_NODES,
 };
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ impl Ledger {
 
     /// Returns the nodes that had not reported when the last recovery closed. They may run pods
     /// that the ledger lacks.
-    pub fn silent_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
+    pub fn unreported_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         let closed = self.recovery().filter(|row| row.closed.is_some());
         closed
             .into_iter()
@@ -109,7 +109,7 @@ impl Ledger {
     /// possible until the node opens its first session after the recovery. At that point, its agent
     /// accepts the ledger's list of sandboxes.
     pub fn accepts_late_report(&self, node: NodeId) -> bool {
-        self.version() >= AUDIT && self.recovery().is_some() && self.session(node).is_none()
+        self.version() >= V7 && self.recovery().is_some() && self.session(node).is_none()
     }
 
     /// Returns true if the reported sandbox `stray` is newer than the allocation or claim with this
@@ -154,19 +154,23 @@ impl Ledger {
     /// Nothing happens until all nodes have reported, so that the order of the reports does not
     /// matter.
     pub(super) fn resolve_strays(&mut self, groups: &mut Vec<EventGroup>, first: usize) {
-        if self.recoveries.strays_len() == 0 || self.version() < AUDIT || self.is_recovering() {
+        if self.recoveries.strays_len() == 0 || self.version() < V7 || self.is_recovering() {
             return;
         }
-        let concerns_strays =
-            |group: &&EventGroup| group.changes.iter().any(|one| self.concerns_strays(one));
+        let concerns_strays = |group: &&EventGroup| {
+            group
+                .changes
+                .iter()
+                .any(|change| self.concerns_strays(change))
+        };
         let Some(cause) = groups[first..].iter().find(concerns_strays) else {
             return;
         };
-        let proposal = in_the_name_of(cause);
+        let proposal = resolution_proposal(cause);
         loop {
             let before = self.revision;
             for stray in Vec::from_iter(self.strays().cloned()) {
-                groups.extend(self.step(&stray, &proposal));
+                groups.extend(self.resolve_one_step(&stray, &proposal));
             }
             if self.revision == before {
                 return;
@@ -174,7 +178,7 @@ impl Ledger {
         }
     }
 
-    fn step(&mut self, stray: &Arc<Stray>, proposal: &Proposal) -> Option<EventGroup> {
+    fn resolve_one_step(&mut self, stray: &Arc<Stray>, proposal: &Proposal) -> Option<EventGroup> {
         let revision = Revision(self.revision.0 + 1);
         let context = Context {
             ledger: self,
@@ -183,7 +187,7 @@ impl Ledger {
             wall_ms: self.wall_time_ms,
         };
         let changes = resolve_stray(&context, stray)?;
-        Some(self.take_effect(revision, proposal.clone(), changes))
+        Some(self.commit_changes(revision, proposal.clone(), changes))
     }
 
     fn concerns_strays(&self, change: &Change) -> bool {
@@ -218,7 +222,7 @@ fn rank(stray: &Stray) -> impl Ord + use<> {
 
 /// Builds the proposal that the history shows for the steps that resolve reported sandboxes. The
 /// steps appear as node reports. Their caller is the caller of the command that triggered them.
-fn in_the_name_of(cause: &EventGroup) -> Proposal {
+fn resolution_proposal(cause: &EventGroup) -> Proposal {
     Proposal {
         principal: cause.principal.clone(),
         request_id: RequestId::new("").expect("the empty id is valid"),

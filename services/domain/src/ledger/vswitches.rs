@@ -28,7 +28,7 @@ pub(crate) struct VSwitches {
 }
 
 /// Returns the address counts that the vSwitch would have if no address were used.
-pub(crate) fn fresh(row: &VSwitch) -> Counts {
+pub(crate) fn initial_counts(row: &VSwitch) -> Counts {
     let count = |subnet: &Subnet| {
         let inside = |range: &&AddressRange| subnet.contains(range.first);
         let excluded = row
@@ -96,16 +96,22 @@ impl VSwitches {
             let (first, last) = subnet.span();
             spans.insert(first, (last, id));
         }
-        let counts = fresh(&row);
+        let counts = initial_counts(&row);
         self.rows.insert(id, Arc::new(Entry { row, counts }));
     }
 
     /// Updates the vSwitch's counts after one address has changed from the state `before` to
     /// `after`.
-    pub(crate) fn pass(&mut self, id: VSwitchId, family: Family, before: Phase, after: Phase) {
+    pub(crate) fn record_transition(
+        &mut self,
+        id: VSwitchId,
+        family: Family,
+        before: Phase,
+        after: Phase,
+    ) {
         let entry = self.rows.get_mut(&id).map(Arc::make_mut);
         if let Some(counts) = entry.and_then(|entry| entry.counts.family_mut(family)) {
-            counts.pass(before, after);
+            counts.record_transition(before, after);
         }
     }
 

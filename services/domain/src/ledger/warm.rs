@@ -18,12 +18,12 @@ use std::sync::Arc;
 
 /// The number of commands or rows that are prefetched in one batch. A larger batch would evict its
 /// first rows from the CPU's TLB before they are used.
-pub(super) const TOGETHER: usize = 64;
+pub(super) const BATCH_SIZE: usize = 64;
 /// The smallest batch for which prefetching pays off.
-const MIN: usize = 8;
+const BATCH_SIZE_MIN: usize = 8;
 
 /// The keys under which an existing or future allocation is indexed.
-struct Place<'a> {
+struct IndexKeys<'a> {
     key: &'a AttachmentKey,
     pod: &'a PodIdentity,
     node: NodeId,
@@ -37,14 +37,14 @@ struct Place<'a> {
 
 impl Ledger {
     /// Prefetches the rows that the ADDs and DELs among these proposals will read.
-    pub(super) fn warm(&self, proposals: &[Proposal]) {
-        if proposals.len() < MIN {
+    pub(super) fn prefetch(&self, proposals: &[Proposal]) {
+        if proposals.len() < BATCH_SIZE_MIN {
             return;
         }
-        let live = self.warm_keys(proposals.iter().filter_map(key));
+        let live = self.prefetch_keys(proposals.iter().filter_map(key));
         let bound = proposals.iter().filter_map(|proposal| {
             let bind = proposal.command.decided_bind()?;
-            Some(Place {
+            Some(IndexKeys {
                 key: &bind.key,
                 pod: &bind.pod,
                 node: bind.node,
@@ -52,12 +52,16 @@ impl Ledger {
                 generation: None,
             })
         });
-        self.warm_places(bound.chain(live.iter().map(|row| Place::of(row))).collect());
+        self.prefetch_indexes(
+            bound
+                .chain(live.iter().map(|row| IndexKeys::of(row)))
+                .collect(),
+        );
     }
 
     /// Prefetches the index entries that loading these snapshot records will touch.
-    pub(super) fn warm_records(&self, records: &[Record]) {
-        if records.len() < MIN {
+    pub(super) fn prefetch_records(&self, records: &[Record]) {
+        if records.len() < BATCH_SIZE_MIN {
             return;
         }
         let mut keys = Vec::new();
@@ -66,7 +70,7 @@ impl Ledger {
             match record {
                 Record::Allocation(row) | Record::Bound(row) => {
                     keys.push(&*row.key);
-                    places.push(Place::of(row));
+                    places.push(IndexKeys::of(row));
                 }
                 Record::Address {
                     state: AddressState::Bound { key, .. },
@@ -76,13 +80,13 @@ impl Ledger {
                 _ => {}
             }
         }
-        self.warm_keys(keys.into_iter());
-        self.warm_nodes(&places);
+        self.prefetch_keys(keys.into_iter());
+        self.prefetch_nodes(&places);
     }
 
     /// Looks up the allocations for these keys, and prefetches the fields that a command will
     /// compare or record.
-    fn warm_keys<'a>(
+    fn prefetch_keys<'a>(
         &self,
         keys: impl Iterator<Item = &'a AttachmentKey>,
     ) -> Vec<&Arc<Allocation>> {
@@ -100,21 +104,21 @@ impl Ledger {
         live
     }
 
-    fn warm_places(&self, places: Vec<Place>) {
+    fn prefetch_indexes(&self, places: Vec<IndexKeys>) {
         let attachments = &self.attachments;
-        let pods: Vec<u64> = places.iter().map(Place::pod_hash).collect();
-        let uids: Vec<u64> = places.iter().map(Place::uid_hash).collect();
+        let pods: Vec<u64> = places.iter().map(IndexKeys::pod_hash).collect();
+        let uids: Vec<u64> = places.iter().map(IndexKeys::uid_hash).collect();
         touch_index(&attachments.by_pod, &pods);
         touch_index(&attachments.by_uid, &uids);
         touch(&places, |place| {
             let state = place.address.and_then(|at| self.addresses.get(number(*at)));
             u64::from(state.is_some())
         });
-        self.warm_nodes(&places);
+        self.prefetch_nodes(&places);
     }
 
-    fn warm_nodes(&self, places: &[Place]) {
-        let on_node = |place: &Place| Some((self.nodes.get(place.node)?, place.generation));
+    fn prefetch_nodes(&self, places: &[IndexKeys]) {
+        let on_node = |place: &IndexKeys| Some((self.nodes.get(place.node)?, place.generation));
         let nodes: Vec<_> = places.iter().filter_map(on_node).collect();
         touch(&nodes, |(entry, _)| u64::from(entry.usage.allocations));
         touch(&nodes, |(entry, generation)| {
@@ -160,7 +164,7 @@ fn touch<T>(items: &[T], read: impl Fn(&T) -> u64) {
 
 // === impl Place ===
 
-impl<'a> Place<'a> {
+impl<'a> IndexKeys<'a> {
     fn of(row: &'a Allocation) -> Self {
         Self {
             key: &row.key,

@@ -22,7 +22,7 @@ pub const VM_POD_PREFIX: &str = "virt-launcher-";
 
 /// The pods that an agent must not serve while no leader is reachable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reserved {
+pub struct PodsNeedingLeader {
     /// The affected pods, by Kubernetes cluster and namespace. A cluster of `None` matches every
     /// cluster.
     pub namespaces: BTreeMap<(Option<ClusterName>, String), Pods>,
@@ -48,8 +48,8 @@ pub enum Pods {
 ///
 /// Pods that use a claim with a key are not listed, because the agent recognizes them by their
 /// annotation.
-pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
-    let mut reserved = Reserved::default();
+pub fn pods_needing_leader(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> PodsNeedingLeader {
+    let mut reserved = PodsNeedingLeader::default();
     let mut left = PODS_MAX;
     let mut claimed = ledger.claim_namespaces();
     reserved.everywhere = claimed.len() > NAMESPACES_MAX;
@@ -81,8 +81,11 @@ pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
         );
         reserved.add(place, pods_of(&row.workload));
     }
-    for rule in ledger.pod_networkings().filter(|rule| matters(rule, lent)) {
-        match named(&rule.spec.selector) {
+    for rule in ledger
+        .pod_networkings()
+        .filter(|rule| rules_out_lent(rule, lent))
+    {
+        match selected_namespaces(&rule.spec.selector) {
             Some(names) => {
                 let places = names.into_iter().map(|name| (None, name));
                 places.for_each(|place| reserved.add(place, Pods::All));
@@ -130,32 +133,36 @@ fn pods_of(workload: &WorkloadName) -> Pods {
 }
 
 /// Returns true if the pod could belong to the workload, judging only by its name.
-pub fn may_be_of(workload: &WorkloadName, pod: &PodName) -> bool {
+pub fn may_belong_to(workload: &WorkloadName, pod: &PodName) -> bool {
     pod_prefix(workload.as_str()).is_none_or(|prefix| pod.as_str().starts_with(&prefix))
 }
 
 /// Returns true if the PodNetworking rule could forbid static addresses for a pod in this
 /// namespace.
-pub fn may_forbid(rule: &PodNetworking, namespace: &str) -> bool {
+pub fn may_forbid_static(rule: &PodNetworking, namespace: &str) -> bool {
     rule.spec.allocation == AllocationType::ElasticOnly && may_select(rule, namespace)
 }
 
 /// Returns true if the PodNetworking rule could select a pod in this namespace, and an ordinary
 /// dynamic address from `vswitches` might then not satisfy it. The pod's labels are not considered.
-pub fn may_rule(rule: &PodNetworking, vswitches: &BTreeSet<VSwitchId>, namespace: &str) -> bool {
-    may_select(rule, namespace) && matters(rule, vswitches)
+pub fn may_restrict_address(
+    rule: &PodNetworking,
+    vswitches: &BTreeSet<VSwitchId>,
+    namespace: &str,
+) -> bool {
+    may_select(rule, namespace) && rules_out_lent(rule, vswitches)
 }
 
 /// Returns true if the PodNetworking rule could select a pod in this namespace, whatever its labels
 /// are.
 pub fn may_select(rule: &PodNetworking, namespace: &str) -> bool {
-    let names = named(&rule.spec.selector);
+    let names = selected_namespaces(&rule.spec.selector);
     names.is_none_or(|names| names.iter().any(|name| name.as_str() == namespace))
 }
 
 /// Returns true if an address that is lent from these vSwitches might not satisfy the rule. That is
 /// the case if the rule requires static addresses, other vSwitches or a special ENI.
-fn matters(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {
+fn rules_out_lent(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {
     let spec = &rule.spec;
     let is_elsewhere =
         !spec.vswitches.is_empty() && !lent.iter().all(|id| spec.vswitches.contains(id));
@@ -167,23 +174,27 @@ fn matters(rule: &PodNetworking, lent: &BTreeSet<VSwitchId>) -> bool {
 
 /// Returns the namespaces that the selector is limited to by name. Returns `None` if it could match
 /// pods in any namespace.
-fn named(selector: &PodSelector) -> Option<Vec<String>> {
+fn selected_namespaces(selector: &PodSelector) -> Option<Vec<String>> {
     if selector.match_all {
         return None;
     }
     if selector.pods.is_none() && selector.namespaces.is_none() {
         return Some(Vec::new());
     }
-    let requirements = selector.namespaces.iter().flat_map(|one| &one.requirements);
-    let mut by_name = requirements
-        .filter(|one| one.key.as_str() == NAMESPACE_NAME && one.operator == LabelOperator::In);
+    let requirements = selector
+        .namespaces
+        .iter()
+        .flat_map(|label_selector| &label_selector.requirements);
+    let mut by_name = requirements.filter(|requirement| {
+        requirement.key.as_str() == NAMESPACE_NAME && requirement.operator == LabelOperator::In
+    });
     let values = by_name.next()?.values.iter();
     Some(values.map(ToString::to_string).collect())
 }
 
 // === impl Reserved ===
 
-impl Reserved {
+impl PodsNeedingLeader {
     /// Adds these pods to those that are already listed for the namespace.
     fn add(&mut self, place: (Option<ClusterName>, String), pods: Pods) {
         let known = self.namespaces.entry(place);

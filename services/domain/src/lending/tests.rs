@@ -1,4 +1,4 @@
-use super::{Pods, of_node, reserved};
+use super::{Pods, lent_sets_of_node, pods_needing_leader};
 use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
@@ -6,13 +6,13 @@ use crate::row::{
     AllocationType, ClaimTemplate, LabelOperator, LabelRequirement, LabelSelector, Overflow,
     PodNetworkingSpec, PodSelector, Policy,
 };
-use crate::version::STATIC;
+use crate::version::V4;
 use std::collections::BTreeSet;
 
 /// worker-1 keeps two sets warm, and its agent has these.
 fn lent(addresses: &[&str]) -> World {
     let mut world = World::new();
-    world.raise(STATIC);
+    world.raise(V4);
     world.warm_target(2);
     world.lend(addresses);
     world
@@ -22,7 +22,7 @@ fn lent(addresses: &[&str]) -> World {
 #[test]
 fn what_is_too_much_is_wanted_back() {
     let world = lent(&["10.0.0.5", "10.0.0.6", "10.0.0.7"]);
-    let sets = of_node(&world.ledger, world.nodes[0]);
+    let sets = lent_sets_of_node(&world.ledger, world.nodes[0]);
     let told: Vec<_> = sets
         .iter()
         .map(|set| (set.addresses[0], set.is_wanted_back))
@@ -33,7 +33,7 @@ fn what_is_too_much_is_wanted_back() {
         (ip("10.0.0.7"), true),
     ];
     assert_eq!(told, expected);
-    assert_eq!(of_node(&world.ledger, world.nodes[1]), []);
+    assert_eq!(lent_sets_of_node(&world.ledger, world.nodes[1]), []);
 }
 
 /// A rule for the pods of namespaces with this name, or with this label.
@@ -66,7 +66,7 @@ fn pods_that_may_be_static_are_named() {
     let mut world = lent(&["10.0.0.5"]);
     let own = BTreeSet::from([world.vswitch]);
     let named = |world: &World| {
-        let found = reserved(&world.ledger, &own);
+        let found = pods_needing_leader(&world.ledger, &own);
         let names = found.namespaces.into_iter();
         let names = names.map(|((_, namespace), pods)| match pods {
             Pods::All => namespace,
@@ -131,7 +131,7 @@ fn pods_with_a_template_are_known_by_their_names() {
             addresses: vec![ip(address)],
             adopted: Vec::new(),
         }));
-        let found: Vec<Pods> = reserved(&world.ledger, &own)
+        let found: Vec<Pods> = pods_needing_leader(&world.ledger, &own)
             .namespaces
             .into_values()
             .collect();

@@ -7,33 +7,43 @@ use crate::capacity::Stack;
 use ipnet::IpNet;
 
 pub(super) fn host_bits(plan: &Plan) -> Vec<Finding> {
-    let said = said(plan).into_iter();
-    let wrong = said.filter(|(cidr, ..)| cidr.trunc() != *cidr);
+    let cidrs = all_cidrs(plan).into_iter();
+    let wrong = cidrs.filter(|(cidr, ..)| cidr.trunc() != *cidr);
     wrong
-        .map(|(cidr, _, of)| Finding::HostBits { cidr, of })
+        .map(|(cidr, _, owner)| Finding::HostBits { cidr, of: owner })
         .collect()
 }
 
 pub(super) fn families(plan: &Plan) -> Vec<Finding> {
-    let said = said(plan).into_iter();
-    let wrong = said.filter(|(cidr, expected, _)| Family::of(cidr.addr()) != *expected);
+    let cidrs = all_cidrs(plan).into_iter();
+    let wrong = cidrs.filter(|(cidr, expected, _)| Family::of(cidr.addr()) != *expected);
     wrong
-        .map(|(cidr, expected, of)| Finding::WrongFamily { cidr, of, expected })
+        .map(|(cidr, expected, owner)| Finding::WrongFamily {
+            cidr,
+            of: owner,
+            expected,
+        })
         .collect()
 }
 
 /// Returns every CIDR in the plan, with the IP family that its field expects and a description of
 /// its owner.
-fn said(plan: &Plan) -> Vec<(IpNet, Family, String)> {
+fn all_cidrs(plan: &Plan) -> Vec<(IpNet, Family, String)> {
     let mut said = Vec::new();
     for (side, vswitch) in plan.vswitches() {
-        let of = format!("{side} vSwitch {}", vswitch.name);
-        said.extend(vswitch.ipv4.map(|cidr| (cidr, Family::V4, of.clone())));
-        said.extend(vswitch.ipv6.map(|cidr| (cidr, Family::V6, of)));
+        let owner = format!("{side} vSwitch {}", vswitch.name);
+        said.extend(vswitch.ipv4.map(|cidr| (cidr, Family::V4, owner.clone())));
+        said.extend(vswitch.ipv6.map(|cidr| (cidr, Family::V6, owner)));
     }
-    let of = "the Services";
-    said.extend(plan.service_ipv4.map(|cidr| (cidr, Family::V4, of.into())));
-    said.extend(plan.service_ipv6.map(|cidr| (cidr, Family::V6, of.into())));
+    let owner = "the Services";
+    said.extend(
+        plan.service_ipv4
+            .map(|cidr| (cidr, Family::V4, owner.into())),
+    );
+    said.extend(
+        plan.service_ipv6
+            .map(|cidr| (cidr, Family::V6, owner.into())),
+    );
     said
 }
 
@@ -99,6 +109,6 @@ fn between<'a>(
 
 /// Returns true if either CIDR contains the other's network address. Host bits are ignored, and
 /// different IP families never overlap.
-fn overlap(one: &IpNet, other: &IpNet) -> bool {
-    one.contains(&other.network()) || other.contains(&one.network())
+fn overlap(first: &IpNet, second: &IpNet) -> bool {
+    first.contains(&second.network()) || second.contains(&first.network())
 }

@@ -137,7 +137,7 @@ pub enum Finding {
     )]
     ExclusiveAcceleration { pool: NodePoolName },
     /// The instance type is neither in the plan's limits nor in the built-in catalogue.
-    #[error("node pool {pool}: {}", catalogue::unknown(instance_type.as_str()))]
+    #[error("node pool {pool}: {}", catalogue::describe_unknown(instance_type.as_str()))]
     TypeUnknown {
         pool: NodePoolName,
         instance_type: InstanceType,

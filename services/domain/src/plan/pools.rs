@@ -6,8 +6,8 @@ use crate::capacity::{NodeMode, NodeSetup, Obstacle, Stack, catalogue};
 use crate::id::InstanceType;
 
 pub(super) fn findings(plan: &Plan) -> Vec<Finding> {
-    let of = |pool| settings(plan, pool).into_iter().chain(types(plan, pool));
-    plan.pools.iter().flat_map(of).collect()
+    let check_pool = |pool| settings(plan, pool).into_iter().chain(types(plan, pool));
+    plan.pools.iter().flat_map(check_pool).collect()
 }
 
 fn settings(plan: &Plan, pool: &NodePool) -> Vec<Finding> {
@@ -16,21 +16,21 @@ fn settings(plan: &Plan, pool: &NodePool) -> Vec<Finding> {
     if pool.rdma && plan.stack == Stack::Dual {
         findings.push(Finding::RdmaWithDualStack { pool: name() });
     }
-    if !pool.mode.shares() && pool.acceleration {
+    if !pool.mode.shares_enis() && pool.acceleration {
         findings.push(Finding::ExclusiveAcceleration { pool: name() });
     }
     findings
 }
 
 fn types(plan: &Plan, pool: &NodePool) -> Vec<Finding> {
-    let of = |instance_type| one_type(plan, pool, instance_type);
-    pool.instance_types.iter().flat_map(of).collect()
+    let check_type = |instance_type| check_instance_type(plan, pool, instance_type);
+    pool.instance_types.iter().flat_map(check_type).collect()
 }
 
-fn one_type(plan: &Plan, pool: &NodePool, instance_type: &InstanceType) -> Vec<Finding> {
+fn check_instance_type(plan: &Plan, pool: &NodePool, instance_type: &InstanceType) -> Vec<Finding> {
     let name = || (pool.name.clone(), instance_type.clone());
-    let said = plan.limits.get(instance_type).copied();
-    let Some(limits) = said.or_else(|| catalogue::find(instance_type.as_str())) else {
+    let reported = plan.limits.get(instance_type).copied();
+    let Some(limits) = reported.or_else(|| catalogue::find(instance_type.as_str())) else {
         let (pool, instance_type) = name();
         return vec![Finding::TypeUnknown {
             pool,

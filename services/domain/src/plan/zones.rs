@@ -13,7 +13,11 @@ pub(super) fn findings(plan: &Plan) -> Vec<Finding> {
     if plan.node_vswitches.is_empty() {
         return Vec::new();
     }
-    let zones: BTreeSet<&Zone> = plan.node_vswitches.iter().map(|one| &one.zone).collect();
+    let zones: BTreeSet<&Zone> = plan
+        .node_vswitches
+        .iter()
+        .map(|vswitch| &vswitch.zone)
+        .collect();
     let few = (zones.len() < ZONES_MIN).then_some(Finding::FewZones { zones: zones.len() });
     few.into_iter().chain(without_pods(plan)).collect()
 }
@@ -22,16 +26,20 @@ fn without_pods(plan: &Plan) -> Vec<Finding> {
     if plan.pod_vswitches.is_empty() {
         return Vec::new();
     }
-    let mut seen: BTreeSet<&Zone> = plan.pod_vswitches.iter().map(|one| &one.zone).collect();
+    let mut seen: BTreeSet<&Zone> = plan
+        .pod_vswitches
+        .iter()
+        .map(|vswitch| &vswitch.zone)
+        .collect();
     // Report each zone only once, with its first node vSwitch.
     let empty = plan
         .node_vswitches
         .iter()
-        .filter(|one| seen.insert(&one.zone));
+        .filter(|vswitch| seen.insert(&vswitch.zone));
     empty
-        .map(|one| Finding::ZoneWithoutPods {
-            zone: one.zone.clone(),
-            vswitch: one.name.clone(),
+        .map(|vswitch| Finding::ZoneWithoutPods {
+            zone: vswitch.zone.clone(),
+            vswitch: vswitch.name.clone(),
         })
         .collect()
 }

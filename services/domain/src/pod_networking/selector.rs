@@ -13,9 +13,9 @@ const FORM: &str = "write it like app=web,tier in (a,b),tier!=c,team,!legacy";
 impl LabelSelector {
     /// Creates a selector from these requirements, which it sorts and deduplicates.
     pub fn of(mut requirements: Vec<LabelRequirement>) -> Self {
-        for one in &mut requirements {
-            one.values.sort();
-            one.values.dedup();
+        for requirement in &mut requirements {
+            requirement.values.sort();
+            requirement.values.dedup();
         }
         requirements.sort();
         requirements.dedup();
@@ -26,7 +26,7 @@ impl LabelSelector {
     /// matches.
     pub fn mismatch(&self, labels: &Labels) -> Option<&LabelRequirement> {
         let mut requirements = self.requirements.iter();
-        requirements.find(|one| !one.is_met_by(labels))
+        requirements.find(|requirement| !requirement.is_met_by(labels))
     }
 
     /// Parses a selector in the syntax of `kubectl`. An empty string matches everything. An error
@@ -52,9 +52,9 @@ impl LabelSelector {
 /// Formats the selector in the syntax that [`LabelSelector::parse`] reads.
 impl fmt::Display for LabelSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, one) in self.requirements.iter().enumerate() {
+        for (place, requirement) in self.requirements.iter().enumerate() {
             let comma = if place == 0 { "" } else { "," };
-            write!(f, "{comma}{one}")?;
+            write!(f, "{comma}{requirement}")?;
         }
         Ok(())
     }
@@ -103,7 +103,7 @@ impl LabelRequirement {
         let value = labels.get(self.key.as_str());
         let is_listed = value.is_some_and(|value| {
             let mut values = self.values.iter();
-            values.any(|one| one.as_str() == value)
+            values.any(|listed| listed.as_str() == value)
         });
         match self.operator {
             LabelOperator::In => is_listed,

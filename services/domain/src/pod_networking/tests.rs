@@ -169,7 +169,7 @@ proptest! {
     /// Promise: what is said of a whole namespace is true of each pod in it.
     #[test]
     fn a_whole_namespace_is_each_of_its_pods(rules in some_rules(), pod in some_labels(), namespace in some_labels()) {
-        if let Some(rule) = of_whole_namespace(&rules, &namespace) {
+        if let Some(rule) = rule_for_whole_namespace(&rules, &namespace) {
             let subject = Subject { labels: &pod, namespace: &namespace, owner: "" };
             prop_assert_eq!(resolve(&rules, subject).applies, Some(rule));
         }

@@ -1,7 +1,7 @@
 //! Finds the ENIs, cloud jobs and addresses that contradict other rows.
 
-use super::{Finding, for_nobody};
-use crate::address::lists;
+use super::{Finding, why_orphaned};
+use crate::address::contains_address;
 use crate::command::{Command, Repair};
 use crate::id::{EniNumber, VSwitchId};
 use crate::ledger::Ledger;
@@ -81,17 +81,17 @@ pub(crate) fn broken_addresses(ledger: &Ledger) -> BTreeSet<IpAddr> {
         let is_quarantined =
             matches!(state, AddressState::Quarantined { .. }) && !ledger.is_contested(*address);
         let dangles = reference::missing(ledger, &row).next().is_some()
-            && for_nobody(ledger, *address, lists).is_none();
+            && why_orphaned(ledger, *address, contains_address).is_none();
         (is_quarantined || dangles).then_some(*address)
     });
     dangling
-        .chain(unprotected(ledger, reference::all_tables(ledger)).into_keys())
+        .chain(unprotected_addresses(ledger, reference::all_tables(ledger)).into_keys())
         .collect()
 }
 
 /// Returns the addresses that are at risk of being assigned twice. One of `rows` uses them, but
 /// their state says that they are available. A consistent ledger has no such addresses.
-pub(crate) fn unprotected(
+pub(crate) fn unprotected_addresses(
     ledger: &Ledger,
     rows: impl Iterator<Item = Record>,
 ) -> BTreeMap<IpAddr, VSwitchId> {

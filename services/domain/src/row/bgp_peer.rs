@@ -131,12 +131,12 @@ impl BgpPeer {
     pub fn selects(&self, node: &NodeName) -> bool {
         self.nodes
             .as_ref()
-            .is_none_or(|nodes| nodes.names.binary_search(&node.small()).is_ok())
+            .is_none_or(|nodes| nodes.names.binary_search(&node.to_lowercase()).is_ok())
     }
 
     /// Returns true if the peer receives this vSwitch's routes, provided that the vSwitch is
     /// announced by BGP.
-    pub fn carries(&self, vswitch: &VSwitchName) -> bool {
+    pub fn receives_routes_of(&self, vswitch: &VSwitchName) -> bool {
         self.vswitches.is_empty() || self.vswitches.contains(vswitch)
     }
 

@@ -5,7 +5,7 @@ use crate::event::Writer;
 use crate::id::*;
 use crate::planted::{self, Planted};
 use crate::stored::{Error, Input, Message, Output, stored};
-use crate::version::{ClusterVersion, INTEGRITY};
+use crate::version::{ClusterVersion, V10};
 use crate::workload::renames_pods;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -241,7 +241,7 @@ impl Claim {
     }
 
     /// Returns true if the claim is bound to another interface of the same sandbox as `own`.
-    pub fn is_bound_beside(&self, own: &AttachmentKey) -> bool {
+    pub fn is_bound_to_sibling_interface(&self, own: &AttachmentKey) -> bool {
         matches!(&self.state, ClaimState::Bound { key, .. } if key.container == own.container && key.interface != own.interface)
     }
 
@@ -283,7 +283,7 @@ impl Claim {
     /// Returns true if it is unknown whether the claim should be deleted along with its pod. Its
     /// policy is `Delete`, which applies only after a pod has used the claim. But the row was
     /// written before Berth recorded such use.
-    pub fn is_in_doubt(&self) -> bool {
+    pub fn has_unknown_use(&self) -> bool {
         self.policy == Policy::Delete
             && self.name.pod().is_some()
             && self.life_cycle.is_none()
@@ -314,14 +314,18 @@ impl Claim {
     ///
     /// Generated pod names are left out. The operator keeps a copy of all claims in Kubernetes, and
     /// every pod restart would otherwise change that copy.
-    pub(crate) fn remember(&mut self, holder: Option<&Arc<Allocation>>, version: ClusterVersion) {
+    pub(crate) fn record_holder(
+        &mut self,
+        holder: Option<&Arc<Allocation>>,
+        version: ClusterVersion,
+    ) {
         let is_shared = matches!(
             self.name.identity,
             ClaimIdentity::Slot { .. } | ClaimIdentity::Key(_)
         );
         let life_cycle = self.life_cycle_mut();
         life_cycle.owners = holder.and_then(|row| row.owners.clone());
-        if let Some(holder) = holder.filter(|_| is_shared && version >= INTEGRITY) {
+        if let Some(holder) = holder.filter(|_| is_shared && version >= V10) {
             let is_generated = holder
                 .owners
                 .iter()

@@ -121,7 +121,7 @@ impl Egress {
 
     /// Returns true if the node has lost its port block or its role as announcer, and has not
     /// confirmed that yet.
-    pub fn awaits(&self, node: NodeId) -> bool {
+    pub fn awaits_confirmation_from(&self, node: NodeId) -> bool {
         let is_revoked =
             |block: &PortBlock| block.node == node && block.state == BlockState::Revoked;
         self.former_announcers.contains(&node) || self.blocks.iter().any(is_revoked)

@@ -48,7 +48,11 @@ impl NodeEndpoint {
         let is_no_host = |address: &&IpAddr| {
             address.is_unspecified() || address.is_multicast() || **address == Ipv4Addr::BROADCAST
         };
-        let ipv4 = self.addresses.iter().filter(|one| one.is_ipv4()).count();
+        let ipv4 = self
+            .addresses
+            .iter()
+            .filter(|address| address.is_ipv4())
+            .count();
         let reason = if let Some(address) = self.addresses.iter().find(is_no_host) {
             format!("{address} is not a unicast address")
         } else if ipv4 > 1 || self.addresses.len() - ipv4 > 1 {

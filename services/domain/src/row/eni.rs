@@ -164,7 +164,11 @@ impl EniState {
 impl LateDetach {
     /// Returns true if the delayed call could still detach the ENI from `instance` at the time
     /// `now_ms`.
-    pub fn threatens(&self, instance: &NodeIdentity, now_ms: u64) -> bool {
-        now_ms < self.until_ms && self.instance.as_ref().is_none_or(|of| of == instance)
+    pub fn may_detach_from(&self, instance: &NodeIdentity, now_ms: u64) -> bool {
+        now_ms < self.until_ms
+            && self
+                .instance
+                .as_ref()
+                .is_none_or(|affected| affected == instance)
     }
 }

@@ -50,7 +50,7 @@ stored! {
 
 impl Fences {
     /// Returns the entry that blocks the allocation with this generation, if any.
-    pub fn of(&self, generation: Generation) -> Option<&FencedBind> {
+    pub fn find(&self, generation: Generation) -> Option<&FencedBind> {
         self.binds.iter().find(|bind| bind.generation == generation)
     }
 
@@ -64,7 +64,9 @@ impl Fences {
     pub fn is_tunnelled(&self, row: &Allocation) -> bool {
         row.addresses.iter().all(|address| {
             let mut networks = self.tunnelled.iter();
-            networks.any(|one| one.network == row.key.network && one.subnet.contains(address))
+            networks.any(|tunnelled| {
+                tunnelled.network == row.key.network && tunnelled.subnet.contains(address)
+            })
         })
     }
 

@@ -56,7 +56,7 @@ impl Identity {
     /// Returns a node's identity, such as "node/worker-1". Returns `None` if the name is too long
     /// for any certificate that the servers accept.
     pub fn name_of_node(node: &NodeName) -> Option<Principal> {
-        Principal::new(&format!("node/{}", node.small())).ok()
+        Principal::new(&format!("node/{}", node.to_lowercase())).ok()
     }
 
     /// Returns the node's name if this is the identity of a node.
@@ -66,7 +66,9 @@ impl Identity {
 
     /// Returns true if one of the identity's revocations covers this certificate.
     pub fn revokes(&self, certificate: &Certificate) -> bool {
-        self.revocations.iter().any(|one| one.covers(certificate))
+        self.revocations
+            .iter()
+            .any(|revocation| revocation.covers(certificate))
     }
 }
 

@@ -165,7 +165,7 @@ impl Job {
     ///
     /// There is no need to wait for that call. ENI IDs are never reused, so the call has no effect
     /// once the ENI is deleted.
-    pub fn yields_to_deletion(&self) -> bool {
+    pub fn is_cancelled_by_eni_deletion(&self) -> bool {
         matches!(self.work, Work::Assign | Work::Unassign) && self.doubt_until_ms.is_some()
     }
 
@@ -201,7 +201,7 @@ impl Work {
 
     /// Returns true if the job adds addresses to a node, and false if it removes them. Addresses
     /// that are being added stay `Reserved` until the cloud confirms them.
-    pub fn brings(self) -> bool {
+    pub fn adds_addresses(self) -> bool {
         matches!(self, Self::CreateEni | Self::Assign | Self::MoveEni)
     }
 }
@@ -244,7 +244,7 @@ impl Step {
     }
 
     /// Returns true if the step only polls the cloud for the effect of an earlier call.
-    pub fn only_looks(self) -> bool {
+    pub fn only_polls(self) -> bool {
         matches!(
             self,
             Self::AwaitAttached | Self::AwaitUnassigned | Self::AwaitDetached | Self::AwaitDeleted
@@ -268,7 +268,7 @@ impl Cause {
         Self::Other,
     ];
 
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Unknown => {
                 "it is unknown whether the cloud API call took effect; Berth finds out by itself"
@@ -301,6 +301,6 @@ impl Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.words())
+        f.write_str(self.description())
     }
 }

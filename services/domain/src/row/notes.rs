@@ -77,7 +77,8 @@ impl NetworkRanges {
     /// The network's name alone is not enough. Different nodes or namespaces may have separate
     /// definitions with the same name and disjoint ranges.
     pub fn replaces(&self, old: &Self) -> bool {
-        let overlaps = |own: &AddressRange| old.ranges.iter().any(|its| its.overlaps(own));
+        let overlaps =
+            |own: &AddressRange| old.ranges.iter().any(|old_range| old_range.overlaps(own));
         (&self.cluster, &self.network) == (&old.cluster, &old.network)
             && (self.ranges.is_empty() || self.ranges.iter().any(overlaps))
     }
@@ -182,10 +183,10 @@ impl VSwitch {
     /// Returns the reservation that contains the address, if any.
     pub fn reservation_of(&self, address: std::net::IpAddr) -> Option<&Reservation> {
         let all = self.reservations();
-        let after = all.partition_point(|one| one.range.first <= address);
+        let after = all.partition_point(|reservation| reservation.range.first <= address);
         all[..after]
             .last()
-            .filter(|one| one.range.contains(address))
+            .filter(|reservation| reservation.range.contains(address))
     }
 
     /// Returns the vSwitch's description, or an empty string if it has none.
@@ -199,7 +200,11 @@ impl VSwitch {
 
     /// Returns the excluded ranges of the vSwitch, without those that belong to reservations.
     pub fn exclusions(&self) -> Vec<AddressRange> {
-        let reserved: Vec<_> = self.reservations().iter().map(|one| one.range).collect();
+        let reserved: Vec<_> = self
+            .reservations()
+            .iter()
+            .map(|reservation| reservation.range)
+            .collect();
         without(self.excluded.clone(), &reserved)
     }
 }

@@ -7,7 +7,7 @@ use crate::event::Writer;
 use crate::id::InterfaceName;
 use crate::outcome::Refusal;
 use crate::stored::stored;
-use crate::version::{ClusterVersion, LOSSES};
+use crate::version::{ClusterVersion, V11};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -65,7 +65,8 @@ impl FromStr for Announce {
 
     fn from_str(text: &str) -> Result<Self, Refusal> {
         let text = text.trim();
-        let is_meant = |one: &Self| text.is_empty() || one.name().eq_ignore_ascii_case(text);
+        let is_meant =
+            |candidate: &Self| text.is_empty() || candidate.name().eq_ignore_ascii_case(text);
         Self::ALL
             .into_iter()
             .find(is_meant)
@@ -131,15 +132,15 @@ impl VSwitch {
         version: ClusterVersion,
         zone: impl IntoIterator<Item = &'a Arc<Self>>,
     ) -> bool {
-        if version >= LOSSES {
+        if version >= V11 {
             return self.auto_assign() == Some(false);
         }
-        self.outside.is_announced() && zone.into_iter().any(|other| self.yields_to(other))
+        self.outside.is_announced() && zone.into_iter().any(|other| self.is_outranked_by(other))
     }
 
     /// Returns true if `other` is more likely than this vSwitch to be the main pod network, judging
     /// by their restrictions, size and age.
-    pub(crate) fn yields_to(&self, other: &Self) -> bool {
+    pub(crate) fn is_outranked_by(&self, other: &Self) -> bool {
         let is_for_all = |row: &Self| {
             row.kind == NetworkKind::Routed && row.namespaces().is_empty() && !row.is_managed()
         };

@@ -24,7 +24,7 @@ pub enum Provenance {
 
 impl Provenance {
     /// Overwrites the end of an ADD's digest with the marker for [`Self::Defined`].
-    pub fn marked(mut digest: [u8; 16]) -> [u8; 16] {
+    pub fn mark_as_defined(mut digest: [u8; 16]) -> [u8; 16] {
         digest[16 - MARK.len()..].copy_from_slice(&MARK);
         digest
     }

@@ -243,7 +243,7 @@ impl Recovery {
     }
 
     /// Returns true if the ENI's row is older than this recovery, and so may be out of date.
-    pub fn inherits(&self, eni: EniNumber) -> bool {
+    pub fn is_older_eni(&self, eni: EniNumber) -> bool {
         eni.0 < self.began.0
     }
 
@@ -266,7 +266,7 @@ impl Recovery {
     }
 
     /// Returns all IDs that the cluster had before its current one, oldest first.
-    pub fn formers(&self) -> impl Iterator<Item = &ClusterId> {
+    pub fn former_cluster_ids(&self) -> impl Iterator<Item = &ClusterId> {
         let former = Some(&self.former).filter(|_| !self.kind.is_in_place());
         self.earlier.iter().chain(former)
     }
@@ -289,8 +289,8 @@ impl Recovery {
 
     /// Adds the node to, or removes it from, the nodes that must still report. This applies a
     /// [`crate::row::Change::OwedReport`].
-    pub fn owe(&mut self, node: NodeId, owes: bool) {
-        match owes {
+    pub fn set_report_pending(&mut self, node: NodeId, is_pending: bool) {
+        match is_pending {
             true => self.waiting.insert(node),
             false => self.waiting.remove(&node),
         };

@@ -105,23 +105,23 @@ impl Session {
     /// - The vSwitch already used the fencing mode `lease`.
     /// - The address already belonged to the claim. A claim can be created later, for the address
     ///   of a running pod.
-    pub fn silences(&self, generation: Generation, claim: ClaimId, vswitch: &VSwitch) -> bool {
+    pub fn proves_fenced(&self, generation: Generation, claim: ClaimId, vswitch: &VSwitch) -> bool {
         let bound = Revision(generation.0);
-        let through_it = self.fences_since.is_some_and(|since| bound > since);
-        let told = match through_it {
+        let is_bound_through_agent = self.fences_since.is_some_and(|since| bound > since);
+        let synced_revision = match is_bound_through_agent {
             true => self.fenced.max(bound),
             false => self.fenced,
         };
         vswitch.fencing() == Fencing::Lease
             && self.fences_since.is_some()
-            && told >= bound.max(claim.revision())
-            && vswitch.lease.since <= told
+            && synced_revision >= bound.max(claim.revision())
+            && vswitch.lease.since <= synced_revision
             && self.expired.is_some_and(|expired| bound < expired)
     }
 
     /// Returns the revision up to which the agent knows which addresses to block. Changes after
     /// that revision must still be sent to the agent.
-    pub fn told(&self) -> Revision {
+    pub fn synced_revision(&self) -> Revision {
         self.fenced.max(Revision(self.epoch.0))
     }
 }

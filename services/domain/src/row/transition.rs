@@ -2,7 +2,7 @@
 
 mod claim;
 
-pub use claim::{CLAIM_TRANSITIONS, ClaimPhase, claim_allowed};
+pub use claim::{CLAIM_TRANSITIONS, ClaimPhase, is_claim_transition_allowed};
 
 use super::AddressState;
 use std::net::IpAddr;
@@ -238,7 +238,7 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
 };
 
 /// Returns true if [`TRANSITIONS`] allows an address to change between these two states.
-pub fn allowed(before: Option<&AddressState>, after: Option<&AddressState>) -> bool {
+pub fn is_transition_allowed(before: Option<&AddressState>, after: Option<&AddressState>) -> bool {
     let (before, after) = (Phase::of(before), Phase::of(after));
     TRANSITIONS
         .iter()

@@ -53,7 +53,7 @@ fn long_number(from: &mut &[u8]) -> Result<u64, Error> {
 
 /// Reads the next field and its number, or returns `None` at the end of the input.
 #[inline(always)]
-fn first<'a>(from: &mut &'a [u8]) -> Result<Option<(u32, Raw<'a>)>, Error> {
+fn read_field<'a>(from: &mut &'a [u8]) -> Result<Option<(u32, Raw<'a>)>, Error> {
     if from.is_empty() {
         return Ok(None);
     }
@@ -81,7 +81,7 @@ fn first<'a>(from: &mut &'a [u8]) -> Result<Option<(u32, Raw<'a>)>, Error> {
 pub(super) fn split(mut bytes: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     std::iter::from_fn(move || {
         let before = bytes;
-        let (number, _) = first(&mut bytes).ok()??;
+        let (number, _) = read_field(&mut bytes).ok()??;
         Some((number, &before[..before.len() - bytes.len()]))
     })
 }
@@ -209,7 +209,7 @@ impl<'a> Input<'a> {
         self.last = wanted;
         loop {
             let mut rest = self.rest;
-            match first(&mut rest)? {
+            match read_field(&mut rest)? {
                 Some((number, raw)) if number <= wanted => {
                     let length = self.rest.len() - rest.len();
                     self.rest = rest;
@@ -224,25 +224,25 @@ impl<'a> Input<'a> {
     }
 
     /// Reads the field that determines an enum's variant. That is the first field for whose number
-    /// `is_one` returns true.
+    /// `is_variant` returns true.
     ///
     /// If there is no such field, the result is variant 0, provided that the enum has such a
     /// variant. Otherwise it is an error about a missing or unknown field.
     pub(crate) fn choose(
         &mut self,
         what: &'static str,
-        is_one: impl Fn(u32) -> bool,
+        is_variant: impl Fn(u32) -> bool,
     ) -> Result<(u32, Raw<'a>), Error> {
         let mut rest = self.all;
         loop {
             let before = rest.len();
-            match first(&mut rest)? {
-                Some((number, raw)) if is_one(number) => {
+            match read_field(&mut rest)? {
+                Some((number, raw)) if is_variant(number) => {
                     self.taken += before - rest.len();
                     return Ok((number, raw));
                 }
                 Some(_) => {}
-                None if is_one(0) => return Ok((0, Raw::Number(0))),
+                None if is_variant(0) => return Ok((0, Raw::Number(0))),
                 None => break,
             }
         }

@@ -9,7 +9,7 @@ pub(crate) struct Output(Vec<u8>);
 // === impl Output ===
 
 impl Output {
-    pub(crate) fn after(bytes: Vec<u8>) -> Self {
+    pub(crate) fn appending_to(bytes: Vec<u8>) -> Self {
         Self(bytes)
     }
 

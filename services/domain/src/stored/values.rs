@@ -3,7 +3,7 @@
 use super::{Error, Field, Input, Message, Output, Raw, Value};
 use crate::address::{AddressRange, NetworkKind, Subnet};
 use crate::capacity::NodeMode;
-use crate::command::{Vote, Word, cause};
+use crate::command::{Vote, Word, intern_name};
 use crate::event::{Chain, Writer};
 use crate::id::EthernetAddress;
 use crate::row::{
@@ -190,7 +190,7 @@ impl Value for &'static str {
 
     fn read_value(raw: Raw<'_>) -> Result<Self, Error> {
         let name = raw.text()?;
-        cause(name).ok_or_else(|| Error::Cause(name.to_owned()))
+        intern_name(name).ok_or_else(|| Error::Cause(name.to_owned()))
     }
 
     fn hash_value(&self, to: &mut Writer<'_>) {

@@ -145,15 +145,15 @@ fn run(steps: &[Raw], check: bool) -> (Ledger, Vec<EventGroup>) {
             assert_eq!(invariant::check_all(&ledger), [], "after {proposal:?}");
             for group in &applied.groups {
                 invariant::steps_allowed(group).expect("A3");
-                invariant::cooled_down(group).expect("A11");
-                invariant::nothing_given_out(&was, group).expect("A2");
-                invariant::handed_over(&was, group).expect("A10");
+                invariant::cooling_period_respected(group).expect("A11");
+                invariant::nothing_assigned_during_recovery(&was, group).expect("A2");
+                invariant::handover_has_proof(&was, group).expect("A10");
                 if let Some(bind) = bind_of(&proposal.command, group) {
-                    invariant::given_to_its_own(&was, bind, group).expect("A3");
+                    invariant::claim_given_to_entitled_pod(&was, bind, group).expect("A3");
                 }
                 if let Command::Release(release) = &proposal.command {
-                    invariant::released_its_own(release, group).expect("A7");
-                    invariant::released_once(&ledger, &proposal).expect("A6");
+                    invariant::del_released_only_its_target(release, group).expect("A7");
+                    invariant::repeated_del_changes_nothing(&ledger, &proposal).expect("A6");
                 }
                 // Of several binds each finds what the one before has left.
                 was.replay(group).expect("H2");

@@ -32,7 +32,11 @@ pub fn main_plugin(configuration: &Value) -> &Value {
 /// `previous` is the configuration that Berth installed last. An installed plugin that is missing
 /// from `ours` is removed if it was in `previous`. Otherwise another program added it, and it is
 /// kept.
-pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Option<Value> {
+pub fn merge_with_installed(
+    installed: &Value,
+    previous: Option<&Value>,
+    ours: &Value,
+) -> Option<Value> {
     let has = |conflist, plugin: &Value| {
         let mut all = plugins(conflist).iter();
         all.any(|other| other["type"] == plugin["type"])
@@ -60,7 +64,7 @@ pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Opt
 
 /// Returns true if replacing the `installed` configuration with `ours` would make Berth serve pods
 /// that now use the other pod network.
-pub fn widens(installed: &Value, ours: &Value) -> bool {
+pub fn serves_more_pods(installed: &Value, ours: &Value) -> bool {
     let [old, new] = [installed, ours].map(|conflist| {
         Beside::parse(&conflist["plugins"][0]["beside"]).map_or(Serve::All, |beside| beside.serve)
     });
@@ -74,7 +78,9 @@ pub fn widens(installed: &Value, ours: &Value) -> bool {
 /// change first, for example because Berth would serve more pods.
 pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
     let wanted = &ours["plugins"][0];
-    let beside = wanted.get("beside").filter(|_| !widens(&installed, ours))?;
+    let beside = wanted
+        .get("beside")
+        .filter(|_| !serves_more_pods(&installed, ours))?;
     let main = installed.pointer_mut("/plugins/0")?;
     if main["type"] != wanted["type"] || main["beside"] == *beside {
         return None;
@@ -96,7 +102,7 @@ pub fn is_cluster_network(other: &Value) -> bool {
 /// Returns true if pods that use the CNI configuration `other` end up in Berth's network. That is
 /// the case if `other` contains a copy of Berth's main plugin, or is a Multus configuration that
 /// names Berth's network or file.
-pub fn leads_to(other: &Value, ours: &Value, our_file: &Path) -> bool {
+pub fn delegates_to(other: &Value, ours: &Value, our_file: &Path) -> bool {
     let main = &ours["plugins"][0];
     let is_copy = main["type"].is_string()
         && ["/type", "/mode", "/ipam/type", "/ipam/endpoints"]
@@ -109,14 +115,14 @@ pub fn leads_to(other: &Value, ours: &Value, our_file: &Path) -> bool {
     let mut inner = ["plugins", "delegates"]
         .iter()
         .filter_map(|list| other[list].get(0));
-    is_copy || is_named || inner.any(|inner| leads_to(inner, ours, our_file))
+    is_copy || is_named || inner.any(|inner| delegates_to(inner, ours, our_file))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{leads_to, updated};
+    use super::{delegates_to, merge_with_installed};
 
     fn conflist(types: &[&str]) -> Value {
         let plugins: Value = types.iter().map(|name| json!({"type": name})).collect();
@@ -128,13 +134,19 @@ mod tests {
     fn added_plugins_stay() {
         let before = conflist(&["bridge", "portmap", "own"]);
         let installed = conflist(&["bridge", "portmap", "istio-cni", "own", "bandwidth"]);
-        assert_eq!(updated(&installed, Some(&before), &before), None);
+        assert_eq!(
+            merge_with_installed(&installed, Some(&before), &before),
+            None
+        );
         let ours = conflist(&["berth-cni"]);
         let kept = conflist(&["berth-cni", "istio-cni", "bandwidth"]);
-        assert_eq!(updated(&installed, Some(&before), &ours), Some(kept));
+        assert_eq!(
+            merge_with_installed(&installed, Some(&before), &ours),
+            Some(kept)
+        );
         let released = conflist(&["bridge", "portmap", "linkerd-cni"]);
         let kept = conflist(&["berth-cni", "linkerd-cni"]);
-        assert_eq!(updated(&released, None, &ours), Some(kept));
+        assert_eq!(merge_with_installed(&released, None, &ours), Some(kept));
     }
 
     /// Promise: a file that is damaged, or has another main plugin, is put right.
@@ -142,7 +154,10 @@ mod tests {
     fn our_part_is_restored() {
         let ours = conflist(&["berth-cni"]);
         for installed in [Value::Null, json!([]), conflist(&["flannel"])] {
-            assert_eq!(updated(&installed, Some(&ours), &ours), Some(ours.clone()));
+            assert_eq!(
+                merge_with_installed(&installed, Some(&ours), &ours),
+                Some(ours.clone())
+            );
         }
     }
 
@@ -150,7 +165,7 @@ mod tests {
     #[test]
     fn wrappers_are_looked_into() {
         let ours = conflist(&["berth-cni"]);
-        let leads = |other: Value| leads_to(&other, &ours, "/conf/10-berth.conflist".as_ref());
+        let leads = |other: Value| delegates_to(&other, &ours, "/conf/10-berth.conflist".as_ref());
         let shim = |network: &str| json!({"type": "multus-shim", "clusterNetwork": network});
         let multus = |inner: Value| json!({"type": "multus", "delegates": [inner]});
         assert!(leads(multus(ours.clone())));

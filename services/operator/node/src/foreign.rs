@@ -33,7 +33,7 @@ pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
     }
     let ours = read_json(file);
     let first = all.first()?;
-    if first != file && !conflist::leads_to(&read_json(first), &ours, file) {
+    if first != file && !conflist::delegates_to(&read_json(first), &ours, file) {
         let advice = if conflist::main_plugin(&read_json(first))["type"] == "cilium-cni" {
             CILIUM_ADVICE
         } else {
@@ -46,7 +46,7 @@ pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
             multus_advice(first, &ours).as_deref().unwrap_or(advice)
         ));
     }
-    if loaded.is_some_and(|network| !conflist::leads_to(network, &ours, file)) {
+    if loaded.is_some_and(|network| !conflist::delegates_to(network, &ours, file)) {
         return Some(format!(
             "the container runtime has not loaded {}; see its log, and restart it",
             file.display()
@@ -74,8 +74,10 @@ pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
 /// network, or if Berth already serves those pods.
 pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
     let mut all = configurations(target.parent()?);
-    if conflist::widens(&read_json(target), ours) {
-        all.retain(|file| !uses_berth(file) && !conflist::leads_to(&read_json(file), ours, target));
+    if conflist::serves_more_pods(&read_json(target), ours) {
+        all.retain(|file| {
+            !uses_berth(file) && !conflist::delegates_to(&read_json(file), ours, target)
+        });
     }
     if all
         .iter()
@@ -86,7 +88,7 @@ pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
     let first = all
         .iter()
         .find(|file| conflist::is_cluster_network(&read_json(file)))?;
-    (!uses_berth(first) && !conflist::leads_to(&read_json(first), ours, target))
+    (!uses_berth(first) && !conflist::delegates_to(&read_json(first), ours, target))
         .then(|| name(first))
 }
 

@@ -135,8 +135,8 @@ impl Installation {
         // When updating berth-cni, also update the `loopback` plugin if it is a copy of the old
         // berth-cni. The old binary may not run on this node, because earlier releases needed a C
         // library that the node may lack.
-        if !is_there(&installed, plugin) {
-            if read(&installed).is_ok_and(|old| is_there(&loopback, &old)) {
+        if !has_content(&installed, plugin) {
+            if read(&installed).is_ok_and(|old| has_content(&loopback, &old)) {
                 put(&loopback, plugin, PROGRAM_MODE)?;
             }
             put(&installed, plugin, PROGRAM_MODE)?;
@@ -171,7 +171,9 @@ impl Installation {
             let mut foreign = others
                 .iter()
                 .filter(|other| Some(*other) != target.as_ref());
-            if !foreign.any(|other| conflist::leads_to(&read_json(other), &read_json(path), path)) {
+            if !foreign
+                .any(|other| conflist::delegates_to(&read_json(other), &read_json(path), path))
+            {
                 fs::remove_file(path)
                     .and_then(|()| fs::remove_file(path.with_added_extension("own")))
                     .map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
@@ -220,11 +222,12 @@ impl Installation {
         // extension.
         let copy = target.with_added_extension("own");
         let previous = Some(read_json(&copy)).filter(Value::is_object);
-        let updated = || conflist::updated(&installed(target), previous.as_ref(), &ours);
+        let updated =
+            || conflist::merge_with_installed(&read_installed(target), previous.as_ref(), &ours);
         // If the `beside` setting has changed so that Berth serves no additional pods, apply it
         // without asking the agent. Handing pods back to the other network must work even if the
         // agent or the servers are down.
-        if let Some(changed) = conflist::with_beside(installed(target), &ours) {
+        if let Some(changed) = conflist::with_beside(read_installed(target), &ours) {
             put(target, format!("{changed:#}\n").as_bytes(), FILE_MODE)?;
         }
         if updated().is_some() {
@@ -315,7 +318,7 @@ impl Installation {
 ///
 /// An uninstall may leave a symlink at this path for Multus. That is not an installed
 /// configuration, so a symlink without Berth's `.own` file next to it is read as `Null`.
-fn installed(target: &Path) -> Value {
+fn read_installed(target: &Path) -> Value {
     if target.is_symlink() && !target.with_added_extension("own").exists() {
         Value::Null
     } else {
@@ -333,7 +336,7 @@ fn displacement(network: &Value, target: &Path) -> Result<Option<Displacement>, 
     let Some(file) = displaced(network, target).filter(|_| main["type"] == PLUGIN) else {
         return Ok(None);
     };
-    let installed = installed(target);
+    let installed = read_installed(target);
     let is_ours = installed["plugins"][0]["type"] == PLUGIN;
     if main["beside"].is_object() && !is_ours && conflist::is_cluster_network(&installed) {
         return Err(format!(
@@ -368,14 +371,14 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
-fn is_there(path: &Path, content: &[u8]) -> bool {
+fn has_content(path: &Path, content: &[u8]) -> bool {
     let length = fs::metadata(path).map(|found| found.len());
     length.is_ok_and(|length| length == content.len() as u64)
         && fs::read(path).is_ok_and(|found| found == content)
 }
 
 fn put(path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
-    if is_there(path, content) {
+    if has_content(path, content) {
         return Ok(());
     }
     replace(path, content, mode).map_err(|trouble| {

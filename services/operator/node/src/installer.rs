@@ -16,7 +16,7 @@ use berth_client::chain;
 
 /// The pause between rounds after a successful install. A changed configuration is therefore
 /// installed within this time.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 /// The pause between rounds while the install is incomplete. It is short because pods may be
 /// waiting for the first configuration.
 const TRY_EVERY: Duration = Duration::from_secs(1);
@@ -58,14 +58,14 @@ impl Installer {
             return std::future::pending().await;
         }
         loop {
-            self.ask().await;
+            self.query_runtime().await;
             let folders = Folders::choose(&self.installation.node, self.runtime.as_ref());
             // Check for problems before installing. If another program keeps removing Berth's file,
             // installing first would restore the file and hide the problem.
             self.report(self.problem(&folders)).await;
             self.install(&folders).await;
             sleep(if self.obstacle.is_none() {
-                LOOK_EVERY
+                CHECK_EVERY
             } else {
                 TRY_EVERY
             })
@@ -73,11 +73,11 @@ impl Installer {
         }
     }
 
-    async fn ask(&mut self) {
+    async fn query_runtime(&mut self) {
         let Some(socket) = &self.socket else {
             return;
         };
-        match runtime::ask(socket).await {
+        match runtime::query(socket).await {
             Ok(None) => {}
             Ok(Some(now)) => {
                 let is_known =

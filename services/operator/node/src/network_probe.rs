@@ -63,7 +63,7 @@ pub async fn run(node: &Node) -> io::Result<()> {
     let runtime = match runtime::enter_node()? {
         // Fail if the runtime does not answer, so that the kubelet restarts the container. Falling
         // back to the default folders could miss a running network.
-        Some(socket) => runtime::ask(&socket)
+        Some(socket) => runtime::query(&socket)
             .await
             .map_err(|error| io::Error::other(berth_client::chain(&*error)))?,
         None => None,

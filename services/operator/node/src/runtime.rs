@@ -74,7 +74,7 @@ fn socket(shim_command: &str) -> Option<String> {
 
 /// Queries the container runtime for its CNI settings. Returns `None` if the runtime answers but
 /// does not name its folders.
-pub async fn ask(socket: &str) -> Result<Option<Runtime>, Box<dyn Error>> {
+pub async fn query(socket: &str) -> Result<Option<Runtime>, Box<dyn Error>> {
     let call = async {
         let mut client = Grpc::new(Endpoint::from_shared(socket.to_owned())?.connect().await?);
         client.ready().await?;

@@ -10,7 +10,7 @@ const EXPRESSION_BYTES_MAX: usize = 2_000;
 
 /// Evaluates a webhook's `matchCondition` for one of Berth's API writes. Returns `None` if the
 /// expression is not supported.
-pub fn holds(expression: &str, write: &Write) -> Option<bool> {
+pub fn evaluate(expression: &str, write: &Write) -> Option<bool> {
     let expression = expression.trim();
     // Give up on escapes, comments and triple-quoted strings, which `split` cannot parse correctly.
     let is_plain = ["\\", "//", "'''", "\"\"\""]
@@ -23,38 +23,40 @@ pub fn holds(expression: &str, write: &Write) -> Option<bool> {
     if alternatives.len() > 1 {
         return Some(!all(alternatives
             .iter()
-            .map(|part| Some(!holds(part, write)?)))?);
+            .map(|part| Some(!evaluate(part, write)?)))?);
     }
     let demands = split(expression, "&&");
     if demands.len() > 1 {
-        return all(demands.iter().map(|part| holds(part, write)));
+        return all(demands.iter().map(|part| evaluate(part, write)));
     }
     for (operator, is_equal) in [("==", true), ("!=", false)] {
         if let [left, right] = split(expression, operator)[..] {
-            return Some((text(left, write)? == text(right, write)?) == is_equal);
+            return Some((term_value(left, write)? == term_value(right, write)?) == is_equal);
         }
     }
     if let [item, list] = split(expression, " in ")[..] {
-        let item = text(item, write)?;
+        let item = term_value(item, write)?;
         if list == "request.userInfo.groups" {
             return Some(write.groups().iter().any(|group| group == item));
         }
         let entries = split(list.strip_prefix('[')?.strip_suffix(']')?, ",");
         return Some(!all(entries
             .iter()
-            .map(|entry| Some(text(entry, write)? != item)))?);
+            .map(|entry| Some(term_value(entry, write)? != item)))?);
     }
     if let Some(negated) = expression.strip_prefix('!') {
-        return Some(!holds(negated, write)?);
+        return Some(!evaluate(negated, write)?);
     }
     if let [whole, prefix] = split(expression, ".startsWith")[..] {
-        return Some(text(whole, write)?.starts_with(text(in_parentheses(prefix)?, write)?));
+        return Some(
+            term_value(whole, write)?.starts_with(term_value(in_parentheses(prefix)?, write)?),
+        );
     }
     match expression {
         "true" => Some(true),
         "false" => Some(false),
         "has(request.namespace)" => Some(!write.namespace.is_empty()),
-        _ => holds(in_parentheses(expression)?, write),
+        _ => evaluate(in_parentheses(expression)?, write),
     }
 }
 
@@ -75,7 +77,7 @@ fn in_parentheses(expression: &str) -> Option<&str> {
 
 /// Returns the value of a supported request field or a plain string literal, or `None` for any
 /// other term.
-fn text<'a>(term: &'a str, write: &'a Write) -> Option<&'a str> {
+fn term_value<'a>(term: &'a str, write: &'a Write) -> Option<&'a str> {
     match term {
         "request.userInfo.username" => Some(&write.user),
         "request.namespace" | "object.metadata.namespace" => Some(&write.namespace),

@@ -2,7 +2,7 @@ use berth_conventions::beside::Beside;
 use berth_conventions::reason::Reason;
 use serde_json::{Value, json};
 
-use super::verdict::{blocked, need_berth};
+use super::verdict::{blocked_writes, need_berth};
 use super::writes::{Installation, NAMESPACE_LABEL};
 
 const BLOCKS: Option<Reason> = Some(Reason::WebhookBlocksStart);
@@ -18,7 +18,7 @@ fn reason(resource: &str, keys: &Value) -> Option<Reason> {
         webhook[key] = value.clone();
     }
     let webhook = serde_json::from_value(webhook).expect("a webhook");
-    blocked(&webhook, &Installation::new("berth")).map(|blocked| blocked.reason())
+    blocked_writes(&webhook, &Installation::new("berth")).map(|blocked| blocked.reason())
 }
 
 /// Promise: a webhook is named exactly if it fails closed, and its rules and selectors cover something that Berth must write.

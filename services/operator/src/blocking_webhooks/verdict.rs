@@ -25,7 +25,7 @@ pub struct Blocked {
 /// Returns which of Berth's API writes the webhook would block while the webhook is down. Returns
 /// `None` if the webhook matches none of these writes, or if its failure policy is `Ignore`, like
 /// that of Berth's own webhook.
-pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Option<Blocked> {
+pub fn blocked_writes(webhook: &ValidatingWebhook, installation: &Installation) -> Option<Blocked> {
     if webhook.failure_policy.as_deref() == Some("Ignore") {
         return None;
     }
@@ -51,7 +51,7 @@ pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Opti
         }
         let listed = webhook.match_conditions.iter().flatten();
         let matches = conditions::all(
-            listed.map(|condition| conditions::holds(&condition.expression, &write)),
+            listed.map(|condition| conditions::evaluate(&condition.expression, &write)),
         );
         if matches != Some(false) {
             blocked.resources.insert(write.resource);

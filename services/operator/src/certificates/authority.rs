@@ -15,10 +15,10 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// The lifetime of a CA certificate. It is meant to outlast the cluster, because replacing a CA
 /// means replacing every certificate that it has signed.
-const AUTHORITY_LIVES: Duration = Duration::from_secs(10 * 365 * DAY.as_secs());
+const AUTHORITY_LIFETIME: Duration = Duration::from_secs(10 * 365 * DAY.as_secs());
 /// How far in the past a new certificate's validity starts, so that machines with a slow clock
 /// accept it.
-const BACKDATED: Duration = Duration::from_secs(3_600);
+const BACKDATED_BY: Duration = Duration::from_secs(3_600);
 /// The X.509 length limit for a common name. Longer names can be truncated safely, because the
 /// servers read the URI in the subject alternative name instead.
 const COMMON_NAME_CHARS: usize = 64;
@@ -42,11 +42,11 @@ pub struct Subject {
 
 /// The result of checking whether a certificate is still usable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum CertificateStatus {
     Good,
     /// The certificate is valid but should be renewed. It is in the last third of its lifetime, or
     /// its CA is being replaced.
-    Old,
+    DueForRenewal,
     /// The certificate's validity starts in the future. Either the issuer's clock was ahead, or
     /// this machine's clock is slow.
     NotYetValid,
@@ -80,7 +80,8 @@ impl Authority {
             certificate.issuer() == certificate.subject()
                 && certificate.subject().to_string() == format!("CN={name}")
         };
-        if !first(&old.certificate).is_some_and(|pem| pem.parse_x509().is_ok_and(is_ours)) {
+        if !first_pem_block(&old.certificate).is_some_and(|pem| pem.parse_x509().is_ok_and(is_ours))
+        {
             return Ok(None);
         }
         self_signed(name, &KeyPair::from_pem(&old.key)?, since_1970()).map(Some)
@@ -93,7 +94,7 @@ impl Authority {
             let next = "the key must be in PKCS #8 format (\"BEGIN PRIVATE KEY\"), as `openssl pkcs8 -topk8 -nocrypt` writes it";
             format!("cannot parse its private key ({error}); {next}")
         })?;
-        let pem = first(certificate).ok_or("its certificate is not in PEM format")?;
+        let pem = first_pem_block(certificate).ok_or("its certificate is not in PEM format")?;
         let parsed = pem.parse_x509().map_err(|error| error.to_string())?;
         if !belongs_to(&parsed, &key) {
             return Err("its private key does not match the certificate".to_owned());
@@ -113,9 +114,10 @@ impl Authority {
         &self,
         subject: &Subject,
         key: &impl PublicKeyData,
-        lives: Duration,
+        lifetime: Duration,
     ) -> Result<String, rcgen::Error> {
-        let mut parameters = parameters(&subject.name, subject.hosts.clone(), since_1970(), lives)?;
+        let mut parameters =
+            parameters(&subject.name, subject.hosts.clone(), since_1970(), lifetime)?;
         let uri = subject.uri().try_into()?;
         parameters.subject_alt_names.push(SanType::URI(uri));
         parameters.use_authority_key_identifier_extension = true;
@@ -128,17 +130,17 @@ impl Authority {
     }
 
     /// Generates a new key and signs a certificate for it.
-    pub fn issue(&self, subject: &Subject, lives: Duration) -> Result<Identity, rcgen::Error> {
+    pub fn issue(&self, subject: &Subject, lifetime: Duration) -> Result<Identity, rcgen::Error> {
         let key = KeyPair::generate()?;
         Ok(Identity {
-            certificate: self.sign(subject, &key, lives)?,
+            certificate: self.sign(subject, &key, lifetime)?,
             key: key.serialize_pem(),
         })
     }
 }
 
 fn self_signed(name: &str, key: &KeyPair, now: Duration) -> Result<Identity, rcgen::Error> {
-    let mut parameters = parameters(name, Vec::new(), now, AUTHORITY_LIVES)?;
+    let mut parameters = parameters(name, Vec::new(), now, AUTHORITY_LIFETIME)?;
     // Use the current time as the serial number. The default is derived from the key, so it would
     // not change when the certificate is renewed.
     parameters.serial_number = Some(now.as_nanos().to_be_bytes().to_vec().into());
@@ -154,7 +156,7 @@ fn parameters(
     name: &str,
     hosts: Vec<String>,
     now: Duration,
-    lives: Duration,
+    lifetime: Duration,
 ) -> Result<CertificateParams, rcgen::Error> {
     let mut parameters = CertificateParams::new(hosts)?;
     let common: String = name.chars().take(COMMON_NAME_CHARS).collect();
@@ -163,8 +165,8 @@ fn parameters(
         .distinguished_name
         .push(DnType::CommonName, common);
     let now = date_time_ymd(1970, 1, 1) + now;
-    parameters.not_before = now - BACKDATED;
-    parameters.not_after = now + lives;
+    parameters.not_before = now - BACKDATED_BY;
+    parameters.not_after = now + lifetime;
     Ok(parameters)
 }
 
@@ -186,41 +188,43 @@ impl Subject {
 impl Identity {
     /// Checks whether a peer that trusts the CAs in `trusted` would accept this certificate for
     /// `subject`. `trusted` is a PEM bundle whose first entry is the CA that currently signs.
-    pub fn standing(&self, subject: &Subject, trusted: &str) -> Standing {
-        self.standing_at(subject, trusted, since_1970())
+    pub fn status(&self, subject: &Subject, trusted: &str) -> CertificateStatus {
+        self.status_at(subject, trusted, since_1970())
     }
 
-    fn standing_at(&self, subject: &Subject, trusted: &str, now: Duration) -> Standing {
+    fn status_at(&self, subject: &Subject, trusted: &str, now: Duration) -> CertificateStatus {
         if self.certificate.is_empty() {
-            return Standing::Bad("there is no certificate yet");
+            return CertificateStatus::Bad("there is no certificate yet");
         }
-        let Some(pem) = first(&self.certificate) else {
-            return Standing::Bad("the certificate is not in PEM format");
+        let Some(pem) = first_pem_block(&self.certificate) else {
+            return CertificateStatus::Bad("the certificate is not in PEM format");
         };
         let Ok(certificate) = pem.parse_x509() else {
-            return Standing::Bad("the certificate cannot be parsed");
+            return CertificateStatus::Bad("the certificate cannot be parsed");
         };
         if names(&certificate) != subject.names() {
-            return Standing::Bad(
+            return CertificateStatus::Bad(
                 "the certificate was issued for other names, not the ones it needs now",
             );
         }
         if !KeyPair::from_pem(&self.key).is_ok_and(|key| belongs_to(&certificate, &key)) {
-            return Standing::Bad("the saved private key does not match the certificate");
+            return CertificateStatus::Bad("the saved private key does not match the certificate");
         }
-        let Some(signer) = signer(&certificate, trusted) else {
-            return Standing::Bad(
+        let Some(signer) = signer_position(&certificate, trusted) else {
+            return CertificateStatus::Bad(
                 "the certificate was signed by another CA, which Berth does not currently trust",
             );
         };
-        match by_dates(&certificate, now) {
-            Standing::Good | Standing::NotYetValid if signer > 0 => Standing::Old,
+        match status_from_validity(&certificate, now) {
+            CertificateStatus::Good | CertificateStatus::NotYetValid if signer > 0 => {
+                CertificateStatus::DueForRenewal
+            }
             standing => standing,
         }
     }
 }
 
-impl Standing {
+impl CertificateStatus {
     /// Returns true if the certificate should be replaced.
     ///
     /// If the local clock is slow, a good certificate can appear to be not valid yet. It is kept in
@@ -229,41 +233,41 @@ impl Standing {
         match self {
             Self::Good => false,
             Self::NotYetValid => !is_clock_slow,
-            Self::Old | Self::Bad(_) => true,
+            Self::DueForRenewal | Self::Bad(_) => true,
         }
     }
 
     pub fn is_valid(self) -> bool {
-        matches!(self, Self::Good | Self::Old)
+        matches!(self, Self::Good | Self::DueForRenewal)
     }
 }
 
 /// Checks only the validity dates of the first certificate in a PEM text. The signature is not
 /// verified.
-pub fn standing_by_dates(text: &str) -> Standing {
-    let standing =
-        first(text).and_then(|pem| Some(by_dates(&pem.parse_x509().ok()?, since_1970())));
-    standing.unwrap_or(Standing::Bad("the certificate cannot be parsed"))
+pub fn status_by_dates(text: &str) -> CertificateStatus {
+    let standing = first_pem_block(text)
+        .and_then(|pem| Some(status_from_validity(&pem.parse_x509().ok()?, since_1970())));
+    standing.unwrap_or(CertificateStatus::Bad("the certificate cannot be parsed"))
 }
 
-fn by_dates(certificate: &X509Certificate<'_>, now: Duration) -> Standing {
+fn status_from_validity(certificate: &X509Certificate<'_>, now: Duration) -> CertificateStatus {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let from = certificate.validity().not_before.timestamp();
     let until = certificate.validity().not_after.timestamp();
     if now >= until {
-        Standing::Bad("the certificate has expired")
+        CertificateStatus::Bad("the certificate has expired")
     } else if now < from {
-        Standing::NotYetValid
+        CertificateStatus::NotYetValid
     } else if until - now < (until - from) / 3 {
-        Standing::Old
+        CertificateStatus::DueForRenewal
     } else {
-        Standing::Good
+        CertificateStatus::Good
     }
 }
 
 /// Returns the first block of a PEM text. In a certificate chain, the later blocks belong to the
 /// issuers.
-fn first(text: &str) -> Option<Pem> {
+fn first_pem_block(text: &str) -> Option<Pem> {
     Pem::iter_from_buffer(text.as_bytes()).next()?.ok()
 }
 
@@ -273,7 +277,7 @@ fn belongs_to(certificate: &X509Certificate<'_>, key: &KeyPair) -> bool {
 
 /// Finds the CA that signed the certificate, and returns its position in the PEM bundle `trusted`.
 /// Returns `None` if no CA in the bundle signed it.
-fn signer(certificate: &X509Certificate<'_>, trusted: &str) -> Option<usize> {
+fn signer_position(certificate: &X509Certificate<'_>, trusted: &str) -> Option<usize> {
     let mut authorities = Pem::iter_from_buffer(trusted.as_bytes()).flatten();
     authorities.position(|pem| {
         let Ok(authority) = pem.parse_x509() else {

@@ -40,7 +40,7 @@ pub struct ServiceAccount {
 
 impl ServiceAccount {
     /// Returns true if `user` is the Kubernetes user name of this ServiceAccount.
-    pub fn is(&self, user: &str) -> bool {
+    pub fn has_user_name(&self, user: &str) -> bool {
         user == format!("system:serviceaccount:{}:{}", self.namespace, self.name)
     }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::authority::{Authority, Standing, Subject, standing_by_dates};
+use super::authority::{Authority, CertificateStatus, Subject, status_by_dates};
 use super::clients::Clients;
-use super::secrets::{Authorities, Data, Secrets, identity, keep, set};
+use super::secrets::{Authorities, Data, Secrets, identity, set, set_identity};
 use super::signer::Signer;
 use super::trouble::Trouble;
 use crate::clock;
@@ -18,15 +18,15 @@ use crate::runner::Runner;
 
 /// The lifetime of the servers' and the operator's certificates. They are renewed after two thirds
 /// of it.
-const LIVES: Duration = Duration::from_secs(90 * 24 * 3_600);
+const LIFETIME: Duration = Duration::from_secs(90 * 24 * 3_600);
 /// How often the certificates are checked, and reissued if they are old or missing. A deleted
 /// Secret need not be restored sooner, because running programs are not affected by the deletion.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
 /// The loopback names that every server certificate includes, for clients on the same machine.
-const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// The name in the operator's own certificate. The servers record it as the author of the
 /// operator's changes.
-const OURSELVES: &str = "operator/berth-operator";
+const OPERATOR_NAME: &str = "operator/berth-operator";
 
 /// Issues and renews all certificates of one Berth cluster.
 pub struct Certificates {
@@ -72,13 +72,13 @@ impl Certificates {
     }
 
     /// Issues the operator's own certificate, and retries until that succeeds.
-    pub async fn begin(&self, runner: &Runner) {
+    pub async fn issue_own_certificate(&self, runner: &Runner) {
         let task = runner.task("issue its own certificate");
-        task.until(async || self.get_own().await.map(|()| true))
+        task.until(async || self.try_issue_own_certificate().await.map(|()| true))
             .await;
     }
 
-    async fn get_own(&self) -> Result<(), Trouble> {
+    async fn try_issue_own_certificate(&self) -> Result<(), Trouble> {
         self.secrets.begin_rotation().await?;
         let authorities = self.secrets.authorities().await?;
         self.renew_own(&authorities.client)
@@ -90,17 +90,18 @@ impl Certificates {
         let mut published = None;
         let task = runner.task("check and renew certificates");
         tokio::select! {
-            never = task.run(async || self.look(&mut published).await) => never,
+            never = task.run(async || self.reconcile(&mut published).await) => never,
             never = self.signer.run(&self.secrets, runner) => never,
         }
     }
 
     /// Runs one round: distributes changed CAs, renews certificates, and advances a CA rotation
     /// whose current step has lasted long enough.
-    async fn look(&self, published: &mut Option<Published>) -> Result<(), Trouble> {
+    async fn reconcile(&self, published: &mut Option<Published>) -> Result<(), Trouble> {
         self.secrets.begin_rotation().await?;
         let authorities = self.renewed_authorities().await?;
-        let trusted = [&authorities.client, &authorities.peer].map(|one| one.pem.clone());
+        let trusted =
+            [&authorities.client, &authorities.peer].map(|authority| authority.pem.clone());
         let Some(same) = published.as_mut().filter(|last| last.trusted == trusted) else {
             self.renew(&authorities).await?;
             *published = Some(Published {
@@ -125,7 +126,8 @@ impl Certificates {
 
     async fn renewed_authorities(&self) -> Result<Authorities, Trouble> {
         let found = self.secrets.authorities().await?;
-        let is_good = |one: &Authority| standing_by_dates(&one.pem) == Standing::Good;
+        let is_good =
+            |authority: &Authority| status_by_dates(&authority.pem) == CertificateStatus::Good;
         if is_good(&found.client) && is_good(&found.peer) {
             return Ok(found);
         }
@@ -136,7 +138,7 @@ impl Certificates {
 
     async fn renew(&self, authorities: &Authorities) -> Result<(), Trouble> {
         let is_clock_slow = clock::is_slow(&self.kubernetes).await;
-        if !standing_by_dates(&authorities.client.pem).is_valid() {
+        if !status_by_dates(&authorities.client.pem).is_valid() {
             warn!(
                 "by this machine's clock, the client CA has expired or is not valid yet; correct the clock or, if you provided the CA, renew it"
             );
@@ -145,7 +147,11 @@ impl Certificates {
         let together = self.hosts("berth").await?;
         for number in 0..self.replicas {
             let name = format!("berth-{number}");
-            let alone = [&LOCAL.map(str::to_owned), &self.hosts(&name).await?[..]].concat();
+            let alone = [
+                &LOOPBACK_HOSTS.map(str::to_owned),
+                &self.hosts(&name).await?[..],
+            ]
+            .concat();
             let member = |hosts| Subject {
                 name: format!("member/{name}"),
                 hosts,
@@ -171,7 +177,7 @@ impl Certificates {
 
     fn renew_own(&self, authority: &Authority) -> Result<(), Trouble> {
         let subject = Subject {
-            name: OURSELVES.to_owned(),
+            name: OPERATOR_NAME.to_owned(),
             hosts: Vec::new(),
         };
         renew_files(&self.own, &subject, authority)
@@ -197,10 +203,10 @@ pub fn renew_files(
     subject: &Subject,
     authority: &Authority,
 ) -> Result<(), Trouble> {
-    files.trust(&authority.pem)?;
-    match files.identity().standing(subject, &authority.pem) {
-        Standing::Good => Ok(()),
-        _ => Ok(files.write(&authority.issue(subject, LIVES)?)?),
+    files.write_trusted(&authority.pem)?;
+    match files.identity().status(subject, &authority.pem) {
+        CertificateStatus::Good => Ok(()),
+        _ => Ok(files.write(&authority.issue(subject, LIFETIME)?)?),
     }
 }
 
@@ -214,11 +220,11 @@ fn renew(
     is_clock_slow: bool,
 ) -> Result<bool, Trouble> {
     let trusts = set(data, &format!("{part}-ca.pem"), &authority.pem);
-    let standing = identity(data, part).standing(subject, &authority.pem);
+    let standing = identity(data, part).status(subject, &authority.pem);
     if !standing.needs_renewal(is_clock_slow) {
         return Ok(trusts);
     }
-    keep(data, part, &authority.issue(subject, LIVES)?);
+    set_identity(data, part, &authority.issue(subject, LIFETIME)?);
     info!(name = subject.name, part, "issued a new certificate");
     Ok(true)
 }

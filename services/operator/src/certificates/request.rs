@@ -19,20 +19,20 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::authority::{Identity, Standing, Subject, standing_by_dates};
+use super::authority::{CertificateStatus, Identity, Subject, status_by_dates};
 use super::trouble::Trouble;
-use super::verdict::{SIGNER, has, issued};
-use crate::failure::{Failure, within};
+use super::verdict::{SIGNER, has_condition, issued_certificate};
+use crate::failure::{Failure, with_timeout};
 use crate::own_files::OwnFiles;
-use crate::pauses::Pauses;
+use crate::pauses::Backoff;
 use crate::{Error, chain, clock, cluster};
 use berth_operator_node::files::read;
 
 /// How often the certificate files are checked. This is also the timeout of a revocation check.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_FILES_EVERY: Duration = Duration::from_secs(5);
 /// How often to ask the agent whether the servers have revoked the certificate. The agent forwards
 /// the request to the leader.
-const ASK_EVERY: Duration = Duration::from_secs(20);
+const ASK_AGENT_EVERY: Duration = Duration::from_secs(20);
 /// How often to ask the servers directly whether the certificate is revoked, if there is no agent.
 /// The interval is longer because each request costs the servers a TLS handshake.
 const ASK_SERVERS_EVERY: Duration = Duration::from_secs(60);
@@ -78,16 +78,19 @@ impl ClientCertificate {
 
     /// Requests a certificate unless a valid one is already saved, and retries until there is one.
     /// Returns an error if the request is denied.
-    pub async fn get(&self) -> Result<(), Error> {
-        let mut pauses = Pauses::new();
-        while let Standing::Bad(reason) = self.standing().await {
+    pub async fn ensure_certificate(&self) -> Result<(), Error> {
+        let mut pauses = Backoff::new();
+        while let CertificateStatus::Bad(reason) = self.status().await {
             info!(reason, "requesting a certificate through Kubernetes");
             match self.renew().await {
                 Ok(()) => return Ok(()),
                 Err(denied @ Trouble::Denied { .. }) => {
                     return Err(Error::Denied(Box::new(denied)));
                 }
-                Err(trouble) => self.failed(&trouble, pauses.after(Duration::ZERO)).await,
+                Err(trouble) => {
+                    self.log_and_wait(&trouble, pauses.next_delay(Duration::ZERO))
+                        .await
+                }
             }
         }
         Ok(())
@@ -96,20 +99,20 @@ impl ClientCertificate {
     /// Runs forever, and renews the certificate when it is due or when `probe` reports that it is
     /// revoked. Berth revokes a node's certificate when it removes the node, so a machine that
     /// comes back later needs a new one.
-    pub async fn keep(&self, probe: Probe<'_>) -> Infallible {
+    pub async fn keep_renewed(&self, probe: Probe<'_>) -> Infallible {
         let ask_every = match probe {
-            Probe::Agent(_) => ASK_EVERY,
+            Probe::Agent(_) => ASK_AGENT_EVERY,
             Probe::Servers { .. } => ASK_SERVERS_EVERY,
         };
-        let (mut pauses, mut ask_at) = (Pauses::new(), Instant::now() + LOOK_EVERY);
+        let (mut pauses, mut ask_at) = (Backoff::new(), Instant::now() + CHECK_FILES_EVERY);
         loop {
             let asks = Instant::now() >= ask_at;
             if asks {
                 ask_at = Instant::now() + ask_every;
             }
             let is_revoked = asks && self.is_revoked(probe).await;
-            if !is_revoked && self.standing().await == Standing::Good {
-                sleep(LOOK_EVERY).await;
+            if !is_revoked && self.status().await == CertificateStatus::Good {
+                sleep(CHECK_FILES_EVERY).await;
                 continue;
             }
             match self.renew().await {
@@ -122,9 +125,16 @@ impl ClientCertificate {
                     }
                     sleep(AFTER_RENEWAL).await;
                 }
-                Err(denied @ Trouble::Denied { .. }) => self.failed(&denied, AFTER_DENIAL).await,
-                Err(Trouble::Misdated) => self.failed(&Trouble::Misdated, AFTER_RENEWAL).await,
-                Err(trouble) => self.failed(&trouble, pauses.after(Duration::ZERO)).await,
+                Err(denied @ Trouble::Denied { .. }) => {
+                    self.log_and_wait(&denied, AFTER_DENIAL).await
+                }
+                Err(Trouble::Misdated) => {
+                    self.log_and_wait(&Trouble::Misdated, AFTER_RENEWAL).await
+                }
+                Err(trouble) => {
+                    self.log_and_wait(&trouble, pauses.next_delay(Duration::ZERO))
+                        .await
+                }
             }
         }
     }
@@ -134,7 +144,7 @@ impl ClientCertificate {
             return false;
         };
         let options = Options {
-            deadline: LOOK_EVERY,
+            deadline: CHECK_FILES_EVERY,
             wait_for_server: false,
             ..self.options(probe)
         };
@@ -167,7 +177,7 @@ impl ClientCertificate {
         }
     }
 
-    async fn failed(&self, trouble: &Trouble, pause: Duration) {
+    async fn log_and_wait(&self, trouble: &Trouble, pause: Duration) {
         let trouble = chain(trouble);
         warn!(trouble, "cannot get a new certificate; trying again");
         sleep(pause).await;
@@ -175,15 +185,17 @@ impl ClientCertificate {
 
     /// Checks the saved certificate. A certificate that is not valid yet counts as good if this
     /// node's clock is slow, because a new one would have the same problem.
-    async fn standing(&self) -> Standing {
+    async fn status(&self) -> CertificateStatus {
         let identity = self.files.identity();
-        let standing = identity.standing(&self.subject(), &self.files.trusted());
-        if standing != Standing::NotYetValid {
+        let standing = identity.status(&self.subject(), &self.files.trusted());
+        if standing != CertificateStatus::NotYetValid {
             return standing;
         }
         match cluster::client(self.kubeconfig.as_deref()).await {
-            Ok(kubernetes) if clock::is_slow(&kubernetes).await => Standing::Good,
-            _ => Standing::Bad("the certificate is not valid yet, so its issuer's clock was ahead"),
+            Ok(kubernetes) if clock::is_slow(&kubernetes).await => CertificateStatus::Good,
+            _ => CertificateStatus::Bad(
+                "the certificate is not valid yet, so its issuer's clock was ahead",
+            ),
         }
     }
 
@@ -196,8 +208,8 @@ impl ClientCertificate {
 
     async fn renew(&self) -> Result<(), Trouble> {
         let key = KeyPair::generate()?;
-        let certificate = self.ask(&key).await?;
-        if !standing_by_dates(&certificate).is_valid() && self.standing().await.is_valid() {
+        let certificate = self.request_certificate(&key).await?;
+        if !status_by_dates(&certificate).is_valid() && self.status().await.is_valid() {
             return Err(Trouble::Misdated);
         }
         self.files.write(&Identity {
@@ -210,12 +222,12 @@ impl ClientCertificate {
 
     /// Creates a CertificateSigningRequest for `key`, and returns the signed certificate. There is
     /// no timeout, because the operator may start later than this node.
-    async fn ask(&self, key: &KeyPair) -> Result<String, Trouble> {
+    async fn request_certificate(&self, key: &KeyPair) -> Result<String, Trouble> {
         let client = cluster::client(self.kubeconfig.as_deref()).await;
         let client = client.map_err(|error| Trouble::Unconfigured(chain(&error)))?;
         let requests: Api<CertificateSigningRequest> = Api::all(client);
         let request = self.request(key)?;
-        let made = within(requests.create(&PostParams::default(), &request)).await?;
+        let made = with_timeout(requests.create(&PostParams::default(), &request)).await?;
         let name = made.metadata.name.unwrap_or_default();
         info!(
             name,
@@ -223,10 +235,10 @@ impl ClientCertificate {
         );
         // Poll with a growing delay, because the operator either answers at once or is not running
         // yet.
-        let mut pauses = Pauses::new();
+        let mut pauses = Backoff::new();
         loop {
-            sleep(pauses.after(Duration::ZERO)).await;
-            let request = match within(requests.get(&name)).await {
+            sleep(pauses.next_delay(Duration::ZERO)).await;
+            let request = match with_timeout(requests.get(&name)).await {
                 Ok(request) => request,
                 Err(Failure::Refused(status)) if status.code < 500 => {
                     return Err(Failure::Refused(status).into());
@@ -235,15 +247,15 @@ impl ClientCertificate {
                 // polling.
                 Err(_) => continue,
             };
-            if has(&request, "Denied") || has(&request, "Failed") {
-                let reason = reason(&request);
+            if has_condition(&request, "Denied") || has_condition(&request, "Failed") {
+                let reason = denial_reason(&request);
                 return Err(Trouble::Denied {
                     request: name,
                     reason,
                 });
             }
             if let Some(certificate) =
-                issued(&request).filter(|certificate| !certificate.is_empty())
+                issued_certificate(&request).filter(|certificate| !certificate.is_empty())
             {
                 return Ok(String::from_utf8_lossy(certificate).into_owned());
             }
@@ -274,7 +286,7 @@ impl ClientCertificate {
     }
 }
 
-fn reason(request: &CertificateSigningRequest) -> String {
+fn denial_reason(request: &CertificateSigningRequest) -> String {
     let conditions = request
         .status
         .iter()

@@ -11,10 +11,10 @@
 
 use std::time::Duration;
 
-use berth_conventions::input::length_of_time;
+use berth_conventions::input::parse_duration;
 
 use super::authority::Identity;
-use super::secrets::{Data, identity, keep, set};
+use super::secrets::{Data, identity, set, set_identity};
 
 /// The annotation that starts a rotation of Berth's certificate authorities (CAs). Set it on the
 /// Secret that holds the CAs. The value is the time to wait after each step of the rotation, such
@@ -29,10 +29,10 @@ pub const STEP: Duration = Duration::from_secs(600);
 
 /// Parses the value of the rotation annotation into the length of each step. An empty value or
 /// "true" selects the default.
-pub fn step(annotation: &str) -> Result<Duration, String> {
+pub fn parse_step_duration(annotation: &str) -> Result<Duration, String> {
     match annotation.trim() {
         text if text.is_empty() || text.eq_ignore_ascii_case("true") => Ok(STEP),
-        text => length_of_time(text),
+        text => parse_duration(text),
     }
 }
 
@@ -44,7 +44,7 @@ pub fn is_running(data: &Data) -> bool {
 /// Starts a CA rotation by storing a successor for each CA in [`PARTS`].
 pub fn begin(data: &mut Data, successors: &[Identity; 2]) {
     for (part, successor) in PARTS.iter().zip(successors) {
-        keep(data, &format!("next-{part}"), successor);
+        set_identity(data, &format!("next-{part}"), successor);
     }
 }
 
@@ -59,14 +59,14 @@ pub fn advance(data: &mut Data) {
         data.retain(|name, _| !name.contains(&format!("-{part}.")));
         if !next.certificate.is_empty() {
             set(data, &format!("previous-{part}.pem"), &current.certificate);
-            keep(data, part, &next);
+            set_identity(data, part, &next);
         }
     }
 }
 
 /// Returns the PEM bundle of CAs to trust for `part`. The signing CA comes first, followed by the
 /// next or previous CA during a rotation.
-pub fn trusted(data: &Data, part: &str) -> String {
+pub fn trusted_bundle(data: &Data, part: &str) -> String {
     let mut all = identity(data, part).certificate;
     for other in ["next", "previous"] {
         let other = identity(data, &format!("{other}-{part}")).certificate;
@@ -106,9 +106,14 @@ mod tests {
     #[test]
     fn both_are_trusted_for_two_steps() {
         let mut data = Data::new();
-        keep(&mut data, "client-ca", &named("old"));
-        keep(&mut data, "peer-ca", &named("same"));
-        let state = |data: &Data| (PARTS.map(|part| trusted(data, part)), is_running(data));
+        set_identity(&mut data, "client-ca", &named("old"));
+        set_identity(&mut data, "peer-ca", &named("same"));
+        let state = |data: &Data| {
+            (
+                PARTS.map(|part| trusted_bundle(data, part)),
+                is_running(data),
+            )
+        };
         let expected = |client: &str, runs| ([client, "same\n"].map(str::to_owned), runs);
         begin(&mut data, &[named("new"), named("same")]);
         assert_eq!(state(&data), expected("old\nnew\n", true));

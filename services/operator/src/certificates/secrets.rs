@@ -14,10 +14,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
-use super::authority::{Authority, Identity, standing_by_dates};
+use super::authority::{Authority, Identity, status_by_dates};
 use super::rotation::{self, ANNOTATION, PARTS};
 use super::trouble::Trouble;
-use crate::failure::{CONFLICT, within};
+use crate::failure::{CONFLICT, with_timeout};
 
 const AUTHORITY: &str = "berth-authority";
 /// The name of the publicly readable ConfigMap that holds the client CA certificates.
@@ -72,7 +72,7 @@ impl Secrets {
     /// creation of the Secret succeed, so two operators never use different CAs.
     pub async fn authorities(&self) -> Result<Authorities, Trouble> {
         let Some(provided) = self.provided().await? else {
-            let secret = match within(self.secrets.get_opt(AUTHORITY)).await? {
+            let secret = match with_timeout(self.secrets.get_opt(AUTHORITY)).await? {
                 Some(found) => found,
                 None => self.make_authorities().await?,
             };
@@ -87,7 +87,7 @@ impl Secrets {
     }
 
     async fn data(&self, name: &str) -> Result<Option<Data>, Trouble> {
-        let found = within(self.secrets.get_opt(name)).await?;
+        let found = with_timeout(self.secrets.get_opt(name)).await?;
         Ok(found.and_then(|found| found.data))
     }
 
@@ -98,7 +98,7 @@ impl Secrets {
         let (mut all, mut rotate) = (Data::new(), None);
         for part in PARTS {
             let name = format!("{stem}-{}", part.trim_end_matches("-ca"));
-            let secret = within(self.secrets.get(&name)).await?;
+            let secret = with_timeout(self.secrets.get(&name)).await?;
             rotate = rotate.or(secret.annotations().get(ANNOTATION).cloned());
             let data = secret.data.unwrap_or_default();
             let (chain, key) = (text(&data, "tls.crt"), text(&data, "tls.key"));
@@ -108,7 +108,7 @@ impl Secrets {
             let certificate = format!("{}\n", own.unwrap_or_default());
             let own = Identity { certificate, key };
             Authority::read(&own).map_err(|reason| Trouble::Provided { name, reason })?;
-            keep(&mut all, part, &own);
+            set_identity(&mut all, part, &own);
         }
         Ok(Some(Provided { data: all, rotate }))
     }
@@ -116,7 +116,7 @@ impl Secrets {
     /// Starts a CA rotation if the annotation requests one and none is in progress.
     pub async fn begin_rotation(&self) -> Result<(), Trouble> {
         if let Some(provided) = self.provided().await? {
-            return self.follow(provided).await;
+            return self.rotate_to_provided(provided).await;
         }
         let change = |secret: &mut Secret| {
             let rotate = secret.annotations().get(ANNOTATION).cloned();
@@ -127,7 +127,7 @@ impl Secrets {
             let Some((data, rotate)) = data.zip(rotate) else {
                 return Ok(false);
             };
-            begin(data, &make()?, &rotate);
+            begin(data, &generate_authorities()?, &rotate);
             Ok(true)
         };
         put(&self.secrets, AUTHORITY, change).await
@@ -137,7 +137,7 @@ impl Secrets {
     ///
     /// A rotation needs the old CAs too, but the user has already overwritten them. So the operator
     /// keeps a copy of the CAs in its own Secret, and rotates that copy.
-    async fn follow(&self, provided: Provided) -> Result<(), Trouble> {
+    async fn rotate_to_provided(&self, provided: Provided) -> Result<(), Trouble> {
         let Some(rotate) = &provided.rotate else {
             return Ok(());
         };
@@ -188,11 +188,11 @@ impl Secrets {
             let mut is_changed = false;
             for part in PARTS {
                 let old = identity(data, part);
-                if standing_by_dates(&old.certificate).needs_renewal(is_clock_slow)
+                if status_by_dates(&old.certificate).needs_renewal(is_clock_slow)
                     && let Some(renewed) = Authority::renew(&common_name(part), &old)?
                 {
                     info!(part, "renewing a CA's certificate, with the same key");
-                    keep(data, part, &renewed);
+                    set_identity(data, part, &renewed);
                     is_changed = true;
                 }
             }
@@ -203,20 +203,22 @@ impl Secrets {
 
     async fn make_authorities(&self) -> Result<Secret, Trouble> {
         let mut data = Data::new();
-        for (part, made) in PARTS.iter().zip(make()?) {
-            keep(&mut data, part, &made);
+        for (part, made) in PARTS.iter().zip(generate_authorities()?) {
+            set_identity(&mut data, part, &made);
         }
         let mut secret = Secret {
             data: Some(data),
             ..Secret::default()
         };
         secret.metadata.name = Some(AUTHORITY.to_owned());
-        match within(self.secrets.create(&PostParams::default(), &secret)).await {
+        match with_timeout(self.secrets.create(&PostParams::default(), &secret)).await {
             Ok(made) => {
                 info!("created a certificate authority in the Secret {AUTHORITY}");
                 Ok(made)
             }
-            Err(failure) if failure.is(CONFLICT) => Ok(within(self.secrets.get(AUTHORITY)).await?),
+            Err(failure) if failure.has_status(CONFLICT) => {
+                Ok(with_timeout(self.secrets.get(AUTHORITY)).await?)
+            }
             Err(failure) => Err(failure.into()),
         }
     }
@@ -244,7 +246,7 @@ impl Secrets {
 
     /// Returns the cluster IPs of the named Service.
     pub async fn addresses(&self, service: &str) -> Result<Vec<String>, Trouble> {
-        let found = within(self.services.get_opt(service)).await?;
+        let found = with_timeout(self.services.get_opt(service)).await?;
         let spec = found.and_then(|found| found.spec);
         let spec = spec.ok_or_else(|| Trouble::NoService(service.to_owned()))?;
         let all = spec
@@ -263,13 +265,13 @@ fn common_name(part: &str) -> String {
 }
 
 /// Generates a new CA for each entry of [`PARTS`].
-fn make() -> Result<[Identity; 2], Trouble> {
+fn generate_authorities() -> Result<[Identity; 2], Trouble> {
     let [client, peer] = PARTS.map(|part| Authority::make(&common_name(part)));
     Ok([client?, peer?])
 }
 
 fn begin(data: &mut Data, successors: &[Identity; 2], rotate: &str) {
-    if let Err(reason) = rotation::step(rotate) {
+    if let Err(reason) = rotation::parse_step_duration(rotate) {
         warn!(
             reason,
             "the annotation {ANNOTATION} on the Secret {AUTHORITY} is invalid; each step of the CA rotation takes 10m until you correct it"
@@ -283,10 +285,10 @@ fn read(data: &Data, rotate: Option<String>) -> Result<Authorities, Trouble> {
     let [client, peer] = PARTS.map(|part| {
         let read = Authority::read(&identity(data, part));
         let mut authority = read.map_err(|reason| Trouble::Authority { part, reason })?;
-        authority.pem = rotation::trusted(data, part);
+        authority.pem = rotation::trusted_bundle(data, part);
         Ok::<_, Trouble>(authority)
     });
-    let step = rotation::step(&rotate.unwrap_or_default()).unwrap_or(rotation::STEP);
+    let step = rotation::parse_step_duration(&rotate.unwrap_or_default()).unwrap_or(rotation::STEP);
     Ok(Authorities {
         client: client?,
         peer: peer?,
@@ -300,7 +302,7 @@ async fn put<K>(api: &Api<K>, name: &str, change: impl Fn(&mut K) -> Changed) ->
 where
     K: Resource + Clone + Debug + Default + DeserializeOwned + Serialize,
 {
-    let found = within(api.get_opt(name)).await?;
+    let found = with_timeout(api.get_opt(name)).await?;
     let is_new = found.is_none();
     let mut object = found.unwrap_or_default();
     if !change(&mut object)? {
@@ -309,9 +311,9 @@ where
     object.meta_mut().name = Some(name.to_owned());
     object.meta_mut().managed_fields = None;
     if is_new {
-        within(api.create(&PostParams::default(), &object)).await?;
+        with_timeout(api.create(&PostParams::default(), &object)).await?;
     } else {
-        within(api.replace(name, &PostParams::default(), &object)).await?;
+        with_timeout(api.replace(name, &PostParams::default(), &object)).await?;
     }
     Ok(())
 }
@@ -330,7 +332,7 @@ fn text(data: &Data, name: &str) -> String {
 }
 
 /// Stores a certificate as `{part}.pem` and its key as `{part}.key` in a Secret's data.
-pub fn keep(data: &mut Data, part: &str, identity: &Identity) {
+pub fn set_identity(data: &mut Data, part: &str, identity: &Identity) {
     set(data, &format!("{part}.pem"), &identity.certificate);
     set(data, &format!("{part}.key"), &identity.key);
 }

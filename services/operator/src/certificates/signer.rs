@@ -18,17 +18,17 @@ use tracing::info;
 use super::clients::Clients;
 use super::secrets::Secrets;
 use super::trouble::Trouble;
-use super::verdict::{Order, Refusal, SIGNER, Verdict, has, verdict};
+use super::verdict::{Order, Refusal, SIGNER, Verdict, has_condition, verdict};
 use crate::cache::Cache;
 use crate::events::warning;
-use crate::failure::{FORBIDDEN, Failure, within};
+use crate::failure::{FORBIDDEN, Failure, with_timeout};
 use crate::runner::Runner;
 
 /// How often all pending requests are processed again. This retries the requests whose update
 /// Kubernetes rejected.
 const RETRY_EVERY: Duration = Duration::from_secs(240);
 /// The namespace in which Kubernetes keeps the events of cluster-scoped objects.
-const EVENTS: &str = "default";
+const EVENTS_NAMESPACE: &str = "default";
 
 /// Handles the CertificateSigningRequests that are addressed to Berth's signer.
 pub struct Signer {
@@ -45,7 +45,7 @@ impl Signer {
     pub fn new(kubernetes: &kube::Client, namespace: &str, clients: Clients) -> Self {
         Self {
             requests: Api::all(kubernetes.clone()),
-            events: Api::namespaced(kubernetes.clone(), EVENTS),
+            events: Api::namespaced(kubernetes.clone(), EVENTS_NAMESPACE),
             namespace: namespace.to_owned(),
             clients,
         }
@@ -107,7 +107,8 @@ impl Signer {
     ) -> Result<(), Trouble> {
         let message = "approved by berth-operator, because the requester's ServiceAccount may have the name in the certificate";
         let approved = ("approval", "Approved");
-        self.conclude(request, approved, (reason, message)).await
+        self.add_condition(request, approved, (reason, message))
+            .await
     }
 
     async fn sign(
@@ -117,7 +118,7 @@ impl Signer {
         secrets: &Secrets,
     ) -> Result<(), Trouble> {
         let authority = secrets.authorities().await?.client;
-        let certificate = authority.sign(&order.subject, &order.key, order.lives)?;
+        let certificate = authority.sign(&order.subject, &order.key, order.lifetime)?;
         let status = request.status.get_or_insert_default();
         status.certificate = Some(ByteString(certificate.into_bytes()));
         self.write(&request, "status").await?;
@@ -134,20 +135,20 @@ impl Signer {
         let Refusal { reason, message } = refusal;
         let name = request.name_any();
         info!(name, reason, message, "denied a CertificateSigningRequest");
-        let denied = match has(&request, "Approved") {
+        let denied = match has_condition(&request, "Approved") {
             true => ("status", "Failed"),
             false => ("approval", "Denied"),
         };
         let event = event(&request, refusal);
-        self.conclude(request, denied, (*reason, message.as_str()))
+        self.add_condition(request, denied, (*reason, message.as_str()))
             .await?;
         // Also create an event, because `kubectl describe csr` shows events but not the condition's
         // message.
-        within(self.events.create(&PostParams::default(), &event)).await?;
+        with_timeout(self.events.create(&PostParams::default(), &event)).await?;
         Ok(())
     }
 
-    async fn conclude(
+    async fn add_condition(
         &self,
         mut request: CertificateSigningRequest,
         (part, kind): (&str, &str),
@@ -170,7 +171,7 @@ impl Signer {
         let written = self
             .requests
             .replace_subresource(part, &name, &parameters, request);
-        within(written).await?;
+        with_timeout(written).await?;
         Ok(())
     }
 }

@@ -28,15 +28,15 @@ const NODE: &str = "authentication.kubernetes.io/node-name";
 const HOUR: Duration = Duration::from_secs(3_600);
 /// The default lifetime of a node's certificate. A node renews it after two thirds of this time, so
 /// the operator can be down for the remaining third.
-const NODE_LIVES: Duration = Duration::from_secs(30 * 24 * HOUR.as_secs());
+const NODE_LIFETIME: Duration = Duration::from_secs(30 * 24 * HOUR.as_secs());
 /// The default lifetime of an administrator's certificate, which covers one working day.
-const ADMIN_LIVES: Duration = Duration::from_secs(12 * HOUR.as_secs());
+const ADMIN_LIFETIME: Duration = Duration::from_secs(12 * HOUR.as_secs());
 /// The lifetime of a read-only client's certificate. It is short so that an account soon loses
 /// access after it is removed from the allowed list. Each new pod requests its own certificate
 /// anyway.
-const OBSERVER_LIVES: Duration = Duration::from_secs(24 * HOUR.as_secs());
+const OBSERVER_LIFETIME: Duration = Duration::from_secs(24 * HOUR.as_secs());
 /// The longest lifetime that is granted, whatever the request asks for.
-const LIVES_MOST: Duration = NODE_LIVES;
+const MAX_LIFETIME: Duration = NODE_LIFETIME;
 /// The longest name that the servers accept in a client certificate.
 const NAME_BYTES_MAX: usize = 200;
 
@@ -59,7 +59,7 @@ pub enum Verdict {
 pub struct Order {
     pub subject: Subject,
     pub key: PublicKey,
-    pub lives: Duration,
+    pub lifetime: Duration,
 }
 
 /// Explains to the requester why a certificate request is denied.
@@ -75,13 +75,13 @@ pub struct Refusal {
 /// agents' ServiceAccount.
 pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &Clients) -> Verdict {
     let spec = &request.spec;
-    let is_settled = has(request, "Denied")
-        || has(request, "Failed")
-        || issued(request).is_some_and(|certificate| !certificate.is_empty());
+    let is_settled = has_condition(request, "Denied")
+        || has_condition(request, "Failed")
+        || issued_certificate(request).is_some_and(|certificate| !certificate.is_empty());
     if is_settled || spec.signer_name != SIGNER {
         return Verdict::Wait;
     }
-    let (name, key) = match asked(spec) {
+    let (name, key) = match parse_request(spec) {
         Ok(asked) => asked,
         Err(refusal) => return Verdict::Refuse(refusal),
     };
@@ -99,13 +99,13 @@ pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &C
     };
     match entitled {
         Err(refusal) => Verdict::Refuse(refusal),
-        Ok(()) if has(request, "Approved") => Verdict::Sign(Box::new(Order {
+        Ok(()) if has_condition(request, "Approved") => Verdict::Sign(Box::new(Order {
             subject: Subject {
-                name: format!("{role}/{}", escaped(owner)),
+                name: format!("{role}/{}", percent_encode(owner)),
                 hosts: Vec::new(),
             },
             key,
-            lives: lives(spec, role),
+            lifetime: granted_lifetime(spec, role),
         })),
         Ok(()) if role == "node" => Verdict::Approve("OwnNode"),
         Ok(()) if role == "observer" => Verdict::Approve("OwnAccount"),
@@ -114,7 +114,7 @@ pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &C
 }
 
 /// Returns true if the request has a condition of the given type: "Approved", "Denied" or "Failed".
-pub fn has(request: &CertificateSigningRequest, kind: &str) -> bool {
+pub fn has_condition(request: &CertificateSigningRequest, kind: &str) -> bool {
     let status = request.status.as_ref();
     let conditions = status.and_then(|status| status.conditions.as_ref());
     conditions
@@ -124,14 +124,14 @@ pub fn has(request: &CertificateSigningRequest, kind: &str) -> bool {
 }
 
 /// Returns the certificate in the request's status, or `None` if none has been issued.
-pub fn issued(request: &CertificateSigningRequest) -> Option<&[u8]> {
+pub fn issued_certificate(request: &CertificateSigningRequest) -> Option<&[u8]> {
     let certificate = request.status.as_ref()?.certificate.as_ref()?;
     Some(&certificate.0)
 }
 
 /// Returns the common name and public key in the request. Denies a request that asks for
 /// alternative names or for usages beyond client authentication.
-fn asked(spec: &CertificateSigningRequestSpec) -> Result<(String, PublicKey), Refusal> {
+fn parse_request(spec: &CertificateSigningRequestSpec) -> Result<(String, PublicKey), Refusal> {
     let text = String::from_utf8_lossy(&spec.request.0);
     let request = CertificateSigningRequestParams::from_pem(&text).map_err(|error| {
         refusal(
@@ -170,7 +170,10 @@ fn check_node(
     clients: &Clients,
 ) -> Result<(), Refusal> {
     let user = spec.username.as_deref().unwrap_or_default();
-    let is_shim = clients.shims.iter().any(|account| account.is(user));
+    let is_shim = clients
+        .shims
+        .iter()
+        .any(|account| account.has_user_name(user));
     if !is_shim && user != format!("system:serviceaccount:{namespace}:{AGENT}") {
         let message = format!(
             "{user} requested a certificate for node/{node}, but only pods of the ServiceAccount {namespace}/{AGENT} may do that; \
@@ -205,7 +208,11 @@ fn check_observer(
     clients: &Clients,
 ) -> Result<(), Refusal> {
     let user = spec.username.as_deref().unwrap_or_default();
-    let Some(account) = clients.observers.iter().find(|account| account.is(user)) else {
+    let Some(account) = clients
+        .observers
+        .iter()
+        .find(|account| account.has_user_name(user))
+    else {
         let message = format!(
             "{user} requested a certificate for observer/{name}, but only the ServiceAccounts in the Helm value clients.observers may do that"
         );
@@ -236,7 +243,7 @@ fn check_admin(spec: &CertificateSigningRequestSpec, name: &str) -> Result<(), R
         );
         return Err(refusal("WrongUser", message));
     }
-    if escaped(user).len() > NAME_BYTES_MAX {
+    if percent_encode(user).len() > NAME_BYTES_MAX {
         let message = format!(
             "the user name is longer than {NAME_BYTES_MAX} bytes, the limit for an admin certificate; request it as a user with a shorter name"
         );
@@ -245,21 +252,21 @@ fn check_admin(spec: &CertificateSigningRequestSpec, name: &str) -> Result<(), R
     Ok(())
 }
 
-fn lives(spec: &CertificateSigningRequestSpec, role: &str) -> Duration {
+fn granted_lifetime(spec: &CertificateSigningRequestSpec, role: &str) -> Duration {
     let asked = spec
         .expiration_seconds
         .and_then(|seconds| u64::try_from(seconds).ok());
     let (usual, most) = match role {
-        "node" => (NODE_LIVES, LIVES_MOST),
-        "observer" => (OBSERVER_LIVES, OBSERVER_LIVES),
-        _ => (ADMIN_LIVES, LIVES_MOST),
+        "node" => (NODE_LIFETIME, MAX_LIFETIME),
+        "observer" => (OBSERVER_LIFETIME, OBSERVER_LIFETIME),
+        _ => (ADMIN_LIFETIME, MAX_LIFETIME),
     };
     asked.map_or(usual, Duration::from_secs).min(most)
 }
 
 /// Percent-encodes a name for the certificate's URI. A Kubernetes user name can contain any
 /// character, and an unescaped slash would be read as the separator between role and name.
-fn escaped(name: &str) -> String {
+fn percent_encode(name: &str) -> String {
     let mut escaped = String::new();
     for byte in name.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~:@+".contains(&byte) {

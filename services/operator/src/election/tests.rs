@@ -24,7 +24,7 @@ impl World {
     fn turn(&mut self, one: &mut Election) -> Option<u32> {
         if let Some(record) = one.read(self.lease.clone(), self.now()) {
             self.lease = Some(record.clone());
-            one.written(record, self.now_ms);
+            one.record_write(record, self.now_ms);
         }
         one.lead(self.now_ms).map(|(token, _)| token)
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 /// How often the event of an ongoing problem is repeated. Kubernetes deletes an event an hour after
 /// its last change, so the repetition keeps it visible.
-const AGAIN_AFTER: Duration = Duration::from_secs(300);
+const REPEAT_AFTER: Duration = Duration::from_secs(300);
 /// The most events to write in one round. With a round every ten seconds, that is one event per
 /// second on average. The remaining events are written in later rounds.
-const WRITES_A_LOOK: usize = 10;
+const MAX_WRITES_PER_ROUND: usize = 10;
 
 /// An event that this operator has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,34 +33,36 @@ impl<K: Clone + Eq + std::hash::Hash> Due<K> {
     /// Returns the indexes of the `troubles` whose events should be written now. Each index comes
     /// with the event's previous count, or `None` if this operator has not written the event
     /// recently.
-    pub fn look(&mut self, troubles: &[K], now: Duration) -> Vec<(usize, Option<i32>)> {
+    pub fn select_due(&mut self, troubles: &[K], now: Duration) -> Vec<(usize, Option<i32>)> {
         let mut due = Vec::new();
-        for (place, key) in troubles.iter().enumerate() {
+        for (index, key) in troubles.iter().enumerate() {
             let known = self.written.get_mut(key);
-            let said = known.map(|written| {
+            let previous = known.map(|written| {
                 written.seen_at = now;
                 *written
             });
-            if said.is_none_or(|said| now >= said.at + AGAIN_AFTER) && due.len() < WRITES_A_LOOK {
-                due.push((place, said.map(|said| said.count)));
+            if previous.is_none_or(|previous| now >= previous.at + REPEAT_AFTER)
+                && due.len() < MAX_WRITES_PER_ROUND
+            {
+                due.push((index, previous.map(|previous| previous.count)));
             }
         }
         // Remember an event for a while after its problem disappears, so that an intermittent
         // problem is not reported more often than a lasting one.
         self.written
-            .retain(|_, written| now < written.seen_at.max(written.at) + AGAIN_AFTER);
+            .retain(|_, written| now < written.seen_at.max(written.at) + REPEAT_AFTER);
         due
     }
 
     /// Records that the event was written at `now` with the given count.
-    pub fn wrote(&mut self, key: K, count: i32, now: Duration) {
+    pub fn record_write(&mut self, key: K, count: i32, now: Duration) {
         let (at, seen_at) = (now, now);
         self.written.insert(key, Written { count, at, seen_at });
     }
 
     /// Forgets an event that no longer exists in Kubernetes, so that the next round creates it
     /// again.
-    pub fn lost(&mut self, key: &K) {
+    pub fn forget(&mut self, key: &K) {
         self.written.remove(key);
     }
 }
@@ -69,14 +71,14 @@ impl<K: Clone + Eq + std::hash::Hash> Due<K> {
 mod tests {
     use std::time::Duration;
 
-    use super::{AGAIN_AFTER, Due, WRITES_A_LOOK};
+    use super::{Due, MAX_WRITES_PER_ROUND, REPEAT_AFTER};
 
     const LOOK: Duration = Duration::from_secs(10);
 
     fn write(due: &mut Due<u32>, troubles: &[u32], now: Duration) -> usize {
-        let found = due.look(troubles, now);
+        let found = due.select_due(troubles, now);
         for (place, said) in &found {
-            due.wrote(troubles[*place], said.unwrap_or(0) + 1, now);
+            due.record_write(troubles[*place], said.unwrap_or(0) + 1, now);
         }
         found.len()
     }
@@ -104,8 +106,8 @@ mod tests {
         let looks: Vec<usize> = (0..4)
             .map(|look| write(&mut due, &troubles, LOOK * look))
             .collect();
-        assert_eq!(looks, [WRITES_A_LOOK, WRITES_A_LOOK, 5, 0]);
-        assert!(due.look(&[], LOOK * 4 + AGAIN_AFTER).is_empty());
+        assert_eq!(looks, [MAX_WRITES_PER_ROUND, MAX_WRITES_PER_ROUND, 5, 0]);
+        assert!(due.select_due(&[], LOOK * 4 + REPEAT_AFTER).is_empty());
         assert!(due.written.is_empty(), "nothing is kept of what is over");
     }
 }

@@ -11,7 +11,7 @@ use kube::api::PostParams;
 use tracing::warn;
 
 use crate::chain;
-use crate::failure::{CONFLICT, within};
+use crate::failure::{CONFLICT, with_timeout};
 
 /// The longest event message that the API server accepts.
 const NOTE_BYTES_MAX: usize = 1_024;
@@ -22,13 +22,13 @@ const NAME_BYTES_MAX: usize = 253;
 /// `reason` and `note`, so repeating the same warning gives the same name.
 pub fn warning(regarding: ObjectReference, (action, reason): (&str, &str), note: &str) -> Event {
     Event {
-        metadata: named(&regarding, (reason, note)),
+        metadata: event_metadata(&regarding, (reason, note)),
         regarding: Some(regarding),
         event_time: Some(MicroTime(Timestamp::now())),
         type_: Some("Warning".to_owned()),
         action: Some(action.to_owned()),
         reason: Some(reason.to_owned()),
-        note: Some(cut(note, NOTE_BYTES_MAX).to_owned()),
+        note: Some(truncate(note, NOTE_BYTES_MAX).to_owned()),
         reporting_controller: Some("berth.io/operator".to_owned()),
         reporting_instance: Some("berth-operator".to_owned()),
         ..Event::default()
@@ -37,12 +37,12 @@ pub fn warning(regarding: ObjectReference, (action, reason): (&str, &str), note:
 
 /// Returns metadata with a deterministic event name, so that each object has only one event for
 /// each `topic`.
-pub fn named(regarding: &ObjectReference, topic: impl Hash) -> ObjectMeta {
+pub fn event_metadata(regarding: &ObjectReference, topic: impl Hash) -> ObjectMeta {
     let mut hasher = DefaultHasher::new();
     (&regarding.uid, topic).hash(&mut hasher);
     let hash = format!(".{:016x}", hasher.finish());
     let name = regarding.name.as_deref().unwrap_or_default();
-    let stem = cut(name, NAME_BYTES_MAX - hash.len()).trim_end_matches(['.', '-']);
+    let stem = truncate(name, NAME_BYTES_MAX - hash.len()).trim_end_matches(['.', '-']);
     let namespace = regarding.namespace.as_deref().unwrap_or("default");
     ObjectMeta {
         name: Some(format!("{stem}{hash}")),
@@ -56,8 +56,8 @@ pub fn named(regarding: &ObjectReference, topic: impl Hash) -> ObjectMeta {
 pub async fn warn_once(kubernetes: &kube::Client, event: Event) {
     let namespace = event.metadata.namespace.as_deref().unwrap_or_default();
     let events: Api<Event> = Api::namespaced(kubernetes.clone(), namespace);
-    let unwritten = match within(events.create(&PostParams::default(), &event)).await {
-        Err(failure) if failure.is(CONFLICT) => return,
+    let unwritten = match with_timeout(events.create(&PostParams::default(), &event)).await {
+        Err(failure) if failure.has_status(CONFLICT) => return,
         written => written.err().map(|failure| chain(&failure)),
     };
     let ObjectReference {
@@ -78,6 +78,6 @@ pub async fn warn_once(kubernetes: &kube::Client, event: Event) {
 }
 
 /// Truncates `text` to at most `bytes` bytes, at a character boundary.
-fn cut(text: &str, bytes: usize) -> &str {
+fn truncate(text: &str, bytes: usize) -> &str {
     &text[..text.floor_char_boundary(bytes)]
 }

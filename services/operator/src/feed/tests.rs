@@ -5,8 +5,8 @@ use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn node(gone: bool) -> Told {
-    Told::Facts(vec![Report::Node(NodeFact {
+fn node(gone: bool) -> FollowerUpdate {
+    FollowerUpdate::Facts(vec![Report::Node(NodeFact {
         gone,
         ..NodeFact::default()
     })])
@@ -17,17 +17,17 @@ fn node(gone: bool) -> Told {
 async fn only_unbroken_observation_counts() {
     for (news, expected) in [
         (node(false), MINUTE),
-        (Told::Listing(Pod::KIND), MINUTE),
+        (FollowerUpdate::Listing(Pod::KIND), MINUTE),
         (node(true), Duration::ZERO),
-        (Told::Listing(Node::KIND), Duration::ZERO),
-        (Told::Interrupted(Node::KIND), Duration::ZERO),
+        (FollowerUpdate::Listing(Node::KIND), Duration::ZERO),
+        (FollowerUpdate::Interrupted(Node::KIND), Duration::ZERO),
     ] {
-        let mut followed = Followed::default();
-        followed.record(&Told::Confirmed(Node::KIND, Instant::now()));
+        let mut followed = WatchFreshness::default();
+        followed.record(&FollowerUpdate::Confirmed(Node::KIND, Instant::now()));
         advance(MINUTE).await;
         assert_eq!(followed.nodes_missing_for(), Duration::ZERO);
         followed.record(&news);
-        followed.record(&Told::Confirmed(Node::KIND, Instant::now()));
+        followed.record(&FollowerUpdate::Confirmed(Node::KIND, Instant::now()));
         assert_eq!(followed.nodes_missing_for(), expected, "{news:?}");
     }
 }

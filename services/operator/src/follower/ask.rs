@@ -12,7 +12,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::failure::Failure;
-use crate::known::Known;
+use crate::known::KnownObjects;
 use crate::objects::Object;
 
 /// The number of objects per page of a list, the same as in client-go. Larger pages strain the API
@@ -39,7 +39,7 @@ pub struct Kind {
     pub name: &'static str,
     pub is_optional: bool,
     pub is_complete: fn(bool) -> Option<Report>,
-    pub complete_list: fn(&mut Known) -> Vec<Report>,
+    pub complete_list: fn(&mut KnownObjects) -> Vec<Report>,
     pub page: fn(&kube::Client, Option<String>) -> Response<'_, Page>,
     pub changes: fn(&kube::Client, String) -> Response<'_, Changes>,
 }
@@ -47,8 +47,8 @@ pub struct Kind {
 /// A Kubernetes object of any watched kind, with its concrete type erased.
 pub trait AnyObject: Send {
     fn version(&self) -> &String;
-    fn add_to(self: Box<Self>, known: &mut Known) -> Vec<Report>;
-    fn remove_from(&self, known: &mut Known) -> Option<Report>;
+    fn add_to(self: Box<Self>, known: &mut KnownObjects) -> Vec<Report>;
+    fn remove_from(&self, known: &mut KnownObjects) -> Option<Report>;
 }
 
 /// One page of a list response.
@@ -57,7 +57,7 @@ pub struct Page {
     /// The resource version of the whole list.
     pub version: String,
     /// The continue token for the next page, or `None` on the last page.
-    pub rest: Option<String>,
+    pub continue_token: Option<String>,
 }
 
 /// An open watch, which yields the changes since a resource version.
@@ -68,10 +68,10 @@ pub struct Changes {
 
 pub enum Change {
     /// The object was added or modified.
-    There(Box<dyn AnyObject>),
+    Applied(Box<dyn AnyObject>),
     Deleted(Box<dyn AnyObject>),
     /// A bookmark: nothing else of this kind has changed up to the given resource version.
-    Nothing(String),
+    Bookmark(String),
 }
 
 /// The body of a list response. It replaces kube's list type, which keeps a second copy of the
@@ -97,12 +97,12 @@ impl<K: Object> AnyObject for K {
         &self.metadata().resource_version
     }
 
-    fn add_to(self: Box<Self>, known: &mut Known) -> Vec<Report> {
-        known.there(*self)
+    fn add_to(self: Box<Self>, known: &mut KnownObjects) -> Vec<Report> {
+        known.upsert(*self)
     }
 
-    fn remove_from(&self, known: &mut Known) -> Option<Report> {
-        known.deleted(self)
+    fn remove_from(&self, known: &mut KnownObjects) -> Option<Report> {
+        known.remove(self)
     }
 }
 
@@ -111,19 +111,22 @@ impl Kind {
         Self {
             name: K::KIND,
             is_optional: K::IS_OPTIONAL,
-            is_complete: K::is_complete,
-            complete_list: Known::complete_list::<K>,
+            is_complete: K::completeness_report,
+            complete_list: KnownObjects::complete_list::<K>,
             page: |client, rest| Box::pin(page::<K>(client, rest)),
             changes: |client, since| Box::pin(changes::<K>(client, since)),
         }
     }
 }
 
-/// Fetches one page of objects. `rest` is the continue token, or `None` for the first page.
-async fn page<K: Object>(client: &kube::Client, rest: Option<String>) -> Result<Page, Failure> {
+/// Fetches one page of objects. `continue_token` is the continue token, or `None` for the first page.
+async fn page<K: Object>(
+    client: &kube::Client,
+    continue_token: Option<String>,
+) -> Result<Page, Failure> {
     let parameters = ListParams {
         limit: Some(PAGE_SIZE),
-        continue_token: rest,
+        continue_token,
         ..ListParams::default()
     };
     let request = Request::new(K::path()).list(&parameters);
@@ -131,9 +134,9 @@ async fn page<K: Object>(client: &kube::Client, rest: Option<String>) -> Result<
     let list: List<K> = timeout(ANSWER_WITHIN, client.request(request)).await??;
     let items = list.items.unwrap_or_default().into_iter();
     Ok(Page {
-        objects: items.map(|one| Box::new(one) as _).collect(),
+        objects: items.map(|object| Box::new(object) as _).collect(),
         version: list.metadata.resource_version,
-        rest: Some(list.metadata.rest).filter(|rest| !rest.is_empty()),
+        continue_token: Some(list.metadata.rest).filter(|rest| !rest.is_empty()),
     })
 }
 
@@ -147,9 +150,11 @@ async fn changes<K: Object>(client: &kube::Client, since: String) -> Result<Chan
     let request = request.map_err(kube::Error::BuildRequest)?;
     let events = timeout(ENDED_WITHIN, client.request_events::<K>(request)).await??;
     let events = Box::pin(events.map(|event| match event? {
-        WatchEvent::Added(one) | WatchEvent::Modified(one) => Ok(Change::There(Box::new(one))),
-        WatchEvent::Deleted(one) => Ok(Change::Deleted(Box::new(one))),
-        WatchEvent::Bookmark(bookmark) => Ok(Change::Nothing(bookmark.metadata.resource_version)),
+        WatchEvent::Added(object) | WatchEvent::Modified(object) => {
+            Ok(Change::Applied(Box::new(object)))
+        }
+        WatchEvent::Deleted(object) => Ok(Change::Deleted(Box::new(object))),
+        WatchEvent::Bookmark(bookmark) => Ok(Change::Bookmark(bookmark.metadata.resource_version)),
         WatchEvent::Error(status) => Err(Failure::Refused(status)),
     }));
     Ok(Changes {

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::failure::Failure;
-use crate::follower::Told;
+use crate::follower::FollowerUpdate;
 use crate::runner::Runner;
 
 /// The client-side time limit of one watch. The API server normally ends the watch slightly
@@ -34,7 +34,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 pub async fn report(
     kubernetes: &kube::Client,
     runner: &Runner,
-    tell: &mpsc::Sender<Told>,
+    sender: &mpsc::Sender<FollowerUpdate>,
 ) -> Infallible {
     let events = Api::all(kubernetes.clone());
     let mut before = BTreeSet::new();
@@ -49,14 +49,14 @@ pub async fn report(
             sleep(ENDED_WITHIN - PAUSE).await;
         };
         let outcome = tokio::select! {
-            outcome = watch(&events, tell, &mut seen) => outcome,
+            outcome = watch(&events, sender, &mut seen) => outcome,
             () = time_limit => Ok(()),
         };
         task.record(outcome.map_err(Failure::from));
         let gone = before
             .difference(&seen)
             .map(|(namespace, uid)| fact(namespace, uid, None));
-        drop(tell.send(Told::Facts(gone.collect())).await);
+        drop(sender.send(FollowerUpdate::Facts(gone.collect())).await);
         before = seen;
         sleep(PAUSE).await;
     }
@@ -66,7 +66,7 @@ pub async fn report(
 /// network. The namespace and uid of each affected pod are added to `seen`.
 async fn watch(
     events: &Api<Event>,
-    tell: &mpsc::Sender<Told>,
+    sender: &mpsc::Sender<FollowerUpdate>,
     seen: &mut BTreeSet<(String, String)>,
 ) -> kube::Result<()> {
     let parameters = WatchParams::default().fields("reason=FailedCreatePodSandBox");
@@ -78,7 +78,12 @@ async fn watch(
             && let Some(message) = event.message.filter(|text| text.contains("network"))
         {
             drop(
-                tell.send(Told::Facts(vec![fact(&namespace, &uid, Some(message))]))
+                sender
+                    .send(FollowerUpdate::Facts(vec![fact(
+                        &namespace,
+                        &uid,
+                        Some(message),
+                    )]))
                     .await,
             );
             seen.insert((namespace, uid));

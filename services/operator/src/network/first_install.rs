@@ -22,16 +22,16 @@ use tracing::warn;
 
 use super::beside;
 use super::plan::{self, Data, Values};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use cluster::Cluster;
 pub use decide::Decision;
-use decide::Doubt;
+use decide::UndecidedReason;
 
 pub const DECISION: &str = "berth-decision";
 const AGENTS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=agent";
 /// The longest pause between two attempts to choose the subnets. Each attempt reads all nodes and
 /// pods, so the pause starts short and grows to this value.
-const LOOK_EVERY: Duration = Duration::from_secs(20);
+const MAX_INSPECTION_PAUSE: Duration = Duration::from_secs(20);
 /// The longest pause between two surveys of the nodes' networks. A survey runs in an init container
 /// of each agent pod, so repeating it means deleting all pending agent pods. That is costly, so the
 /// pause starts short and grows to this value.
@@ -59,14 +59,14 @@ pub struct FirstInstall {
 struct Undecided {
     message: String,
     since: Instant,
-    looked_at: Instant,
+    inspected_at: Instant,
     surveyed_at: Instant,
 }
 
 impl FirstInstall {
     /// Inspects the cluster, and returns the chosen subnets and network settings. If it cannot
     /// choose yet, the inner `Err` holds an explanation for the user.
-    pub async fn look(
+    pub async fn try_decide(
         &mut self,
         kubernetes: &kube::Client,
         namespace: &str,
@@ -74,7 +74,7 @@ impl FirstInstall {
         record: &Data,
     ) -> Result<Result<Decision, String>, Failure> {
         if let Some(last) = &self.undecided
-            && last.looked_at.elapsed() < LOOK_EVERY.min(last.since.elapsed() / 8)
+            && last.inspected_at.elapsed() < MAX_INSPECTION_PAUSE.min(last.since.elapsed() / 8)
         {
             return Ok(Err(last.message.clone()));
         }
@@ -88,22 +88,22 @@ impl FirstInstall {
         let state = self.undecided.get_or_insert(Undecided {
             message: String::new(),
             since: now,
-            looked_at: now,
+            inspected_at: now,
             surveyed_at: now,
         });
-        state.looked_at = now;
+        state.inspected_at = now;
         if state.message != doubt.message() {
             state.message = doubt.message();
             warn!("{}", state.message);
         }
-        let pause = (state.since.elapsed() / 4).clamp(LOOK_EVERY, SURVEY_EVERY);
-        if matches!(doubt, Doubt::Unsure(_)) && state.surveyed_at.elapsed() >= pause {
+        let pause = (state.since.elapsed() / 4).clamp(MAX_INSPECTION_PAUSE, SURVEY_EVERY);
+        if matches!(doubt, UndecidedReason::Unsure(_)) && state.surveyed_at.elapsed() >= pause {
             let pods = Api::<Pod>::namespaced(kubernetes.clone(), namespace);
             let waiting = ListParams::default()
                 .labels(AGENTS)
                 .fields("status.phase=Pending");
             state.surveyed_at = now;
-            within(pods.delete_collection(&DeleteParams::default(), &waiting)).await?;
+            with_timeout(pods.delete_collection(&DeleteParams::default(), &waiting)).await?;
         }
         Ok(Err(state.message.clone()))
     }
@@ -112,7 +112,7 @@ impl FirstInstall {
 /// Reads the automatically chosen settings from the ConfigMap `berth-decision`, or returns `None`
 /// if it does not exist. The keys are the same as in `berth-node`.
 pub async fn read(maps: &Api<ConfigMap>) -> Result<Option<Data>, Failure> {
-    Ok(within(maps.get_opt(DECISION))
+    Ok(with_timeout(maps.get_opt(DECISION))
         .await?
         .and_then(|map| map.data))
 }
@@ -130,7 +130,7 @@ pub async fn store(
     };
     map.metadata.name = Some(DECISION.to_owned());
     map.metadata.owner_references = Some(Vec::from_iter(source.owner_ref(&())));
-    within(maps.create(&PostParams::default(), &map))
+    with_timeout(maps.create(&PostParams::default(), &map))
         .await
         .map(drop)
 }

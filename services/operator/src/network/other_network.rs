@@ -9,7 +9,7 @@ use kube::Api;
 use kube::api::{ListParams, ObjectMeta};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 
-use crate::failure::{Failure, NOT_FOUND, within};
+use crate::failure::{Failure, NOT_FOUND, with_timeout};
 
 /// The API group, version and resource name of each policy kind that Calico or Cilium enforces but
 /// Berth does not.
@@ -31,11 +31,11 @@ const NODES_MAX: u32 = 50;
 ///
 /// If an API request fails, the report is still built without that information, because the servers
 /// always need the Helm value.
-pub async fn look(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
+pub async fn describe(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     let nodes = Api::<Node>::all(kubernetes.clone());
     let sample = ListParams::default().limit(NODES_MAX);
     let (nodes, kinds) = tokio::join!(
-        within(nodes.list_metadata(&sample)),
+        with_timeout(nodes.list_metadata(&sample)),
         policy_kinds(kubernetes)
     );
     let mut fact = BesideFact {
@@ -59,8 +59,8 @@ pub async fn policy_kinds(kubernetes: &kube::Client) -> Vec<Result<Option<String
         let kind =
             ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, ""), plural);
         let objects = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
-        match within(objects.list_metadata(&ListParams::default().limit(1))).await {
-            Err(failure) if failure.is(NOT_FOUND) => Ok(None),
+        match with_timeout(objects.list_metadata(&ListParams::default().limit(1))).await {
+            Err(failure) if failure.has_status(NOT_FOUND) => Ok(None),
             first => Ok((!first?.items.is_empty()).then(|| format!("{plural}.{group}"))),
         }
     });

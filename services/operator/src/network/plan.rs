@@ -61,7 +61,7 @@ const NO_PLUGIN: &str = "none";
 /// `_network.tpl` builds the same structure from `network.mode` and `network.plugin`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Choice {
+pub struct NetworkChoice {
     overlay: Overlay,
     /// The main plugin's CNI configuration, without the keys that [`Values`] adds.
     plugin: Object,
@@ -87,7 +87,7 @@ enum Overlay {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Values {
     name: String,
-    choice: Option<Choice>,
+    choice: Option<NetworkChoice>,
     ipam: Object,
     chained: Option<Vec<Value>>,
     masquerade: Option<bool>,
@@ -164,23 +164,23 @@ fn read_key<T: DeserializeOwned>(data: &Data, key: &str) -> Result<T, String> {
 }
 
 /// Adds each key of `defaults` that is missing from the JSON object `plugin[name]`.
-fn complete(plugin: &mut Object, name: &str, defaults: &Object) {
+fn add_defaults(plugin: &mut Object, name: &str, defaults: &Object) {
     let mut all = defaults.clone();
     let own = plugin.get(name).and_then(Value::as_object);
     all.extend(own.cloned().unwrap_or_default());
     plugin.insert(name.to_owned(), all.into());
 }
 
-fn overlaps(one: &str, other: &str) -> bool {
-    match (parse::network(one), parse::network(other)) {
-        (Ok(one), Ok(other)) => one.contains(&other) || other.contains(&one),
+fn overlaps(left: &str, right: &str) -> bool {
+    match (parse::network(left), parse::network(right)) {
+        (Ok(left), Ok(right)) => left.contains(&right) || right.contains(&left),
         _ => false,
     }
 }
 
 // === impl Choice ===
 
-impl Choice {
+impl NetworkChoice {
     /// Parses the network mode stored in the ConfigMap `berth-node`. Returns `None` if it has none.
     pub fn recorded(record: &Data) -> serde_json::Result<Option<Self>> {
         let text = record.get(CHOICE);
@@ -243,7 +243,7 @@ impl Choice {
     }
 }
 
-impl fmt::Display for Choice {
+impl fmt::Display for NetworkChoice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.overlay {
             Overlay::Off if self.is_secondary_only() => f.write_str("secondary networks only"),
@@ -284,7 +284,7 @@ impl Values {
     /// Adds the settings that the operator chose automatically: the subnets, and the setting for
     /// running beside another network. It also adds a default route for each IP family of the
     /// subnets, unless the Helm values list routes.
-    pub fn complete(&mut self, decision: &Data) {
+    pub fn apply_decision(&mut self, decision: &Data) {
         let subnets = recorded_subnets(decision).unwrap_or_default();
         self.chosen_beside = decision.get(beside::KEY).cloned();
         let mut routes = Vec::new();
@@ -323,12 +323,12 @@ impl Values {
     /// Chooses the network mode. The Helm values take precedence over the `recorded` mode. If
     /// neither gives a mode, a new cluster gets the overlay. A cluster that has already run Berth
     /// keeps the bridge, which was the default in older releases.
-    pub fn choose(&self, recorded: Option<Choice>, has_run: bool) -> Choice {
+    pub fn choose(&self, recorded: Option<NetworkChoice>, has_run: bool) -> NetworkChoice {
         match (self.choice.clone(), recorded) {
             (Some(own), Some(kept)) if own.only_if_bridge && kept.plugin_type() != "bridge" => kept,
             (Some(choice), _) | (None, Some(choice)) => choice,
-            (None, None) if has_run && !self.is_automatic => Choice::bridge(),
-            (None, None) => Choice::overlay(),
+            (None, None) if has_run && !self.is_automatic => NetworkChoice::bridge(),
+            (None, None) => NetworkChoice::overlay(),
         }
     }
 
@@ -370,7 +370,7 @@ impl Values {
         &self,
         record: &Data,
         has_run: bool,
-        choice: &Choice,
+        choice: &NetworkChoice,
     ) -> Option<(String, String)> {
         let default = (!has_run && choice.plugin_type() == OUR_PLUGIN).then_some("true");
         let chosen = self
@@ -392,7 +392,7 @@ impl Values {
         &mut self,
         source: &Data,
         record: &Data,
-        choice: &Choice,
+        choice: &NetworkChoice,
     ) -> Result<(), String> {
         let recorded = record.get(beside::KEY);
         self.beside = match source.get(beside::KEY) {
@@ -416,7 +416,7 @@ impl Values {
 
     /// Returns a warning if a Helm value has no effect with the chosen network mode. `helm upgrade`
     /// rejects such values, but `helm template` cannot detect them.
-    pub fn unused(&self, choice: &Choice) -> Option<String> {
+    pub fn unused_value_warning(&self, choice: &NetworkChoice) -> Option<String> {
         let value = if self.choice.as_ref().is_some_and(|own| own != choice) {
             "network.plugin"
         } else if self.vxlan_port.is_some() && choice.overlay == Overlay::Off {
@@ -434,7 +434,7 @@ impl Values {
     /// environment variables of the agents.
     pub fn record(
         &self,
-        choice: &Choice,
+        choice: &NetworkChoice,
         policy: Option<PolicyMode>,
         service_cidrs: &[String],
     ) -> Data {
@@ -449,11 +449,11 @@ impl Values {
         let keys = [
             (
                 beside::KEY,
-                setting.map(|one| beside::to_json(one).to_string()),
+                setting.map(|config| beside::to_json(config).to_string()),
             ),
             (
                 "BERTH_AGENT_BESIDE_CIDRS",
-                setting.map(|one| one.cidrs.join(",")),
+                setting.map(|config| config.cidrs.join(",")),
             ),
             (CHOICE, Some(json!(choice).to_string())),
             (SERVICE_CIDRS, Some(service_cidrs.join(","))),
@@ -481,7 +481,7 @@ impl Values {
         keys.into_iter().filter_map(set).collect()
     }
 
-    fn conflist(&self, choice: &Choice, service_cidrs: &[String]) -> Value {
+    fn conflist(&self, choice: &NetworkChoice, service_cidrs: &[String]) -> Value {
         let chained = self.chained.as_deref().unwrap_or_default();
         let mut main = choice.plugin.clone();
         // Drop null entries, because null in Helm values removes a default.
@@ -503,8 +503,8 @@ impl Values {
             main.insert("node_cidrs".to_owned(), json!(node_cidrs));
         }
         let annotations = ("io.kubernetes.cri.pod-annotations".to_owned(), true.into());
-        complete(&mut main, "capabilities", &Map::from_iter([annotations]));
-        complete(&mut main, "ipam", &self.ipam);
+        add_defaults(&mut main, "capabilities", &Map::from_iter([annotations]));
+        add_defaults(&mut main, "ipam", &self.ipam);
         if let Some(setting) = &self.beside {
             beside::configure(&mut main, setting);
         }

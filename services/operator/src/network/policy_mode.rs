@@ -30,7 +30,7 @@ impl PolicyMode {
 
     /// Converts the mode into the protobuf enum that is reported to the servers. `None` becomes
     /// `Unspecified`.
-    pub fn reported(choice: Option<Self>) -> NetworkPolicyMode {
+    pub fn to_proto(choice: Option<Self>) -> NetworkPolicyMode {
         match choice {
             Some(Self::Enforce) => NetworkPolicyMode::Enforce,
             Some(Self::Audit) => NetworkPolicyMode::Audit,

@@ -5,13 +5,13 @@ use kube::Api;
 use kube::api::{ListParams, PostParams};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 /// For each IP family, an address that is outside every Service CIDR. If a Service requests this
 /// address as its cluster IP, the API server's error message reveals the valid range.
-const UNUSABLE: [(&str, &str); 2] = [("IPv4", "0.0.0.1"), ("IPv6", "::2")];
+const INVALID_CLUSTER_IPS: [(&str, &str); 2] = [("IPv4", "0.0.0.1"), ("IPv6", "::2")];
 /// The text that precedes the Service CIDR in the API server's error about an invalid cluster IP.
-const RANGE_IS: &str = "The range of valid IPs is ";
+const RANGE_PREFIX: &str = "The range of valid IPs is ";
 
 /// Returns the cluster's Service CIDRs in sorted order, or an empty list if they cannot be
 /// discovered.
@@ -19,11 +19,13 @@ pub async fn find(kubernetes: &kube::Client, namespace: &str) -> Vec<String> {
     let mut cidrs = Vec::new();
     for version in ["v1", "v1beta1"] {
         if cidrs.is_empty() {
-            cidrs = listed(kubernetes, version).await.unwrap_or_default();
+            cidrs = list_service_cidr_objects(kubernetes, version)
+                .await
+                .unwrap_or_default();
         }
     }
     if cidrs.is_empty() {
-        for unusable in UNUSABLE {
+        for unusable in INVALID_CLUSTER_IPS {
             cidrs.extend(from_refusal(kubernetes, namespace, unusable).await);
         }
     }
@@ -33,11 +35,14 @@ pub async fn find(kubernetes: &kube::Client, namespace: &str) -> Vec<String> {
 }
 
 /// Reads the CIDRs from ServiceCIDR objects, which Kubernetes serves by default since 1.33.
-async fn listed(kubernetes: &kube::Client, version: &str) -> Result<Vec<String>, Failure> {
+async fn list_service_cidr_objects(
+    kubernetes: &kube::Client,
+    version: &str,
+) -> Result<Vec<String>, Failure> {
     let kind = GroupVersionKind::gvk("networking.k8s.io", version, "ServiceCIDR");
     let resource = ApiResource::from_gvk_with_plural(&kind, "servicecidrs");
     let objects = Api::<DynamicObject>::all_with(kubernetes.clone(), &resource);
-    let objects = within(objects.list(&ListParams::default())).await?;
+    let objects = with_timeout(objects.list(&ListParams::default())).await?;
     let lists = objects
         .iter()
         .filter_map(|object| object.data["spec"]["cidrs"].as_array());
@@ -70,10 +75,11 @@ async fn from_refusal(
         ..PostParams::default()
     };
     let services = Api::namespaced(kubernetes.clone(), namespace);
-    let Err(Failure::Refused(status)) = within(services.create(&dry_run, &service)).await else {
+    let Err(Failure::Refused(status)) = with_timeout(services.create(&dry_run, &service)).await
+    else {
         return None;
     };
-    let (_, rest) = status.message.split_once(RANGE_IS)?;
+    let (_, rest) = status.message.split_once(RANGE_PREFIX)?;
     let cidr = berth_address::parse::network(rest.split_whitespace().next()?);
     Some(cidr.ok()?.to_string())
 }

@@ -14,14 +14,14 @@ use tokio::net::lookup_host;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plan::{Choice, Data};
+use super::plan::{Data, NetworkChoice};
 use super::{RECORD, beside, first_install, other_network, service_cidrs};
-use crate::failure::within;
-use crate::follower::Told;
+use crate::failure::with_timeout;
+use crate::follower::FollowerUpdate;
 
 const NAME: &str = "ClusterNetwork/";
 /// How often the cluster's networks are inspected and reported again.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const REPORT_EVERY: Duration = Duration::from_secs(30);
 /// How often the ConfigMap `berth-node` is polled for changes. The interval is short so that the
 /// servers learn of a change to the Helm value `network.beside` before the nodes act on it.
 const READ_RECORD_EVERY: Duration = Duration::from_secs(3);
@@ -35,29 +35,33 @@ const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
 pub async fn report(
     kubernetes: &kube::Client,
     namespace: &str,
-    tell: &mpsc::Sender<Told>,
+    sender: &mpsc::Sender<FollowerUpdate>,
 ) -> Infallible {
     let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
     loop {
         let record = read_record(&maps).await.unwrap_or_default();
-        if let Some(network) = look(kubernetes, namespace, &record).await {
+        if let Some(network) = inspect_networks(kubernetes, namespace, &record).await {
             let fact = Report::Workload(WorkloadFact {
                 name: NAME.into(),
                 network: Some(network),
                 ..WorkloadFact::default()
             });
-            drop(tell.send(Told::Facts(vec![fact])).await);
+            drop(sender.send(FollowerUpdate::Facts(vec![fact])).await);
         }
-        drop(tell.send(Told::Confirmed(NAME, Instant::now())).await);
-        _ = timeout(LOOK_EVERY, changed(&maps, &record)).await;
+        drop(
+            sender
+                .send(FollowerUpdate::Confirmed(NAME, Instant::now()))
+                .await,
+        );
+        _ = timeout(REPORT_EVERY, wait_for_change(&maps, &record)).await;
     }
 }
 
 async fn read_record(maps: &Api<ConfigMap>) -> Option<Data> {
-    within(maps.get(RECORD)).await.ok()?.data
+    with_timeout(maps.get(RECORD)).await.ok()?.data
 }
 
-async fn changed(maps: &Api<ConfigMap>, record: &Data) {
+async fn wait_for_change(maps: &Api<ConfigMap>, record: &Data) {
     loop {
         sleep(READ_RECORD_EVERY).await;
         if read_record(maps).await.is_some_and(|now| now != *record) {
@@ -66,14 +70,14 @@ async fn changed(maps: &Api<ConfigMap>, record: &Data) {
     }
 }
 
-async fn look(
+async fn inspect_networks(
     kubernetes: &kube::Client,
     namespace: &str,
     record: &Data,
 ) -> Option<ClusterNetworkFact> {
-    let choice = Choice::recorded(record).ok()??;
+    let choice = NetworkChoice::recorded(record).ok()??;
     let beside = match beside::read(record.get(beside::KEY)).ok()? {
-        Some(setting) => Some(other_network::look(kubernetes, setting).await),
+        Some(setting) => Some(other_network::describe(kubernetes, setting).await),
         None => None,
     };
     // Read the node's routes from /proc. This works because the chart runs the operator in the
@@ -96,12 +100,19 @@ async fn look(
 /// that this pod connects to, which may belong to a load balancer.
 pub async fn api_servers(kubernetes: &kube::Client) -> Vec<String> {
     let slices = Api::<EndpointSlice>::namespaced(kubernetes.clone(), "default");
-    let slice = within(slices.get("kubernetes")).await.unwrap_or_default();
-    let mut addresses = Vec::from_iter(slice.endpoints.into_iter().flat_map(|one| one.addresses));
+    let slice = with_timeout(slices.get("kubernetes"))
+        .await
+        .unwrap_or_default();
+    let mut addresses = Vec::from_iter(
+        slice
+            .endpoints
+            .into_iter()
+            .flat_map(|endpoint| endpoint.addresses),
+    );
     if let Ok(host) = std::env::var("KUBERNETES_SERVICE_HOST")
         && let Ok(Ok(found)) = timeout(RESOLVE_WITHIN, lookup_host((host, 0))).await
     {
-        addresses.extend(found.map(|one| one.ip().to_string()));
+        addresses.extend(found.map(|socket_address| socket_address.ip().to_string()));
     }
     addresses
 }

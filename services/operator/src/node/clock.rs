@@ -12,39 +12,43 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::reference;
-use crate::clock::{TOLERATED_MINUTES, of_api_server};
-use crate::events::{named, warn_once, warning};
+use crate::clock::{TOLERATED_MINUTES, api_server_time};
+use crate::events::{event_metadata, warn_once, warning};
 use crate::{chain, cluster};
 
 /// How often the node's clock is compared with the API server's.
-const LOOK_EVERY: Duration = Duration::from_secs(300);
+const CHECK_EVERY: Duration = Duration::from_secs(300);
 const REASON: &str = "ClockWrong";
 
 /// Runs forever, and creates a warning event on the Node if its clock is wrong.
 pub async fn watch(node: &str, kubeconfig: Option<&Path>) -> Infallible {
     loop {
-        if let Err(error) = look(node, kubeconfig).await {
+        if let Err(error) = check_clock(node, kubeconfig).await {
             debug!(error = chain(&*error), "cannot compare the clocks");
         }
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_EVERY).await;
     }
 }
 
-async fn look(node: &str, kubeconfig: Option<&Path>) -> Result<(), Box<dyn Error>> {
+async fn check_clock(node: &str, kubeconfig: Option<&Path>) -> Result<(), Box<dyn Error>> {
     let kubernetes = cluster::client(kubeconfig).await?;
-    let theirs = of_api_server(&kubernetes).await?;
-    if let Some(note) = complaint(Timestamp::now(), theirs) {
+    let server_time = api_server_time(&kubernetes).await?;
+    if let Some(note) = skew_warning(Timestamp::now(), server_time) {
         let mut event = warning(reference(node), ("Compare", REASON), &note);
-        event.metadata = named(&reference(node), REASON);
-        event.event_time = Some(MicroTime(theirs));
+        event.metadata = event_metadata(&reference(node), REASON);
+        event.event_time = Some(MicroTime(server_time));
         warn_once(&kubernetes, event).await;
     }
     Ok(())
 }
 
-fn complaint(ours: Timestamp, theirs: Timestamp) -> Option<String> {
-    let minutes = ours.duration_since(theirs).as_mins().abs();
-    let way = if ours > theirs { "ahead of" } else { "behind" };
+fn skew_warning(local_time: Timestamp, server_time: Timestamp) -> Option<String> {
+    let minutes = local_time.duration_since(server_time).as_mins().abs();
+    let way = if local_time > server_time {
+        "ahead of"
+    } else {
+        "behind"
+    };
     (minutes >= TOLERATED_MINUTES).then(|| {
         format!(
             "this node's clock is {minutes} minutes {way} the API server's, so Berth's agent may reject valid certificates; running pods keep their addresses. Correct the clock, and turn on NTP"
@@ -54,13 +58,13 @@ fn complaint(ours: Timestamp, theirs: Timestamp) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Timestamp, complaint};
+    use super::{Timestamp, skew_warning};
 
     /// Promise: a clock that is off by minutes is reported with its direction; seconds are not.
     #[test]
     fn minutes_are_reported() {
         let at = |second| Timestamp::from_second(second).expect("a time");
-        let said = |ours| complaint(at(ours), at(7_200)).unwrap_or_default();
+        let said = |ours| skew_warning(at(ours), at(7_200)).unwrap_or_default();
         assert!(said(0).contains("120 minutes behind"));
         assert!(said(7_500).contains("5 minutes ahead"));
         assert_eq!(said(7_230), "");

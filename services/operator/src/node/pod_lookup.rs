@@ -24,9 +24,9 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::failure::{Failure, NOT_FOUND, within};
+use crate::failure::{Failure, NOT_FOUND, with_timeout};
 use crate::objects::{NetworkPolicy, Object, Pod};
-use crate::pauses::Pauses;
+use crate::pauses::Backoff;
 use crate::{chain, cluster};
 use berth_operator_node::Node;
 
@@ -56,7 +56,7 @@ struct PolicyList {
 }
 
 pub async fn serve(node: &Node, kubeconfig: Option<&Path>) -> Infallible {
-    let mut pauses = Pauses::new();
+    let mut pauses = Backoff::new();
     loop {
         let began = Instant::now();
         let Err(failure) = listen(node, kubeconfig)
@@ -66,7 +66,7 @@ pub async fn serve(node: &Node, kubeconfig: Option<&Path>) -> Infallible {
             failure,
             "cannot look pods up for berth-agent and berth-cni; check that the folder of --socket is writable. Trying again"
         );
-        sleep(pauses.after(began.elapsed())).await;
+        sleep(pauses.next_delay(began.elapsed())).await;
     }
 }
 
@@ -134,7 +134,7 @@ fn is_name(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text
             .chars()
-            .all(|one| one.is_ascii_alphanumeric() || "-.".contains(one))
+            .all(|letter| letter.is_ascii_alphanumeric() || "-.".contains(letter))
 }
 
 async fn look_up(kubernetes: &Client, pod: &PolicyPod, node: &str) -> Result<PodLookup, Failure> {
@@ -185,7 +185,7 @@ async fn list_policies(
     let request = Request::new(path)
         .list(&ListParams::default())
         .map_err(kube::Error::BuildRequest)?;
-    let list: PolicyList = within(kubernetes.request(request)).await?;
+    let list: PolicyList = with_timeout(kubernetes.request(request)).await?;
     let facts = list
         .items
         .into_iter()
@@ -202,9 +202,12 @@ async fn get_pod(kubernetes: &Client, pod: &PolicyPod) -> Result<Option<PodFact>
     let request = Request::new(path)
         .get(&pod.name, &GetParams::default())
         .map_err(kube::Error::BuildRequest)?;
-    match within(kubernetes.request(request)).await.map(Pod::fact) {
+    match with_timeout(kubernetes.request(request))
+        .await
+        .map(Pod::fact)
+    {
         Ok(Report::Pod(fact)) => Ok(Some(fact)),
-        Err(failure) if !failure.is(NOT_FOUND) => Err(failure),
+        Err(failure) if !failure.has_status(NOT_FOUND) => Err(failure),
         _ => Ok(None),
     }
 }

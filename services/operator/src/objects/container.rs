@@ -63,7 +63,7 @@ impl Container {
 
     /// Explains why the container can change the firewall rules in its network namespace, or
     /// returns `None` if it cannot.
-    pub fn unconfined(&self) -> Option<String> {
+    pub fn unconfined_reason(&self) -> Option<String> {
         if self.security_context.privileged {
             return Some(format!("container {} is privileged", self.name));
         }

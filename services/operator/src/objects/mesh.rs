@@ -11,7 +11,7 @@ use super::Metadata;
 ///
 /// Sidecar injectors set these markers before the pod is created. Istio's CNI plugin sets its
 /// marker before the pod's containers start.
-const MARKS: [(&str, &str, &str); 7] = [
+const MARKERS: [(&str, &str, &str); 7] = [
     ("sidecar.istio.io/status", "", "it has Istio's sidecar"),
     ("ambient.istio.io/redirection", "", AMBIENT),
     ("istio.io/dataplane-mode", "ambient", AMBIENT),
@@ -25,7 +25,7 @@ const CONSUL: &str = "it has Consul's sidecar";
 
 /// Explains why the pod is considered part of a service mesh, or returns `None` if it is not.
 pub fn reason(pod: &Metadata) -> Option<&'static str> {
-    let found = MARKS.iter().find(|(key, wanted, _)| {
+    let found = MARKERS.iter().find(|(key, wanted, _)| {
         let mut values = pod
             .annotations
             .get(*key)

@@ -19,7 +19,7 @@ pub struct Metadata {
     /// resume a watch.
     pub resource_version: String,
     pub labels: HashMap<String, String>,
-    /// All of the object's annotations. [`Metadata::annotations_of_berth`] selects those that the
+    /// All of the object's annotations. [`Metadata::take_berth_annotations`] selects those that the
     /// servers read.
     pub annotations: HashMap<String, String>,
     pub creation_timestamp: Option<String>,
@@ -64,7 +64,7 @@ impl Metadata {
     }
 
     /// Takes the annotations out of the metadata, and returns only those that Berth's servers read.
-    pub fn annotations_of_berth(&mut self) -> HashMap<String, String> {
+    pub fn take_berth_annotations(&mut self) -> HashMap<String, String> {
         let mut annotations = std::mem::take(&mut self.annotations);
         annotations.retain(|name, _| berth_conventions::annotations::is_read(name));
         annotations

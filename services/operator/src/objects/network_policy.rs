@@ -71,7 +71,7 @@ fn rule(
 ) -> PolicyRule {
     PolicyRule {
         peers: each(peers, peer),
-        ports: each(ports, |one| port(one).unwrap_or_default()),
+        ports: each(ports, |policy_port| port(policy_port).unwrap_or_default()),
     }
 }
 

@@ -93,19 +93,19 @@ impl Object for Node {
             .status
             .conditions
             .iter()
-            .find(|one| one.kind == "Ready");
+            .find(|condition| condition.kind == "Ready");
         let addresses = { self.status.addresses.into_iter() }
-            .filter(|one| matches!(one.kind.as_str(), "InternalIP" | "ExternalIP"));
+            .filter(|entry| matches!(entry.kind.as_str(), "InternalIP" | "ExternalIP"));
         Report::Node(NodeFact {
-            addresses: addresses.map(|one| one.address).collect(),
+            addresses: addresses.map(|entry| entry.address).collect(),
             out_of_service: taints.any(|taint| taint.key == OUT_OF_SERVICE),
             name: self.metadata.name,
             uid: self.metadata.uid,
             labels: self.metadata.labels,
             gone: false,
             cordoned,
-            ready: ready.is_some_and(|one| one.status == "True"),
-            reports_not_ready: ready.is_some_and(|one| one.status == "False"),
+            ready: ready.is_some_and(|condition| condition.status == "True"),
+            reports_not_ready: ready.is_some_and(|condition| condition.status == "False"),
             boot_id: self.status.node_info.boot_id,
             machine_id: self.status.node_info.machine_id,
             provider_id: self.spec.provider_id,

@@ -124,7 +124,7 @@ impl Pod {
 
     /// Explains why the pod's sockets live in a virtual machine or sandbox instead of the node's
     /// kernel. Returns `None` for an ordinary pod.
-    fn own_kernel(&self) -> Option<String> {
+    fn own_kernel_reason(&self) -> Option<String> {
         let (spec, labels) = (&self.spec, &self.metadata.labels);
         if labels
             .get("kubevirt.io")
@@ -140,7 +140,7 @@ impl Pod {
 
     /// Explains why the pod could bypass a packet filter inside its own network namespace, or
     /// returns `None` if it could not.
-    fn unconfined(&self) -> Option<String> {
+    fn unconfined_reason(&self) -> Option<String> {
         let spec = &self.spec;
         let containers = [
             &spec.containers,
@@ -148,8 +148,8 @@ impl Pod {
             &spec.ephemeral_containers,
         ];
         let mut containers = containers.into_iter().flatten();
-        self.own_kernel()
-            .or_else(|| containers.find_map(Container::unconfined))
+        self.own_kernel_reason()
+            .or_else(|| containers.find_map(Container::unconfined_reason))
     }
 
     /// Explains why Berth must not translate Service addresses at this pod's sockets, or returns
@@ -159,7 +159,7 @@ impl Pod {
         if !self.spec.host_network {
             return mesh::reason(pod)
                 .map(str::to_owned)
-                .or_else(|| self.own_kernel());
+                .or_else(|| self.own_kernel_reason());
         }
         if pod.annotations.contains_key(SOCKET_SERVICES) {
             warn!(
@@ -177,7 +177,7 @@ impl Pod {
             .status
             .pod_ips
             .iter()
-            .map(|one| one.ip.clone())
+            .map(|pod_ip| pod_ip.ip.clone())
             .collect();
         let annotation = NETWORK_STATUS
             .iter()
@@ -185,11 +185,14 @@ impl Pod {
         let interfaces: Vec<NetworkStatus> = annotation
             .and_then(|text| serde_json::from_str(text).ok())
             .unwrap_or_default();
-        let annotated = interfaces.into_iter().filter_map(|one| one.ips).flatten();
+        let annotated = interfaces
+            .into_iter()
+            .filter_map(|interface| interface.ips)
+            .flatten();
         let annotated = annotated.filter_map(|text| Some(parse::address(&text).ok()?.to_string()));
         PodAddresses {
             annotated: annotated
-                .filter(|one| !status.contains(one))
+                .filter(|address| !status.contains(address))
                 .take(ANNOTATED_ADDRESSES_MAX)
                 .collect(),
             status,
@@ -205,7 +208,7 @@ impl Pod {
             .spec
             .containers
             .iter()
-            .flat_map(|one| &one.requests().0)
+            .flat_map(|container| &container.requests().0)
         {
             let sum = sums.entry(name.clone()).or_default();
             *sum = sum.saturating_add(*count);
@@ -246,10 +249,10 @@ impl Object for Pod {
             addresses: Some(self.addresses()),
             requests: self.requests(),
             ports: self.named_ports(),
-            unconfined: self.unconfined().unwrap_or_default(),
+            unconfined: self.unconfined_reason().unwrap_or_default(),
             socket_opt_out: self.socket_opt_out().unwrap_or_default(),
-            ipam_claims: super::vm::references(&self.metadata),
-            annotations: self.metadata.annotations_of_berth(),
+            ipam_claims: super::vm::ipam_claim_references(&self.metadata),
+            annotations: self.metadata.take_berth_annotations(),
             namespace: self.metadata.namespace,
             name: self.metadata.name,
             uid: mirrored.unwrap_or(self.metadata.uid),

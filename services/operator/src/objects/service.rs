@@ -102,8 +102,8 @@ impl Object for Service {
         // Skip load balancers with the IP mode `Proxy`. They do more than forward packets, so
         // connections must actually go through them.
         let balancers = { self.status.load_balancer.ingress.into_iter() }
-            .filter(|one| !one.ip.is_empty() && one.ip_mode != "Proxy")
-            .map(|one| one.ip);
+            .filter(|ingress| !ingress.ip.is_empty() && ingress.ip_mode != "Proxy")
+            .map(|ingress| ingress.ip);
         let timeout = spec.session_affinity_config.client_ip.timeout_seconds;
         Report::Service(ServiceFact {
             namespace: metadata.namespace,

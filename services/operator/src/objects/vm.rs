@@ -9,7 +9,7 @@ use berth_proto::v1::{IpamClaimFact, VmInstanceFact, VmMigrationState, WorkloadF
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::workload::named;
+use super::workload::bare_workload_fact;
 use super::{Metadata, Name, Object};
 
 /// The pod annotation that lists the secondary networks that Multus attaches.
@@ -86,21 +86,21 @@ struct MigrationState {
 /// Returns the IPAMClaim that each of the pod's interfaces should use, according to the pod's
 /// Multus annotation. The keys are interface names. As in Multus, an unnamed interface is called
 /// `netN`, where N is its position in the annotation's list.
-pub(super) fn references(pod: &Metadata) -> HashMap<String, String> {
+pub(super) fn ipam_claim_references(pod: &Metadata) -> HashMap<String, String> {
     // Ignore the annotation if it is not JSON. Its short, comma-separated form cannot reference an
     // IPAMClaim.
     let list = pod
         .annotations
         .get(NETWORKS)
         .and_then(|text| serde_json::from_str::<Vec<Value>>(text).ok());
-    let reference = |(entry, place): (Value, usize)| {
+    let reference = |(entry, position): (Value, usize)| {
         let text = |key: &str| {
             entry[key]
                 .as_str()
                 .filter(|text| !text.is_empty())
                 .map(str::to_owned)
         };
-        let interface = text("interface").unwrap_or_else(|| format!("net{place}"));
+        let interface = text("interface").unwrap_or_else(|| format!("net{position}"));
         Some((interface, text("ipam-claim-reference")?))
     };
     list.into_iter()
@@ -120,12 +120,15 @@ macro_rules! defined_by_others {
         }
 
         fn gone(name: Name, _: String) -> Report {
-            Report::Workload(named::<Self>(name, true))
+            Report::Workload(bare_workload_fact::<Self>(name, true))
         }
 
-        fn is_complete(is_complete: bool) -> Option<Report> {
+        fn completeness_report(is_complete: bool) -> Option<Report> {
             let nameless = Metadata::default().key();
-            Some(Report::Workload(named::<Self>(nameless, !is_complete)))
+            Some(Report::Workload(bare_workload_fact::<Self>(
+                nameless,
+                !is_complete,
+            )))
         }
     };
 }
@@ -137,7 +140,7 @@ impl Object for VirtualMachine {
     defined_by_others!();
 
     fn fact(self) -> Report {
-        Report::Workload(named::<Self>(self.metadata.key(), false))
+        Report::Workload(bare_workload_fact::<Self>(self.metadata.key(), false))
     }
 }
 
@@ -161,7 +164,7 @@ impl Object for Instance {
                 pod_uids: self.status.active_pods.into_keys().collect(),
                 migration,
             }),
-            ..named::<Self>(self.metadata.key(), false)
+            ..bare_workload_fact::<Self>(self.metadata.key(), false)
         })
     }
 }
@@ -176,7 +179,7 @@ impl Object for Migration {
         let has_ended = matches!(self.status.phase.as_str(), "Succeeded" | "Failed");
         Report::Workload(WorkloadFact {
             migrates: self.spec.vmi_name,
-            ..named::<Self>(self.metadata.key(), has_ended)
+            ..bare_workload_fact::<Self>(self.metadata.key(), has_ended)
         })
     }
 }
@@ -198,7 +201,7 @@ impl Object for IpamClaim {
                 vm: vm.map(|owner| owner.name.clone()).unwrap_or_default(),
                 addresses: self.status.ips,
             }),
-            ..named::<Self>(self.metadata.key(), false)
+            ..bare_workload_fact::<Self>(self.metadata.key(), false)
         })
     }
 }

@@ -65,16 +65,16 @@ macro_rules! workload {
             }
 
             fn fact(self) -> Report {
-                let named = named::<Self>(self.metadata().key(), false);
+                let named = bare_workload_fact::<Self>(self.metadata().key(), false);
                 Report::Workload(self.0.describe(named))
             }
 
             fn gone(name: Name, _: String) -> Report {
-                Report::Workload(named::<Self>(name, true))
+                Report::Workload(bare_workload_fact::<Self>(name, true))
             }
 
-            fn is_complete(is_complete: bool) -> Option<Report> {
-                let nameless = named::<Self>(Metadata::default().key(), !is_complete);
+            fn completeness_report(is_complete: bool) -> Option<Report> {
+                let nameless = bare_workload_fact::<Self>(Metadata::default().key(), !is_complete);
                 Self::IS_OPTIONAL.then_some(Report::Workload(nameless))
             }
         }
@@ -90,7 +90,7 @@ workload!(Rollout, "argoproj.io/v1alpha1", "rollouts", is_optional: true);
 
 /// Builds a workload report that contains only the object's kind and name, and whether it was
 /// deleted.
-pub(super) fn named<K: Object>(name: Name, gone: bool) -> WorkloadFact {
+pub(super) fn bare_workload_fact<K: Object>(name: Name, gone: bool) -> WorkloadFact {
     WorkloadFact {
         namespace: name.namespace,
         name: format!("{}/{}", K::TYPE.1, name.name),
@@ -132,7 +132,7 @@ impl Workload {
                 format!("{}/{}", owner.kind, owner.name)
             }),
             misplaced_annotations: misplaced,
-            pod_annotations: pod.annotations_of_berth(),
+            pod_annotations: pod.take_berth_annotations(),
             pod_labels: pod.labels,
             ..named
         }

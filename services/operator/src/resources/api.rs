@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::cache::{Cache, ChangeQueue, Reflector};
 use crate::events::{warn_once, warning};
-use crate::failure::{Failure, NOT_FOUND, within};
+use crate::failure::{Failure, NOT_FOUND, with_timeout};
 use crate::runner::Runner;
 
 /// The API version of Berth's custom resources, and also of Terway's PodNetworking.
@@ -87,7 +87,7 @@ impl Kind {
         name: "IPPool",
         plural: "ippools",
     };
-    pub(super) const OURS: [Self; 7] = [
+    pub(super) const BERTH_KINDS: [Self; 7] = [
         Self::VSWITCH,
         Self::CLAIM,
         Self::CLAIM_TEMPLATE,
@@ -136,8 +136,8 @@ impl Resources {
         let mut parameters = ListParams::default().limit(PAGE_SIZE);
         let mut objects = Vec::new();
         loop {
-            let page = match within(self.api(None).list(&parameters)).await {
-                Err(failure) if failure.is(NOT_FOUND) => return Ok(None),
+            let page = match with_timeout(self.api(None).list(&parameters)).await {
+                Err(failure) if failure.has_status(NOT_FOUND) => return Ok(None),
                 page => page?,
             };
             objects.extend(page.items.into_iter().map(|mut object| {
@@ -170,9 +170,9 @@ impl Resources {
     /// request, because the operator's role does not allow `get`.
     pub async fn is_current(&self, object: &DynamicObject) -> Result<bool, Failure> {
         let named = ListParams::default().fields(&format!("metadata.name={}", object.name_any()));
-        let found = within(self.api(object.namespace()).list(&named)).await?;
-        Ok(found.iter().any(|one| {
-            one.uid() == object.uid() && one.resource_version() == object.resource_version()
+        let found = with_timeout(self.api(object.namespace()).list(&named)).await?;
+        Ok(found.iter().any(|current| {
+            current.uid() == object.uid() && current.resource_version() == object.resource_version()
         }))
     }
 
@@ -188,7 +188,7 @@ impl Resources {
     pub async fn definition_uid(&self) -> Result<Option<String>, Failure> {
         let definition = ApiResource::erase::<CustomResourceDefinition>(&());
         let api = Api::<DynamicObject>::all_with(self.kubernetes.clone(), &definition);
-        let found = within(api.get_opt(&self.definition())).await?;
+        let found = with_timeout(api.get_opt(&self.definition())).await?;
         Ok(found
             .filter(|found| found.metadata.deletion_timestamp.is_none())
             .and_then(|found| found.uid()))
@@ -196,7 +196,7 @@ impl Resources {
 
     /// Fetches a cluster-scoped object, or returns `None` if it does not exist.
     pub async fn get(&self, name: &str) -> Result<Option<DynamicObject>, Failure> {
-        within(self.api(None).get_opt(name)).await
+        with_timeout(self.api(None).get_opt(name)).await
     }
 
     /// Creates or updates a cluster-scoped object with server-side apply. Other fields that other
@@ -209,7 +209,7 @@ impl Resources {
             "spec": spec,
         }));
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
-        within(self.api(None).patch(name, &parameters, &object)).await?;
+        with_timeout(self.api(None).patch(name, &parameters, &object)).await?;
         Ok(())
     }
 
@@ -224,7 +224,7 @@ impl Resources {
             metadata,
             ..DynamicObject::new("", &self.resource).data(json!({"spec": spec}))
         };
-        within(
+        with_timeout(
             self.api(object.namespace())
                 .create(&PostParams::default(), &object),
         )
@@ -237,7 +237,7 @@ impl Resources {
             resource_version: object.resource_version(),
             uid: None,
         });
-        within(
+        with_timeout(
             self.api(object.namespace())
                 .delete(&object.name_any(), &parameters),
         )
@@ -258,7 +258,8 @@ impl Resources {
             "metadata": {"resourceVersion": object.resource_version(), "finalizers": finalizers},
         }));
         let api = self.api(object.namespace());
-        *object = within(api.patch(&object.name_any(), &PatchParams::default(), &patch)).await?;
+        *object =
+            with_timeout(api.patch(&object.name_any(), &PatchParams::default(), &patch)).await?;
         Ok(())
     }
 
@@ -272,7 +273,8 @@ impl Resources {
         if object.data["status"] != status {
             object.data["status"] = status;
             let (api, name) = (self.api(object.namespace()), object.name_any());
-            *object = within(api.replace_status(&name, &PostParams::default(), &*object)).await?;
+            *object =
+                with_timeout(api.replace_status(&name, &PostParams::default(), &*object)).await?;
         }
         Ok(())
     }

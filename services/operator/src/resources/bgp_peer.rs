@@ -19,7 +19,7 @@ use serde_json::json;
 
 use super::spec::{INPUTS, Problem, Row, Spec, Target, hash, milliseconds};
 use super::{Context, Kind};
-use crate::failure::within;
+use crate::failure::with_timeout;
 
 const PASSWORD_KEY: &str = "password";
 /// When the ledger is restored from a backup, its revision jumps ahead by at least this much. A
@@ -77,7 +77,7 @@ impl Spec for BgpPeer {
             self.password = password(&secret)?;
             self.secret_uid = secret.uid();
         }
-        self.nodes = select(context.kubernetes, &self.node_selectors).await?;
+        self.nodes = select_nodes(context.kubernetes, &self.node_selectors).await?;
         Ok(())
     }
 
@@ -90,7 +90,10 @@ impl Spec for BgpPeer {
         let row = all.peers.into_iter().find(|row| row.name == at.name);
         let row = row.ok_or_else(|| not_found(at.name))?;
         all.sessions.retain(|session| session.peer == at.name);
-        let established = all.sessions.iter().filter(|one| one.state == "Established");
+        let established = all
+            .sessions
+            .iter()
+            .filter(|session| session.state == "Established");
         let nodes = row.nodes.map(|nodes| nodes.names);
         Ok(Row {
             settings: json!({
@@ -176,7 +179,7 @@ impl SecretReference {
             return Err(Problem::invalid("passwordSecret.namespace", why));
         }
         let secrets = Api::<Secret>::namespaced(context.kubernetes.clone(), namespace);
-        let found = within(secrets.get_opt(name)).await;
+        let found = with_timeout(secrets.get_opt(name)).await;
         let found = found.map_err(|failure| Problem::unresolved("passwordSecret", &failure))?;
         found.ok_or_else(|| {
             let message = format!(
@@ -207,7 +210,7 @@ fn password(secret: &Secret) -> Result<String, Problem> {
 
 /// Returns the sorted names of the nodes that match any of the selectors, or `None` if all nodes
 /// are selected.
-async fn select(
+async fn select_nodes(
     kubernetes: &kube::Client,
     selectors: &[LabelSelector],
 ) -> Result<Option<Vec<String>>, Problem> {
@@ -220,7 +223,7 @@ async fn select(
             return Ok(None);
         }
         let matching = ListParams::default().labels_from(&selector);
-        let list = within(nodes.list_metadata(&matching)).await;
+        let list = with_timeout(nodes.list_metadata(&matching)).await;
         let list = list.map_err(|failure| Problem::unresolved(field, &failure))?;
         names.extend(list.iter().map(ResourceExt::name_any));
     }
@@ -240,7 +243,8 @@ fn warning(nodes: Option<&[String]>, sessions: &[BgpSession]) -> Option<String> 
         return Some("nodeSelectors match no node; correct them, or label the nodes".to_owned());
     }
     // Ignore sessions in the state `Unknown`, because all sessions of a new peer briefly have it.
-    let has_failed = |one: &&BgpSession| one.state != "Unknown" && !one.error.is_empty();
+    let has_failed =
+        |session: &&BgpSession| session.state != "Unknown" && !session.error.is_empty();
     let BgpSession { node, error, .. } = sessions.iter().find(has_failed)?;
     Some(format!(
         "node {node}: {error}. `berthctl bgp sessions` lists all nodes"

@@ -57,7 +57,7 @@ impl Spec for IpClaim {
         generated_claim::id(&object.name_any()).is_some() && label.is_some()
     }
 
-    fn concerns(&self, name: &str) -> Result<DeclaredFact, Problem> {
+    fn affected_pods(&self, name: &str) -> Result<DeclaredFact, Problem> {
         let named = ranges("addresses", &self.addresses).unwrap_or_default();
         let singles = named
             .iter()
@@ -149,7 +149,10 @@ impl Spec for IpClaim {
     async fn troubles(berth: &Client, cluster: &str) -> Result<HashMap<String, Problem>, Error> {
         let cluster = cluster.to_owned();
         let answer = berth.list_troubles(ListTroublesRequest { cluster }).await?;
-        let pods = answer.troubles.into_iter().filter(|one| one.kind == "Pod");
+        let pods = answer
+            .troubles
+            .into_iter()
+            .filter(|trouble| trouble.kind == "Pod");
         let named = pods.map(|pod| {
             let name = format!("{}/{}/{}", pod.cluster, pod.namespace, pod.name);
             (name, Problem::new(&pod.reason, pod.message))
@@ -186,7 +189,7 @@ impl IpClaim {
     /// example in a restore from backup, gets its addresses back.
     fn to_create(&self, at: &Target) -> CreateClaimRequest {
         let mut vswitches = self.v_switch_options.iter().cloned();
-        let addresses = match self.moved(at.status) {
+        let addresses = match self.mismatched_field(at.status) {
             Ok(None) => texts(&at.status["addresses"]).map(str::to_owned).collect(),
             _ => self.addresses.clone(),
         };
@@ -222,7 +225,7 @@ impl IpClaim {
         let groups: BTreeSet<&str> = texts(&settings["securityGroupIDs"]).collect();
         let differ = !groups.into_iter().eq(&self.security_groups);
         Ok(self
-            .moved(settings)?
+            .mismatched_field(settings)?
             .or(differ.then_some("securityGroupIDs")))
     }
 
@@ -231,7 +234,7 @@ impl IpClaim {
     /// "vSwitch" or "addresses".
     ///
     /// If the spec names no address in an IP family, any address of that family fits.
-    fn moved(&self, found: &Value) -> Result<Option<&'static str>, Problem> {
+    fn mismatched_field(&self, found: &Value) -> Result<Option<&'static str>, Problem> {
         if !self
             .v_switch_options
             .iter()
@@ -271,7 +274,7 @@ impl From<Claim> for Row {
             unservable: None,
         };
         if let Some(state) = row.egress {
-            egress::show(*state, &mut shown);
+            egress::add_to_row(*state, &mut shown);
         }
         shown
     }

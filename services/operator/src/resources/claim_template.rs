@@ -43,7 +43,7 @@ impl Spec for IpClaimTemplate {
         format!("{}/{}/{}", at.cluster, at.namespace, at.name)
     }
 
-    fn concerns(&self, _name: &str) -> Result<DeclaredFact, Problem> {
+    fn affected_pods(&self, _name: &str) -> Result<DeclaredFact, Problem> {
         Ok(DeclaredFact {
             workload: self.workload(),
             pod_selector: self.pod_labels()?,
@@ -134,11 +134,13 @@ impl IpClaimTemplate {
     /// selected only by labels.
     fn workload(&self) -> String {
         let named = self.workload.as_ref();
-        named.map_or_else(String::new, |one| format!("{}/{}", one.kind, one.name))
+        named.map_or_else(String::new, |workload| {
+            format!("{}/{}", workload.kind, workload.name)
+        })
     }
 
     fn pod_labels(&self) -> Result<Option<String>, Problem> {
-        super::pod_networking::text("podSelector", &self.pod_selector)
+        super::pod_networking::selector_text("podSelector", &self.pod_selector)
     }
 
     /// Returns the addresses that the object's status lists, if there are enough of them for all

@@ -45,13 +45,13 @@ impl Ready {
         generation: i64,
         now: Time,
     ) -> Value {
-        let word = match self {
+        let condition_status = match self {
             Self::True(_) => "True",
             Self::False(_) => "False",
             Self::Unknown(_) => "Unknown",
         };
         let last = &before["conditions"][0];
-        let since = match last["status"] == word {
+        let since = match last["status"] == condition_status {
             true => last["lastTransitionTime"].clone(),
             false => json!(now),
         };
@@ -59,7 +59,7 @@ impl Ready {
         status["observedGeneration"] = generation.into();
         status["conditions"] = json!([{
             "type": "Ready",
-            "status": word,
+            "status": condition_status,
             "reason": self.problem().map_or("Applied", |problem| &problem.reason),
             "message": self.problem().map_or("", |problem| &problem.message),
             "observedGeneration": generation,

@@ -44,7 +44,7 @@ pub struct Controller<'a, S> {
 /// The controller's in-memory state for one object. It is not persisted, so a new leading operator
 /// restarts all retry delays and timeouts.
 #[derive(Default)]
-pub struct Memory {
+pub struct ObjectState {
     /// The version of the object's ledger row after the last successful reconciliation, or `None`
     /// if the object still needs work.
     pub settled: Option<String>,
@@ -68,14 +68,14 @@ pub struct Round {
     outage: Option<Problem>,
 }
 
-impl Memory {
+impl ObjectState {
     /// Returns the delay before the next attempt, which is a quarter of the time that the object
     /// has been waiting.
     ///
     /// The first delays are short because pods may be waiting for the object. Also, the cause of a
     /// failure often disappears quickly, for example when the same Helm command changes another
     /// object.
-    pub fn pause(&self) -> Duration {
+    pub fn retry_delay(&self) -> Duration {
         let since = self.deleted_at.or(self.unapplied_at);
         since.map_or(Duration::MAX, |since| RETRY_MIN.max(since.elapsed() / 4))
     }
@@ -104,7 +104,7 @@ impl<'a, S: Spec> Controller<'a, S> {
     pub async fn reconcile(
         &mut self,
         object: &mut DynamicObject,
-        memory: &mut Memory,
+        memory: &mut ObjectState,
     ) -> Result<(), Failure> {
         memory.settled = None;
         if is_deleted(object) {
@@ -158,7 +158,7 @@ impl<'a, S: Spec> Controller<'a, S> {
 
     /// Fetches the object's row from the ledger. Fails with `Duplicate` if another object has
     /// already declared the same row in this round.
-    async fn own(&mut self, spec: &S, at: &Target<'_>) -> Result<Option<Row>, Problem> {
+    async fn find_owned_row(&mut self, spec: &S, at: &Target<'_>) -> Result<Option<Row>, Problem> {
         let owner = self.round.owners.entry(spec.name(at));
         let owner = owner.or_insert_with(|| at.name.to_owned());
         if owner != at.name {
@@ -190,13 +190,13 @@ impl<'a, S: Spec> Controller<'a, S> {
     async fn apply(
         &mut self,
         object: &DynamicObject,
-        memory: &mut Memory,
+        memory: &mut ObjectState,
     ) -> Result<Option<(Ready, Option<Row>)>, Problem> {
         let (mut spec, at) = self.spec(object)?;
         if !is_paused(object) {
             spec.resolve(self.context).await?;
         }
-        let mut row = self.own(&spec, &at).await?;
+        let mut row = self.find_owned_row(&spec, &at).await?;
         if is_paused(object) {
             let message = format!(
                 "this object is paused, so the operator does not apply it; remove the annotation {PAUSED} to resume"
@@ -217,7 +217,9 @@ impl<'a, S: Spec> Controller<'a, S> {
             && at.status["digest"] == digest(row.as_ref());
         let outcome = match &memory.refused {
             _ if is_unchanged && was_applied(object) => Ok(()),
-            Some((until, problem)) if is_unchanged && rests(S::KIND, *until, problem) => {
+            Some((until, problem))
+                if is_unchanged && should_delay_retry(S::KIND, *until, problem) =>
+            {
                 Err(problem.clone())
             }
             _ => {
@@ -226,7 +228,9 @@ impl<'a, S: Spec> Controller<'a, S> {
                     return Ok(None);
                 }
                 let outcome = spec.put(&at, row.as_ref()).await;
-                let pause = memory.pause().min(self.context.resync * RETRY_RESYNCS);
+                let pause = memory
+                    .retry_delay()
+                    .min(self.context.resync * RETRY_RESYNCS);
                 memory.refused = outcome
                     .clone()
                     .err()
@@ -272,7 +276,7 @@ impl<'a, S: Spec> Controller<'a, S> {
         {
             let note = format!(
                 "the operator reverted a change made outside Kubernetes: {}. Edit this object instead, or annotate it with {PAUSED}=true",
-                undone(before, &after.settings)
+                describe_reverted_change(before, &after.settings)
             );
             self.resources.warn(object, "Reverted", &note).await;
         }
@@ -283,15 +287,15 @@ impl<'a, S: Spec> Controller<'a, S> {
     async fn finalize(
         &mut self,
         object: &mut DynamicObject,
-        memory: &mut Memory,
+        memory: &mut ObjectState,
     ) -> Result<(), Failure> {
         if !has_finalizer(object) || !self.resources.is_current(object).await? {
             return Ok(());
         }
         // Keep the row if the object is paused or its CRD is being deleted. Deleting a CRD deletes
         // all its objects, and that must not free their addresses.
-        let is_meant = !is_paused(object) && self.resources.definition_uid().await?.is_some();
-        if is_meant && let Err(problem) = self.delete(object).await {
+        let is_deliberate = !is_paused(object) && self.resources.definition_uid().await?.is_some();
+        if is_deliberate && let Err(problem) = self.delete(object).await {
             let since = memory.deleted_at.get_or_insert_with(Instant::now);
             if since.elapsed() < self.context.finalizer_limit {
                 return self.report(object, &problem.into(), None).await;
@@ -357,7 +361,7 @@ impl<'a, S: Spec> Controller<'a, S> {
 /// - Something that the spec refers to is missing. It may arrive with the same `kubectl apply`.
 /// - The servers were unavailable.
 /// - A claim's address is in use. The claim must take the address soon after the pod releases it.
-fn rests(kind: Kind, until: Instant, problem: &Problem) -> bool {
+fn should_delay_retry(kind: Kind, until: Instant, problem: &Problem) -> bool {
     let is_in_use = problem.reason.ends_with("InUse")
         && [Kind::CLAIM.name, Kind::CLAIM_TEMPLATE.name].contains(&kind.name);
     let passes_soon = problem.is_not_found() || problem.is_unavailable() || is_in_use;
@@ -389,7 +393,7 @@ pub fn is_paused(object: &DynamicObject) -> bool {
 }
 
 /// Describes the outside change that the operator has reverted, such as "priority was set to 7".
-fn undone(before: Option<&Value>, after: &Value) -> String {
+fn describe_reverted_change(before: Option<&Value>, after: &Value) -> String {
     let Some(before) = before.and_then(Value::as_object) else {
         return "it was deleted".to_owned();
     };

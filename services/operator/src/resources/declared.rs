@@ -64,7 +64,7 @@ impl<S: Spec> From<DynamicObject> for Declared<S> {
         // If the spec cannot be parsed, report that it affects no pods. The controller will refuse
         // it.
         let spec = S::deserialize(&object.data["spec"]).ok();
-        let pods = spec.and_then(|spec| spec.concerns(&metadata.name).ok());
+        let pods = spec.and_then(|spec| spec.affected_pods(&metadata.name).ok());
         let message = object.data["status"]["conditions"][0]["message"].as_str();
         let problem = message.filter(|_| is_observed(&object) && !was_applied(&object));
         let fact = DeclaredFact {
@@ -114,7 +114,7 @@ impl<S: Spec + Send + 'static> Object for Declared<S> {
         report(S::KIND.name, name, None)
     }
 
-    fn is_complete(is_complete: bool) -> Option<Report> {
+    fn completeness_report(is_complete: bool) -> Option<Report> {
         let fact = is_complete.then(DeclaredFact::default);
         Some(report(S::KIND.name, Metadata::default().key(), fact))
     }

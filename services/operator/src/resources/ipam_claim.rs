@@ -14,7 +14,7 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
-use super::{Context, GATHER, Kind, Resources};
+use super::{Context, DEBOUNCE, Kind, Resources};
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 use crate::runner::TaskError;
 
@@ -50,7 +50,7 @@ pub(super) async fn run(context: &Context<'_>) -> Infallible {
     let task = context.runner.task("update the status of IPAMClaims");
     task.on(cache.changes())
         .every(context.resync)
-        .at_most_every(GATHER)
+        .at_most_every(DEBOUNCE)
         .run(round)
         .await
 }
@@ -68,8 +68,8 @@ async fn write(
         };
         let status = status(&object.data["status"], outcome, Time(Timestamp::now()));
         if let Err(failure) = resources.set_status(&mut object, status).await
-            && !failure.is(CONFLICT)
-            && !failure.is(NOT_FOUND)
+            && !failure.has_status(CONFLICT)
+            && !failure.has_status(NOT_FOUND)
         {
             written = Err(failure);
         }
@@ -88,11 +88,11 @@ async fn outcomes(
         .troubles;
     let troubles = troubles
         .into_iter()
-        .filter(|one| one.kind == Kind::IPAM_CLAIM.name);
-    let refused = |one: Trouble| {
+        .filter(|trouble| trouble.kind == Kind::IPAM_CLAIM.name);
+    let refused = |trouble: Trouble| {
         (
-            (one.namespace.clone(), one.name.clone()),
-            Outcome::Refused(one.into()),
+            (trouble.namespace.clone(), trouble.name.clone()),
+            Outcome::Refused(trouble.into()),
         )
     };
     let mut outcomes: Outcomes = troubles.map(refused).collect();
@@ -140,7 +140,7 @@ fn with_prefix(address: &str, cidrs: &[String; 2]) -> Option<String> {
 /// request specific addresses.
 fn status(before: &Value, outcome: &Outcome, now: Time) -> Value {
     let mut status = json!({"ips": before.get("ips").cloned().unwrap_or_else(|| json!([]))});
-    let (word, reason, message) = match outcome {
+    let (condition_status, reason, message) = match outcome {
         Outcome::Allocated(ips, pod) => {
             status["ips"] = json!(ips);
             if !pod.is_empty() {
@@ -156,10 +156,12 @@ fn status(before: &Value, outcome: &Outcome, now: Time) -> Value {
     };
     let conditions = before["conditions"].as_array().into_iter().flatten();
     let (own, mut conditions): (Vec<&Value>, Vec<&Value>) =
-        conditions.partition(|one| one["type"] == CONDITION);
-    let last = own.first().filter(|last| last["status"] == word);
+        conditions.partition(|condition| condition["type"] == CONDITION);
+    let last = own
+        .first()
+        .filter(|last| last["status"] == condition_status);
     let since = last.map_or_else(|| json!(now), |last| last["lastTransitionTime"].clone());
-    let own = json!({"type": CONDITION, "status": word, "reason": reason, "message": message, "lastTransitionTime": since});
+    let own = json!({"type": CONDITION, "status": condition_status, "reason": reason, "message": message, "lastTransitionTime": since});
     conditions.push(&own);
     status["conditions"] = json!(conditions);
     status

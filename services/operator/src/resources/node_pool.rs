@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target, choice, milliseconds};
+use super::spec::{Problem, Row, Spec, Target, milliseconds, selection_policy};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -72,7 +72,7 @@ impl Spec for NodePool {
             },
             vswitches: self.v_switch_options.clone(),
             draining: self.draining.clone(),
-            choice: choice(&self.v_switch_selection_policy),
+            choice: selection_policy(&self.v_switch_selection_policy),
             security_groups: self.security_groups.clone(),
             min_idle: self.min_idle,
             max_idle: self.max_idle.unwrap_or(self.min_idle.max(max_idle)),

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target, choice, release_policy};
+use super::spec::{Problem, Row, Spec, Target, release_policy, selection_policy};
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -60,11 +60,14 @@ impl Spec for PodNetworking {
     const KIND: Kind = Kind::POD_NETWORKING;
     const NOUN: &str = "policy";
 
-    fn concerns(&self, _name: &str) -> Result<DeclaredFact, Problem> {
+    fn affected_pods(&self, _name: &str) -> Result<DeclaredFact, Problem> {
         let all = self.selector.match_all.then(String::new);
         Ok(DeclaredFact {
-            pod_selector: text("podSelector", &self.selector.pod_selector)?.or(all),
-            namespace_selector: text("namespaceSelector", &self.selector.namespace_selector)?,
+            pod_selector: selector_text("podSelector", &self.selector.pod_selector)?.or(all),
+            namespace_selector: selector_text(
+                "namespaceSelector",
+                &self.selector.namespace_selector,
+            )?,
             ..DeclaredFact::default()
         })
     }
@@ -102,11 +105,11 @@ impl Spec for PodNetworking {
             change: at.change(),
             name: self.name(at),
             priority: self.priority,
-            pod_selector: text("podSelector", &selector.pod_selector)?,
-            namespace_selector: text("namespaceSelector", &selector.namespace_selector)?,
+            pod_selector: selector_text("podSelector", &selector.pod_selector)?,
+            namespace_selector: selector_text("namespaceSelector", &selector.namespace_selector)?,
             match_all: selector.match_all,
             vswitches: self.vswitches(at.berth).await?,
-            choice: choice(&self.v_switch_select_options.v_switch_selection_policy),
+            choice: selection_policy(&self.v_switch_select_options.v_switch_selection_policy),
             security_groups: self.security_groups.clone(),
             eni_type: self.eni_options.eni_type.to_lowercase(),
             allocation_type: allocation_type.to_owned(),
@@ -144,7 +147,7 @@ impl PodNetworking {
 
 /// Converts a label selector into the text form that `kubectl --selector` accepts. No escaping is
 /// needed, because the CRD forbids commas and brackets in keys and values.
-pub(super) fn text(
+pub(super) fn selector_text(
     field: &str,
     selector: &Option<LabelSelector>,
 ) -> Result<Option<String>, Problem> {

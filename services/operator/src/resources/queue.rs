@@ -16,10 +16,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::api::{Key, has_finalizer};
-use super::controller::{Controller, Memory, Round, is_deleted};
+use super::controller::{Controller, ObjectState, Round, is_deleted};
 use super::outside::is_announced;
 use super::spec::{Spec, Versions};
-use super::{Context, GATHER, Kind};
+use super::{Context, DEBOUNCE, Kind};
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 
@@ -43,7 +43,7 @@ struct Entry {
     key: Key,
     /// The object as the controller last read or wrote it.
     object: Arc<DynamicObject>,
-    memory: Memory,
+    memory: ObjectState,
 }
 
 impl<'a, S: Spec> Queue<'a, S> {
@@ -72,7 +72,7 @@ impl<'a, S: Spec> Queue<'a, S> {
         let mut resync_at = Instant::now();
         loop {
             tokio::select! {
-                _ = changes.recv_many(&mut changed, 1) => sleep(GATHER).await,
+                _ = changes.recv_many(&mut changed, 1) => sleep(DEBOUNCE).await,
                 Some(row) = retries.next() => queue.due.extend([row]),
                 () = sleep_until(resync_at) => {}
             }
@@ -89,11 +89,11 @@ impl<'a, S: Spec> Queue<'a, S> {
                     if is_resync && !queue.rows.is_empty() {
                         Box::pin(queue.resync()).await;
                     }
-                    Box::pin(queue.work()).await;
+                    Box::pin(queue.reconcile_due()).await;
                     task.record(queue.failures.values().next().cloned().map_or(Ok(()), Err));
                 }
                 Err(failure) => {
-                    task.record::<()>(Err(queue.explain(&failure).await));
+                    task.record::<()>(Err(queue.explain_list_failure(&failure).await));
                 }
             }
             if is_resync {
@@ -116,8 +116,8 @@ impl<'a, S: Spec> Queue<'a, S> {
 
     /// Returns the message for a failure to list this kind. If the CRD is missing, it also creates
     /// a warning event.
-    async fn explain(&self, failure: &Failure) -> String {
-        if !failure.is(NOT_FOUND) {
+    async fn explain_list_failure(&self, failure: &Failure) -> String {
+        if !failure.has_status(NOT_FOUND) {
             return chain(failure);
         }
         let note = "this CustomResourceDefinition is missing. Berth keeps its configuration and all addresses; \
@@ -135,12 +135,12 @@ impl<'a, S: Spec> Queue<'a, S> {
         let object = store.get(&key).filter(|object| !S::is_generated(object));
         let row = self.row_names.remove(&key);
         let entries = row.as_ref().and_then(|row| self.rows.get_mut(row));
-        let before = entries.and_then(|all| all.extract_if(.., |one| one.key == key).next());
-        let is_echo = before.as_ref().map(|one| &one.object) == object.as_ref();
+        let before = entries.and_then(|all| all.extract_if(.., |entry| entry.key == key).next());
+        let is_echo = before.as_ref().map(|entry| &entry.object) == object.as_ref();
         if let Some(object) = object {
             let row = self.controller.row_name(&object);
-            let same = before.filter(|one| one.object.uid() == object.uid());
-            let memory = same.map(|one| one.memory).unwrap_or_default();
+            let same = before.filter(|entry| entry.object.uid() == object.uid());
+            let memory = same.map(|entry| entry.memory).unwrap_or_default();
             self.row_names.insert(key.clone(), row.clone());
             self.due.extend((!is_echo).then(|| row.clone()));
             self.rows.entry(row).or_default().push(Entry {
@@ -167,7 +167,7 @@ impl<'a, S: Spec> Queue<'a, S> {
             let version = self.versions.rows.get(row);
             if entries
                 .iter()
-                .any(|one| one.memory.settled.as_ref() != version)
+                .any(|entry| entry.memory.settled.as_ref() != version)
                 || troubles.get(row) != self.controller.troubles.get(row)
             {
                 self.due.insert(row.clone());
@@ -177,7 +177,7 @@ impl<'a, S: Spec> Queue<'a, S> {
     }
 
     /// Reconciles the objects of all queued ledger rows.
-    async fn work(&mut self) {
+    async fn reconcile_due(&mut self) {
         // If any vSwitch is due, also retry all others that are not applied yet. The vSwitches that
         // are announced to the outside network must be created last, and that order only holds
         // within one round.
@@ -185,7 +185,7 @@ impl<'a, S: Spec> Queue<'a, S> {
             let waiting = self
                 .rows
                 .iter()
-                .filter(|(_, all)| all.iter().any(|one| one.memory.settled.is_none()));
+                .filter(|(_, all)| all.iter().any(|entry| entry.memory.settled.is_none()));
             self.due.extend(waiting.map(|(row, _)| row.clone()));
         }
         let mut entries = Vec::new();
@@ -196,7 +196,7 @@ impl<'a, S: Spec> Queue<'a, S> {
                     .remove(&row)
                     .into_iter()
                     .flatten()
-                    .map(|one| (row.clone(), one)),
+                    .map(|entry| (row.clone(), entry)),
             );
         }
         // Sort the objects in the order in which they may take a ledger row. If two objects declare
@@ -233,7 +233,7 @@ impl<'a, S: Spec> Queue<'a, S> {
                 entry.object = Arc::new(object);
             }
             // The object was changed or deleted meanwhile. The cache will deliver its new state.
-            Err(failure) if failure.is(CONFLICT) || failure.is(NOT_FOUND) => {}
+            Err(failure) if failure.has_status(CONFLICT) || failure.has_status(NOT_FOUND) => {}
             Err(failure) => {
                 let cause = format!("{row}: {}", chain(&failure));
                 self.failures.insert(row.to_owned(), cause);
@@ -242,7 +242,7 @@ impl<'a, S: Spec> Queue<'a, S> {
         if entry.memory.settled.is_none() {
             _ = self.retries.unbounded_send(ScheduleRequest {
                 message: row.to_owned(),
-                run_at: Instant::now() + entry.memory.pause().min(self.context.resync),
+                run_at: Instant::now() + entry.memory.retry_delay().min(self.context.resync),
             });
         }
     }

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use berth_address::{AddressRange, parse};
 use berth_client::{Client, Error};
-use berth_conventions::input::length_of_time;
+use berth_conventions::input::parse_duration;
 use berth_proto::v1::{Change, DeclaredFact, RefusalCode};
 use kube::core::DynamicObject;
 use serde::de::DeserializeOwned;
@@ -46,7 +46,7 @@ pub(super) trait Spec: DeserializeOwned {
     }
 
     /// Describes which pods must wait until the object with this name is applied.
-    fn concerns(&self, _name: &str) -> Result<DeclaredFact, Problem> {
+    fn affected_pods(&self, _name: &str) -> Result<DeclaredFact, Problem> {
         Ok(DeclaredFact::default())
     }
 
@@ -92,7 +92,7 @@ pub struct Versions<T = String> {
     pub rows: HashMap<String, T>,
     /// The names of the rows that can change without an event in the ledger's history. They must be
     /// read again at the next resync.
-    pub passing: Vec<String>,
+    pub volatile: Vec<String>,
 }
 
 impl<T> Default for Versions<T> {
@@ -100,7 +100,7 @@ impl<T> Default for Versions<T> {
         Self {
             revision: None,
             rows: HashMap::new(),
-            passing: Vec::new(),
+            volatile: Vec::new(),
         }
     }
 }
@@ -152,7 +152,7 @@ const UNAVAILABLE: &str = "Unavailable";
 /// Parses a duration field such as "30s" into milliseconds. Returns 0 if the field is absent.
 pub fn milliseconds(field: &str, text: Option<&str>) -> Result<u64, Problem> {
     let Some(text) = text else { return Ok(0) };
-    let length = length_of_time(text).map_err(|why| Problem::invalid(field, why))?;
+    let length = parse_duration(text).map_err(|why| Problem::invalid(field, why))?;
     Ok(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
 }
 
@@ -188,7 +188,7 @@ pub fn release_policy(strategy: &str, after: &str) -> String {
 }
 
 /// Converts `vSwitchSelectionPolicy` into the name that Berth's API uses.
-pub fn choice(policy: &str) -> String {
+pub fn selection_policy(policy: &str) -> String {
     match policy {
         "most" => "most-free".to_owned(),
         other => other.to_owned(),
@@ -245,9 +245,9 @@ impl Problem {
 
     /// Creates the problem for a failure to read the Kubernetes object that `field` refers to.
     pub fn unresolved(field: &str, failure: &Failure) -> Self {
-        let (reason, next) = if failure.is(BAD_REQUEST) {
+        let (reason, next) = if failure.has_status(BAD_REQUEST) {
             ("Invalid", "correct this field")
-        } else if failure.is(FORBIDDEN) {
+        } else if failure.has_status(FORBIDDEN) {
             (
                 "Forbidden",
                 "run `helm upgrade` to restore the operator's roles",
@@ -273,7 +273,7 @@ impl Problem {
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         use RefusalCode::{Busy, DeadlineTooShort, NotLeader, OutcomeUnknown};
-        let passing = [NotLeader, Busy, OutcomeUnknown, DeadlineTooShort];
+        let transient = [NotLeader, Busy, OutcomeUnknown, DeadlineTooShort];
         if let Error::Protocol { code, .. } = &error
             && [Code::OutOfRange, Code::ResourceExhausted].contains(code)
         {
@@ -283,7 +283,7 @@ impl From<Error> for Problem {
             );
         }
         match error.refusal() {
-            Some(refusal) if !passing.contains(&refusal.code()) => {
+            Some(refusal) if !transient.contains(&refusal.code()) => {
                 Self::new(&format!("{:?}", refusal.code()), &refusal.message)
             }
             _ => Self::new(

@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::json;
 
-use super::{Context, GATHER, Kind, Resources};
+use super::{Context, DEBOUNCE, Kind, Resources};
 use crate::failure::Failure;
 
 /// A label on each PodNetworking that the operator has copied from Terway. It holds the original's
@@ -21,39 +21,45 @@ const DEFINITION: &str = "berth.io/terway-definition";
 
 /// Runs forever, keeping Berth's copies of Terway's PodNetworkings in sync with the originals.
 pub async fn run(context: &Context<'_>) -> Infallible {
-    let theirs = Resources::new(context.kubernetes, Kind::TERWAY);
-    let ours = Resources::new(context.kubernetes, Kind::POD_NETWORKING);
-    let originals = theirs.cache(context.runner, None);
+    let terway = Resources::new(context.kubernetes, Kind::TERWAY);
+    let copies = Resources::new(context.kubernetes, Kind::POD_NETWORKING);
+    let originals = terway.cache(context.runner, None);
     let task = context.runner.task("copy PodNetworkings from Terway");
     task.on(originals.changes())
         .every(context.resync)
-        .at_most_every(GATHER)
-        .run(async || look(&theirs, &ours).await)
+        .at_most_every(DEBOUNCE)
+        .run(async || sync_copies(&terway, &copies).await)
         .await
 }
 
 /// Makes one pass that creates, updates and deletes the copies. A copy is deleted if its original
 /// is missing, so the originals are listed from the API server and not from a cache that may be
 /// outdated.
-async fn look(theirs: &Resources, ours: &Resources) -> Result<(), Failure> {
-    let Some(originals) = theirs.list().await? else {
+async fn sync_copies(terway: &Resources, copies: &Resources) -> Result<(), Failure> {
+    let Some(originals) = terway.list().await? else {
         return Ok(());
     };
-    let Some(known) = ours.list().await? else {
+    let Some(known) = copies.list().await? else {
         return Ok(());
     };
     // Check that Terway's CRD still exists, and do so after listing. The originals may be missing
     // from the list only because the CRD is being deleted.
-    let definition = theirs.definition_uid().await?;
+    let definition = terway.definition_uid().await?;
     for original in &originals {
-        let copied = copy(ours, original, namesake(&known, original), &definition).await;
+        let copied = copy(
+            copies,
+            original,
+            find_by_name(&known, original),
+            &definition,
+        )
+        .await;
         if let Err(Failure::Refused(status)) = &copied {
             let note = format!(
                 "Berth cannot apply this PodNetworking, because Kubernetes rejected its berth.io copy: {}; correct the PodNetworking \
                  if this names one of its fields",
                 status.message
             );
-            theirs.warn(original, "NotCopied", &note).await;
+            terway.warn(original, "NotCopied", &note).await;
         } else {
             copied?;
         }
@@ -63,8 +69,8 @@ async fn look(theirs: &Resources, ours: &Resources) -> Result<(), Failure> {
         let follows = labels.contains_key(COPY_OF)
             && definition.is_some()
             && labels.get(DEFINITION) == definition.as_ref();
-        if follows && namesake(&originals, copy).is_none() {
-            ours.delete(copy).await?;
+        if follows && find_by_name(&originals, copy).is_none() {
+            copies.delete(copy).await?;
         }
     }
     Ok(())
@@ -86,6 +92,7 @@ async fn copy(
     ours.apply(&original.name_any(), labels, spec).await
 }
 
-fn namesake<'a>(all: &'a [DynamicObject], of: &DynamicObject) -> Option<&'a DynamicObject> {
-    all.iter().find(|one| one.metadata.name == of.metadata.name)
+fn find_by_name<'a>(all: &'a [DynamicObject], object: &DynamicObject) -> Option<&'a DynamicObject> {
+    all.iter()
+        .find(|candidate| candidate.metadata.name == object.metadata.name)
 }

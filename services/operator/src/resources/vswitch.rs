@@ -81,7 +81,7 @@ impl Spec for VSwitch {
             ("cloudID", self.cloud_id.trim()),
         ] {
             let found = &before.settings[field];
-            if found != declared && !(field == "zone" && self.has_clouds_zone()) {
+            if found != declared && !(field == "zone" && self.takes_zone_from_cloud()) {
                 let message = format!(
                     "a vSwitch with this name already exists in Berth with {field} {found}, which cannot be changed; \
                      re-create this object with that {field}, or with another name"
@@ -92,7 +92,7 @@ impl Spec for VSwitch {
         if !at.is_owner {
             self.check_exclusions(&before.settings)?;
         }
-        self.limit(at).await?;
+        self.set_namespaces(at).await?;
         at.berth.set_vswitch(self.to_set(at, request)).await?;
         Ok(())
     }
@@ -108,13 +108,13 @@ impl VSwitch {
     /// Returns true if the vSwitch's zone should be taken from the cloud, because the spec has a
     /// cloud id but names no zone. The API server fills in "default" for an omitted zone, and no
     /// cloud has a zone with that name.
-    fn has_clouds_zone(&self) -> bool {
+    fn takes_zone_from_cloud(&self) -> bool {
         !self.cloud_id.is_empty() && matches!(self.zone.as_str(), "" | "default")
     }
 
     async fn create(&self, at: &Target<'_>, request: CreateVSwitchRequest) -> Result<(), Problem> {
         let created = self.create_with_default_fencing(at, &request).await?;
-        self.limit(at).await?;
+        self.set_namespaces(at).await?;
         // During an upgrade, the leading server may be too old to know `auto_assign` or `outside`.
         // It ignores them silently when it creates a vSwitch. So send them again as an update,
         // which an old server refuses with an error that the user can see.
@@ -154,7 +154,7 @@ impl VSwitch {
         at.berth.create_vswitch(request.clone()).await
     }
 
-    async fn limit(&self, at: &Target<'_>) -> Result<(), Problem> {
+    async fn set_namespaces(&self, at: &Target<'_>) -> Result<(), Problem> {
         if let Some(namespaces) = self.namespaces.clone() {
             let (change, vswitch) = (at.change(), self.name(at));
             at.berth
@@ -183,8 +183,9 @@ impl VSwitch {
             .concat(),
         );
         let is_kept = |range: &AddressRange| {
-            kept.iter()
-                .any(|one| one.contains(range.first) && one.contains(range.last))
+            kept.iter().any(|kept_range| {
+                kept_range.contains(range.first) && kept_range.contains(range.last)
+            })
         };
         let is_lost = |text: &&str| !parse::ranges(text).iter().flatten().all(is_kept);
         let Some(lost) = texts(&settings["exclude"]).find(is_lost) else {
@@ -212,7 +213,7 @@ impl VSwitch {
                 subnet
                     .excluded_by_rule(kind)
                     .into_iter()
-                    .chain(subnet.kept_by_the_cloud(kind)),
+                    .chain(subnet.reserved_by_cloud(kind)),
             )
         };
         let families = [["cidr", "gateway"], ["ipv6Cidr", "ipv6Gateway"]];
@@ -228,7 +229,7 @@ impl VSwitch {
         Ok(CreateVSwitchRequest {
             change: at.change(),
             name: self.name(at),
-            zone: if self.has_clouds_zone() {
+            zone: if self.takes_zone_from_cloud() {
                 String::new()
             } else {
                 self.zone.clone()

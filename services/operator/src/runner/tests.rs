@@ -45,7 +45,7 @@ async fn triggers_and_failures_start_rounds() {
         .every(FAILING_AFTER);
     trigger.send_replace(());
     assert!(
-        tokio::time::timeout(USUAL_PERIOD, task.wait())
+        tokio::time::timeout(DEFAULT_PERIOD, task.wait())
             .await
             .is_ok()
     );
@@ -56,7 +56,7 @@ async fn triggers_and_failures_start_rounds() {
     );
     task.record::<()>(Err("forbidden"));
     assert!(
-        tokio::time::timeout(USUAL_PERIOD, task.wait())
+        tokio::time::timeout(DEFAULT_PERIOD, task.wait())
             .await
             .is_ok()
     );

@@ -21,8 +21,8 @@ use crate::objects::{Object, Pod};
 
 pub const PATH: &str = "/pods";
 
-const UNASKED: &str = "Berth's servers did not answer, so this pod may be placed on a node that cannot give it its address";
-const OF_TERWAY: &str = "Berth removed the request for Terway's aliyun/eni or aliyun/member-eni; choose the ENI type in a PodNetworking";
+const NO_ANSWER_WARNING: &str = "Berth's servers did not answer, so this pod may be placed on a node that cannot give it its address";
+const TERWAY_WARNING: &str = "Berth removed the request for Terway's aliyun/eni or aliyun/member-eni; choose the ENI type in a PodNetworking";
 
 /// Returns how long to wait for the servers before admitting a pod without their answer. The limit
 /// is long enough to cover a leader election.
@@ -53,14 +53,14 @@ async fn review(berth: &Client, settings: Option<Settings>, body: &[u8]) -> Opti
     let (pod, fact) = (&request["object"], fact(request)?);
     let mut response = json!({"uid": request["uid"], "allowed": true});
     if let Some(settings) = settings.filter(|_| !mutation::is_mirror(pod)) {
-        let placement = if elsewhere::is_bound_there(pod) {
+        let placement = if elsewhere::requires_unsupported_node(pod) {
             Some(GetPodPlacementResponse::default())
         } else {
             placement(berth, settings.network, fact).await
         };
         let warnings = [
-            placement.is_none().then_some(UNASKED),
-            mutation::asks_for_terway(pod).then_some(OF_TERWAY),
+            placement.is_none().then_some(NO_ANSWER_WARNING),
+            mutation::asks_for_terway(pod).then_some(TERWAY_WARNING),
         ];
         response["warnings"] = warnings.into_iter().flatten().collect();
         // If the servers did not answer, request only the resource that every Berth pod needs. Do

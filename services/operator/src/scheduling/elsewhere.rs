@@ -22,7 +22,7 @@ pub fn other_namespaces() -> Value {
 }
 
 /// Returns true if the pod can only run on a virtual or Windows node.
-pub fn is_bound_there(pod: &Value) -> bool {
+pub fn requires_unsupported_node(pod: &Value) -> bool {
     let metadata = &pod["metadata"];
     let spec = &pod["spec"];
     let required =
@@ -36,10 +36,10 @@ pub fn is_bound_there(pod: &Value) -> bool {
         || UNSUPPORTED
             .iter()
             .any(|(key, value)| spec["nodeSelector"][key] == *value)
-        || !terms.is_empty() && terms.iter().all(selects_only_those)
+        || !terms.is_empty() && terms.iter().all(selects_only_unsupported_nodes)
 }
 
-fn selects_only_those(term: &Value) -> bool {
+fn selects_only_unsupported_nodes(term: &Value) -> bool {
     let requirements = items(&term["matchExpressions"]);
     UNSUPPORTED.iter().any(|(key, value)| {
         requirements.contains(&json!({"key": key, "operator": "In", "values": [value]}))
@@ -69,7 +69,7 @@ mod tests {
             json!({"spec": {"nodeSelector": {"kubernetes.io/os": "windows"}}}),
             with_terms(&["In"]),
         ] {
-            assert!(is_bound_there(&pod), "{pod}");
+            assert!(requires_unsupported_node(&pod), "{pod}");
         }
         for pod in [
             json!({"metadata": {"labels": {"alibabacloud.com/eci": "false"}}}),
@@ -77,7 +77,7 @@ mod tests {
             with_terms(&["In", "NotIn"]),
             with_terms(&[]),
         ] {
-            assert!(!is_bound_there(&pod), "{pod}");
+            assert!(!requires_unsupported_node(&pod), "{pod}");
         }
     }
 }

@@ -14,20 +14,20 @@ use serde_json::{Value, json};
 
 /// The pod annotation that records what Berth added to the pod's node affinity, so that this can be
 /// undone in a copy of the pod.
-const ADDED: &str = "scheduling.berth.io/affinity";
+const ADDED_AFFINITY: &str = "scheduling.berth.io/affinity";
 pub(super) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The Node label that names the Berth pool that the node joins. You set it; Berth never does.
 const POOL_LABEL: &str = "berth.io/pool";
 /// Terway's extended resources. They are removed from pods, because no node offers them without
 /// Terway.
-const OF_TERWAY: [&str; 2] = ["aliyun/eni", "aliyun/member-eni"];
+const TERWAY_RESOURCES: [&str; 2] = ["aliyun/eni", "aliyun/member-eni"];
 /// The two lists in a container's `resources`. Kubernetes requires an extended resource to appear
 /// in both.
 const LISTS: [&str; 2] = ["requests", "limits"];
 
 /// The requirements and preference that Berth adds to a pod's node affinity.
 #[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
-struct Added {
+struct AddedAffinity {
     required: Vec<NodeSelectorRequirement>,
     #[serde(skip_serializing_if = "Option::is_none")]
     preferred: Option<PreferredSchedulingTerm>,
@@ -40,17 +40,17 @@ pub fn is_mirror(pod: &Value) -> bool {
 
 pub fn asks_for_terway(pod: &Value) -> bool {
     let mut containers = pod["spec"]["containers"].as_array().into_iter().flatten();
-    containers.any(|one| {
-        OF_TERWAY
+    containers.any(|container| {
+        TERWAY_RESOURCES
             .iter()
-            .any(|name| !one["resources"]["limits"][name].is_null())
+            .any(|name| !container["resources"]["limits"][name].is_null())
     })
 }
 
 /// Returns the JSON patch operations that apply `placement` to the pod, or `None` if the JSON is
 /// not a valid pod.
 pub fn patch(pod: &Value, placement: &GetPodPlacementResponse) -> Option<Vec<Value>> {
-    let mut changes = affinity(pod, &Added::of(placement))?;
+    let mut changes = affinity(pod, &AddedAffinity::from_placement(placement))?;
     for (at, container) in pod["spec"]["containers"].as_array()?.iter().enumerate() {
         let names = if at == 0 {
             placement.resources.as_slice()
@@ -72,7 +72,9 @@ fn with_requests(before: &Value, names: &[String]) -> Option<Value> {
     for key in LISTS {
         let old = before[key].as_object().cloned().unwrap_or_default();
         let mut list = old.clone();
-        list.retain(|name, _| !resources::is_own(name) && !OF_TERWAY.contains(&name.as_str()));
+        list.retain(|name, _| {
+            !resources::is_own(name) && !TERWAY_RESOURCES.contains(&name.as_str())
+        });
         list.extend(names.iter().map(|name| (name.clone(), "1".into())));
         if list != old {
             after = with_key(&after, key, Some(list.into()));
@@ -88,12 +90,12 @@ fn with_key(object: &Value, key: &str, value: Option<Value>) -> Value {
     object.into()
 }
 
-fn affinity(pod: &Value, added: &Added) -> Option<Vec<(String, Value)>> {
+fn affinity(pod: &Value, added: &AddedAffinity) -> Option<Vec<(String, Value)>> {
     let (annotations, all) = (&pod["metadata"]["annotations"], &pod["spec"]["affinity"]);
-    let earlier = annotations[ADDED]
+    let earlier = annotations[ADDED_AFFINITY]
         .as_str()
-        .and_then(|text| serde_json::from_str::<Added>(text).ok());
-    let note = (*added != Added::default()).then(|| Value::from(json!(added).to_string()));
+        .and_then(|text| serde_json::from_str::<AddedAffinity>(text).ok());
+    let note = (*added != AddedAffinity::default()).then(|| Value::from(json!(added).to_string()));
     if earlier.is_none() && note.is_none() {
         return Some(Vec::new());
     }
@@ -110,7 +112,7 @@ fn affinity(pod: &Value, added: &Added) -> Option<Vec<(String, Value)>> {
         ),
         (
             "/metadata/annotations".into(),
-            with_key(annotations, ADDED, note),
+            with_key(annotations, ADDED_AFFINITY, note),
         ),
     ])
 }
@@ -119,15 +121,15 @@ fn affinity(pod: &Value, added: &Added) -> Option<Vec<(String, Value)>> {
 /// stay, because the pod's author may have written the same entry.
 fn remove_last<T: PartialEq>(list: &mut Option<Vec<T>>, item: &T) {
     if let Some(items) = list
-        && let Some(at) = items.iter().rposition(|one| one == item)
+        && let Some(at) = items.iter().rposition(|entry| entry == item)
     {
         items.remove(at);
     }
     list.take_if(|items| items.is_empty());
 }
 
-impl Added {
-    fn of(placement: &GetPodPlacementResponse) -> Self {
+impl AddedAffinity {
+    fn from_placement(placement: &GetPodPlacementResponse) -> Self {
         let requirement = |key: &str, operator: &str, values: &[String]| NodeSelectorRequirement {
             key: key.to_owned(),
             operator: operator.to_owned(),
@@ -147,7 +149,7 @@ impl Added {
         Self {
             required: lists
                 .into_iter()
-                .filter(|one| one.values.is_some())
+                .filter(|list| list.values.is_some())
                 .chain(labelled)
                 .collect(),
             preferred: (!zone.is_empty()).then(|| PreferredSchedulingTerm {
@@ -216,7 +218,7 @@ impl Added {
         {
             self.required
                 .iter()
-                .for_each(|one| remove_last(&mut term.match_expressions, one));
+                .for_each(|requirement| remove_last(&mut term.match_expressions, requirement));
         }
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use super::Settings;
 use super::mutation::ZONE_LABEL;
 use crate::events::{self, Events};
-use crate::failure::{Failure, NOT_FOUND, within};
+use crate::failure::{Failure, NOT_FOUND, with_timeout};
 use crate::known::Directory;
 use crate::objects::Quantities;
 use crate::runner::{Runner, TaskError};
@@ -104,7 +104,7 @@ impl Publisher {
         self.is_clean = !settings.is_on && answer.nodes.iter().all(is_bare);
         let patched = self.patch(&answer.nodes).await;
         if !answer.troubles.is_empty() && self.events_due <= Instant::now() {
-            self.events_due = Instant::now() + events::LOOK_EVERY;
+            self.events_due = Instant::now() + events::POLL_EVERY;
             self.events.write(answer.troubles).await?;
         }
         Ok(patched?)
@@ -117,7 +117,7 @@ impl Publisher {
             is_outdated.then(|| (&node.node, status_patch(&changes, &node.missing_zone)))
         });
         let patches = outdated.take(PATCHES_MAX).map(|(name, patch)| async move {
-            within(
+            with_timeout(
                 self.nodes
                     .patch_status(name, &PatchParams::default(), &patch),
             )
@@ -131,7 +131,7 @@ impl Publisher {
         failures
             .into_iter()
             .flatten()
-            .find(|failure| !failure.is(NOT_FOUND))
+            .find(|failure| !failure.has_status(NOT_FOUND))
             .map_or(Ok(()), Err)
     }
 }
@@ -169,7 +169,8 @@ fn changes(present: &Quantities, wanted: &[NodeResource]) -> Changes {
         }
     }
     if changes.values().any(Option::is_none) {
-        let rises = |one: &&NodeResource| present.0.get(&one.name) < Some(&one.capacity);
+        let rises =
+            |resource: &&NodeResource| present.0.get(&resource.name) < Some(&resource.capacity);
         for resource in wanted.iter().filter(rises) {
             changes.remove(&resource.name);
         }

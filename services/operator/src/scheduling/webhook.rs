@@ -19,7 +19,7 @@ use tracing::info;
 use super::{Settings, admission, elsewhere};
 use crate::arguments::Arguments;
 use crate::certificates::{Secrets, Subject, renew_files};
-use crate::failure::within;
+use crate::failure::with_timeout;
 use crate::own_files::OwnFiles;
 
 /// The name of the webhook's Service and of its MutatingWebhookConfiguration.
@@ -53,7 +53,10 @@ impl<'a> Webhook<'a> {
 
     /// Renews the webhook's certificate, starts its listener and registers it with Kubernetes,
     /// skipping the steps that are already done.
-    pub async fn keep(&mut self, settings: watch::Receiver<Option<Settings>>) -> Result<(), Error> {
+    pub async fn ensure_running(
+        &mut self,
+        settings: watch::Receiver<Option<Settings>>,
+    ) -> Result<(), Error> {
         let own = self.arguments.berth.own_files("--admission-listen")?;
         let [authority, certificate, key] = ["ca", "cert", "key"]
             .map(|part| own.key.with_file_name(format!("admission-{part}.pem")));
@@ -116,13 +119,13 @@ impl<'a> Webhook<'a> {
     }
 
     async fn register(&mut self, authority: ByteString) -> Result<(), Error> {
-        let present = within(self.configurations.get(NAME)).await?.webhooks;
+        let present = with_timeout(self.configurations.get(NAME)).await?.webhooks;
         let mut present = present.iter().flatten();
         if !(self.is_registered
             && present.any(|entry| entry.client_config.ca_bundle.as_ref() == Some(&authority)))
         {
             let patch = Patch::Merge(json!({"webhooks": [self.entry(&authority)]}));
-            within(
+            with_timeout(
                 self.configurations
                     .patch(NAME, &PatchParams::default(), &patch),
             )

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::arguments::Arguments;
 use crate::events::{warn_once, warning};
-use crate::failure::{FORBIDDEN, Failure, within};
+use crate::failure::{FORBIDDEN, Failure, with_timeout};
 
 /// The Kubernetes API clients that the tasks for managing the servers share.
 pub struct Apis {
@@ -50,19 +50,24 @@ impl Apis {
         }
     }
 
-    pub fn of<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(&self) -> Api<K> {
+    pub fn namespaced<K: Resource<Scope = NamespaceResourceScope, DynamicType = ()>>(
+        &self,
+    ) -> Api<K> {
         Api::namespaced(self.kubernetes.clone(), &self.namespace)
     }
 
     pub async fn stateful_set(&self) -> Result<Option<StatefulSet>, Failure> {
-        Ok(within(self.of().list(&self.selector)).await?.items.pop())
+        Ok(with_timeout(self.namespaced().list(&self.selector))
+            .await?
+            .items
+            .pop())
     }
 
     /// Fetches the named ConfigMap. Returns an empty one if it does not exist, or if RBAC forbids
     /// reading it. The latter happens when the operator runs with the role of an earlier release.
     pub async fn map(&self, name: &str) -> Result<ConfigMap, Failure> {
-        match within(self.maps.get_opt(name)).await {
-            Err(failure) if failure.is(FORBIDDEN) => Ok(ConfigMap::default()),
+        match with_timeout(self.maps.get_opt(name)).await {
+            Err(failure) if failure.has_status(FORBIDDEN) => Ok(ConfigMap::default()),
             found => Ok(found?.unwrap_or_default()),
         }
     }
@@ -89,8 +94,8 @@ where
 {
     let parameters = PostParams::default();
     match object.meta_mut().name.replace(name.to_owned()) {
-        Some(_) => within(api.replace(name, &parameters, &object)).await,
-        None => within(api.create(&parameters, &object)).await,
+        Some(_) => with_timeout(api.replace(name, &parameters, &object)).await,
+        None => with_timeout(api.create(&parameters, &object)).await,
     }
 }
 
@@ -104,6 +109,6 @@ where
         uid: object.uid(),
         resource_version: None,
     });
-    within(api.delete(&object.name_any(), &parameters)).await?;
+    with_timeout(api.delete(&object.name_any(), &parameters)).await?;
     Ok(())
 }

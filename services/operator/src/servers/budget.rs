@@ -12,7 +12,7 @@ use kube::Resource;
 use super::apis::{Apis, delete, save};
 use super::nodes::is_selected;
 use super::snapshot::Snapshot;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 const NAME: &str = "berth-operator";
 pub const OPERATORS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
@@ -32,8 +32,8 @@ pub fn is_possible(snapshot: &Snapshot) -> bool {
 /// Creates or deletes the operator's PodDisruptionBudget. The servers' StatefulSet owns it, so an
 /// uninstall deletes it too.
 pub async fn set(apis: &Apis, snapshot: &Snapshot, is_needed: bool) -> Result<(), Failure> {
-    let budgets = apis.of::<PodDisruptionBudget>();
-    match within(budgets.get_opt(NAME)).await? {
+    let budgets = apis.namespaced::<PodDisruptionBudget>();
+    match with_timeout(budgets.get_opt(NAME)).await? {
         Some(budget) if !is_needed && budget.metadata.owner_references.is_some() => {
             delete(&budgets, &budget).await
         }

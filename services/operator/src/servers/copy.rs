@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use super::apis::{Apis, save, value};
 use super::isolation::Isolation;
 use crate::chain;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::runner::{Runner, TaskError, is_outage};
 
 /// The slots that can hold a copy: one for the current copy, one for the previous copy, and one for
@@ -113,7 +113,7 @@ impl Manifest {
 }
 
 /// The state of the task that keeps the copy of the ledger in Kubernetes current.
-struct Keeper<'a> {
+struct CopyUpdater<'a> {
     apis: &'a Apis,
     berth: &'a Client,
     /// The last ledger revision at which the stored copy was known to be current.
@@ -131,7 +131,7 @@ pub async fn keep(
     runner: &Runner,
     isolation: watch::Receiver<Isolation>,
 ) -> Infallible {
-    let mut keeper = Keeper {
+    let mut keeper = CopyUpdater {
         apis,
         berth,
         checked_revision: 0,
@@ -183,7 +183,7 @@ async fn mark_stale(apis: &Apis) -> Result<(), Failure> {
     Ok(())
 }
 
-impl Keeper<'_> {
+impl CopyUpdater<'_> {
     /// Fetches a new copy from the leader if the ledger has changed, and stores it. Returns the
     /// reason why the stored copy is out of date, or an empty string.
     async fn reconcile(&mut self) -> Result<String, TaskError> {
@@ -264,10 +264,12 @@ impl Keeper<'_> {
             .filter(|old| old.digests == copy.digests && old.shared_with == copy.shared_with);
         copy.slot = manifest.free_slot().to_owned();
         let copy = same.unwrap_or(copy);
-        let secrets = self.apis.of::<Secret>();
+        let secrets = self.apis.namespaced::<Secret>();
         for (number, part) in parts.into_iter().enumerate() {
             let name = secret_name(&copy, number);
-            let mut secret = within(secrets.get_opt(&name)).await?.unwrap_or_default();
+            let mut secret = with_timeout(secrets.get_opt(&name))
+                .await?
+                .unwrap_or_default();
             if secret.data.as_ref() != Some(&part) {
                 secret.data = Some(part);
                 secret
@@ -295,7 +297,7 @@ pub async fn nodes(
     apis: &Apis,
     copy: &LedgerCopy,
 ) -> Result<BTreeMap<String, Vec<String>>, TaskError> {
-    let mut part = within(apis.of::<Secret>().get(&secret_name(copy, 0)))
+    let mut part = with_timeout(apis.namespaced::<Secret>().get(&secret_name(copy, 0)))
         .await?
         .data
         .unwrap_or_default();

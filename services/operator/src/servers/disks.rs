@@ -30,7 +30,7 @@ const PUBLISHED_MAX: usize = 12;
 
 /// A folder with server data on one node.
 #[derive(Clone, Debug, Default)]
-pub struct Data {
+pub struct DataFolder {
     pub node: String,
     /// The folder's name and summary. The name is empty if another StorageClass provides the
     /// volume.
@@ -46,7 +46,7 @@ pub struct Data {
 /// All server data that the operator has found on the nodes in one round.
 #[derive(Default)]
 pub struct Inventory {
-    pub data: Vec<Data>,
+    pub data: Vec<DataFolder>,
     /// Identifies the current installation, according to the copy of the ledger in Kubernetes.
     /// `None` if there is no such copy.
     pub lineage: Option<Lineage>,
@@ -86,7 +86,7 @@ pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bo
 /// Builds one list of all data folders, with the most recently changed first. `folders` holds what
 /// each node has reported. If a server on a node has also described its disk, that description is
 /// used instead, because it is more recent.
-pub fn gather(snapshot: &Snapshot, mut folders: Folders) -> Vec<Data> {
+pub fn gather(snapshot: &Snapshot, mut folders: Folders) -> Vec<DataFolder> {
     let mut mounts = BTreeMap::new();
     for server in &snapshot.servers {
         let Some(node) = snapshot.node_for(server).map(ResourceExt::name_any) else {
@@ -104,7 +104,7 @@ pub fn gather(snapshot: &Snapshot, mut folders: Folders) -> Vec<Data> {
     folders.retain(|name, _| snapshot.node_named(name).is_some());
     let mut all = Vec::new();
     for (node, found) in folders {
-        all.extend(found.into_iter().map(|folder| Data {
+        all.extend(found.into_iter().map(|folder| DataFolder {
             server: mounts.get(&(node.clone(), folder.name.clone())).cloned(),
             node: node.clone(),
             folder,
@@ -115,7 +115,7 @@ pub fn gather(snapshot: &Snapshot, mut folders: Folders) -> Vec<Data> {
     all
 }
 
-impl Data {
+impl DataFolder {
     fn label(&self) -> String {
         match &self.server {
             Some(server) => format!("the server {server}"),
@@ -134,11 +134,11 @@ impl Data {
             own.supersedes(running)
                 || !own.is_related_to(running) && own.founded_wall_ms < running.founded_wall_ms
         });
-        is_other.then(|| word_for(own))
+        is_other.then(|| ledger_id(own))
     }
 }
 
-fn word_for(summary: &Summary) -> String {
+fn ledger_id(summary: &Summary) -> String {
     format!("{}/{}", summary.cluster_id, summary.founded_wall_ms)
 }
 
@@ -178,10 +178,10 @@ impl Inventory {
         }
     }
 
-    fn is_decided(&self, word: &str) -> bool {
+    fn is_decided(&self, ledger_id: &str) -> bool {
         value(&self.published, DECIDED)
             .split_whitespace()
-            .any(|decided| decided == word)
+            .any(|decided| decided == ledger_id)
     }
 
     /// Returns the other ledgers on disk that no administrator has decided about yet. Each entry
@@ -225,13 +225,13 @@ impl Inventory {
     /// indexes refer to. `obstacle` returns the reason if the caller cannot use a folder.
     pub fn choose(
         &self,
-        obstacle: impl Fn(&Data, &Summary) -> Option<&'static str>,
-    ) -> (Plan, Vec<&Data>) {
+        obstacle: impl Fn(&DataFolder, &Summary) -> Option<&'static str>,
+    ) -> (Plan, Vec<&DataFolder>) {
         let mut candidates = Vec::new();
         let mut described = Vec::new();
         for data in &self.data {
             if let Some(summary) = &data.folder.summary
-                && (data.server.is_some() || !self.is_decided(&word_for(summary)))
+                && (data.server.is_some() || !self.is_decided(&ledger_id(summary)))
             {
                 candidates.push(Candidate {
                     obstacle: obstacle(data, summary).map(str::to_owned),

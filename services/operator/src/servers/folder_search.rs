@@ -22,8 +22,8 @@ use super::apis::{Apis, save};
 use super::hosts::CONFIG_MAP;
 use crate::arguments::Arguments;
 use crate::cluster;
-use crate::events::{named, warning};
-use crate::failure::{CONFLICT, FORBIDDEN, Failure, within};
+use crate::events::{event_metadata, warning};
+use crate::failure::{CONFLICT, FORBIDDEN, Failure, with_timeout};
 use crate::runner::{Runner, TaskError};
 use berth_operator_node::files;
 
@@ -98,8 +98,8 @@ impl Survey {
 
     async fn read(&self, apis: &Apis) -> Result<Option<Folders>, Failure> {
         let labelled = ListParams::default().labels(&format!("{SURVEY}={}", self.id));
-        let events = match within(apis.of::<Event>().list(&labelled)).await {
-            Err(failure) if failure.is(FORBIDDEN) => return Ok(None),
+        let events = match with_timeout(apis.namespaced::<Event>().list(&labelled)).await {
+            Err(failure) if failure.has_status(FORBIDDEN) => return Ok(None),
             events => events?,
         };
         let answers = events
@@ -161,15 +161,15 @@ pub async fn answer(
         let note = format!("node {node} has data of Berth's servers");
         let mut event = warning(map.object_ref(&()), ("Survey", "DataFound"), &note);
         event.type_ = Some("Normal".to_owned());
-        event.metadata = named(&map.object_ref(&()), [id, node]);
+        event.metadata = event_metadata(&map.object_ref(&()), [id, node]);
         event.labels_mut().insert(SURVEY.to_owned(), id.clone());
         event
             .annotations_mut()
             .insert(SURVEY.to_owned(), json!({node: folders}).to_string());
         let events =
             Api::default_namespaced(cluster::client(arguments.kubeconfig.as_deref()).await?);
-        match within(events.create(&PostParams::default(), &event)).await {
-            Err(failure) if !failure.is(CONFLICT) => return Err(failure.into()),
+        match with_timeout(events.create(&PostParams::default(), &event)).await {
+            Err(failure) if !failure.has_status(CONFLICT) => return Err(failure.into()),
             _ => answered.clone_from(id),
         }
         Ok(())

@@ -13,7 +13,7 @@ use super::plan::first_server;
 use super::record::Members;
 use super::snapshot::{Snapshot, Timers};
 use super::{nodes, volumes};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 /// How long cluster creation waits for a node that still has a volume from an earlier server. In
 /// this time, the node's agent pod should start and report what the volume contains.
@@ -45,7 +45,7 @@ impl Founding {
         if snapshot.inventory.is_surveyed
             && self.listed_at.is_none_or(|at| at.elapsed() > LIST_EVERY)
         {
-            self.retained = within(apis.volumes.list(&ListParams::default()))
+            self.retained = with_timeout(apis.volumes.list(&ListParams::default()))
                 .await?
                 .items;
             self.retained.retain(is_retained);
@@ -99,6 +99,6 @@ async fn has_first_claim(apis: &Apis, members: &Members) -> Result<bool, Failure
     else {
         return Ok(false);
     };
-    let claim = within(apis.claims.get_opt(&format!("data-{name}"))).await?;
+    let claim = with_timeout(apis.claims.get_opt(&format!("data-{name}"))).await?;
     Ok(claim.is_some_and(|claim| claim.uid() == members.bootstrap_claim))
 }

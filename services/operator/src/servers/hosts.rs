@@ -17,7 +17,7 @@ use tracing::info;
 use super::apis::{Apis, save, value};
 use super::node_of;
 use super::nodes::addresses;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 pub const CONFIG_MAP: &str = "berth-hosts";
 const KEY: &str = "hosts";
@@ -51,7 +51,7 @@ impl<'a> Publisher<'a> {
     pub fn new(apis: &'a Apis, collector: Option<String>) -> Self {
         Self {
             apis,
-            services: apis.of(),
+            services: apis.namespaced(),
             collector,
         }
     }
@@ -75,11 +75,11 @@ impl<'a> Publisher<'a> {
         for pod in pods {
             if node_of(pod).is_some() && pod.annotations().get(VERSION) != version.as_ref() {
                 let patch = Patch::Merge(json!({"metadata": {"annotations": {VERSION: version}}}));
-                within(
-                    self.apis
-                        .pods
-                        .patch(&pod.name_any(), &PatchParams::default(), &patch),
-                )
+                with_timeout(self.apis.pods.patch(
+                    &pod.name_any(),
+                    &PatchParams::default(),
+                    &patch,
+                ))
                 .await?;
             }
         }
@@ -98,7 +98,7 @@ impl<'a> Publisher<'a> {
             Some(namespace) => Api::namespaced(self.services.clone().into_client(), namespace),
             None => self.services.clone(),
         };
-        let service = within(services.get_opt(name)).await?;
+        let service = with_timeout(services.get_opt(name)).await?;
         let address = service.and_then(|service| service.spec?.cluster_ip);
         Ok(Location {
             host: host.clone(),
@@ -111,9 +111,12 @@ impl<'a> Publisher<'a> {
             return Ok(None);
         };
         let named = ListParams::default().fields(&format!("metadata.name={node}"));
-        let node = within(self.apis.nodes.list(&named)).await?.items.pop();
+        let node = with_timeout(self.apis.nodes.list(&named))
+            .await?
+            .items
+            .pop();
         let addresses = node.as_ref().map(addresses).filter(|all| !all.is_empty());
-        let service = within(self.services.get_opt(&pod.name_any())).await?;
+        let service = with_timeout(self.services.get_opt(&pod.name_any())).await?;
         let host = service.and_then(|service| service.spec?.cluster_ip);
         Ok(host
             .zip(addresses)
@@ -121,10 +124,10 @@ impl<'a> Publisher<'a> {
     }
 
     async fn publish(&self, found: &BTreeMap<String, Location>) -> Result<ConfigMap, Failure> {
-        let mut map = within(self.apis.maps.get_opt(CONFIG_MAP))
+        let mut map = with_timeout(self.apis.maps.get_opt(CONFIG_MAP))
             .await?
             .unwrap_or_default();
-        let hosts = updated(text(&map), found);
+        let hosts = updated_hosts_file(text(&map), found);
         if hosts == text(&map) {
             return Ok(map);
         }
@@ -144,7 +147,7 @@ pub fn text(map: &ConfigMap) -> &str {
 /// A server that is missing from `found` keeps its old lines, unless another server now has that
 /// address. Most missing servers come back, and every change to the file has to be sent to all
 /// nodes.
-fn updated(before: &str, found: &BTreeMap<String, Location>) -> String {
+fn updated_hosts_file(before: &str, found: &BTreeMap<String, Location>) -> String {
     let mut lines: BTreeMap<&str, String> = BTreeMap::new();
     let taken = Vec::from_iter(found.values().flat_map(|location| &location.addresses));
     let is_taken = |line: &&str| {
@@ -184,7 +187,7 @@ mod tests {
             addresses: addresses(&serde_json::from_value(node).expect("a node")),
         };
         let found = BTreeMap::from([("berth-0".to_owned(), moved)]);
-        let after = updated(
+        let after = updated_hosts_file(
             "192.0.2.1 10.96.0.5 berth-0\n192.0.2.2 10.96.0.6 berth-1\n",
             &found,
         );
@@ -192,7 +195,7 @@ mod tests {
             after,
             "192.0.2.4 10.96.0.5 berth-0\n2001:db8::4 10.96.0.5 berth-0\n192.0.2.2 10.96.0.6 berth-1\n"
         );
-        assert_eq!(updated(&after, &found), after);
-        assert!(!updated("192.0.2.4 10.96.0.6 berth-1\n", &found).contains("berth-1"));
+        assert_eq!(updated_hosts_file(&after, &found), after);
+        assert!(!updated_hosts_file("192.0.2.4 10.96.0.6 berth-1\n", &found).contains("berth-1"));
     }
 }

@@ -32,12 +32,12 @@ impl Isolation {
     ///
     /// A server pod is ready only while it can reach a leader. So if any server pod is ready, a
     /// leader exists.
-    pub fn of(snapshot: &Snapshot, has_answer: bool, timers: &mut Timers) -> Self {
+    pub fn detect(snapshot: &Snapshot, has_answer: bool, timers: &mut Timers) -> Self {
         let works = |pod: &&Pod| {
             let node = snapshot.node(|node| node.metadata.name.as_deref() == node_of(pod));
             is_ready(pod)
                 && pod.metadata.deletion_timestamp.is_none()
-                && node.is_some_and(|node| !nodes::is_silent(node))
+                && node.is_some_and(|node| !nodes::is_unreachable(node))
         };
         let has_leader = snapshot.servers.iter().any(|server| works(&&server.pod));
         if has_answer || !has_leader || timers.lasted("the leader does not answer") < CUT_OFF_AFTER
@@ -104,12 +104,15 @@ mod tests {
         ] {
             let mut timers = Timers::default();
             assert_eq!(
-                Isolation::of(&snapshot, has_answer, &mut timers),
+                Isolation::detect(&snapshot, has_answer, &mut timers),
                 Isolation::None
             );
             tokio::time::advance(CUT_OFF_AFTER).await;
             timers.next_round();
-            assert_eq!(Isolation::of(&snapshot, has_answer, &mut timers), expected);
+            assert_eq!(
+                Isolation::detect(&snapshot, has_answer, &mut timers),
+                expected
+            );
         }
     }
 }

@@ -24,10 +24,10 @@ use super::plan::{ClusterState, in_a_voters_way};
 use super::rebuild::{Progress, Rebuilder, poll};
 use super::record::{Members, Record};
 use super::snapshot::{Snapshot, Timers};
-use super::votes::{Layout, Place, Step};
-use super::{GATHER, budget, follow_pods, nodes, placement, pods, scale, steps};
+use super::votes::{Layout, NodeState, Step};
+use super::{DEBOUNCE, budget, follow_pods, nodes, placement, pods, scale, steps};
 use crate::cache::Cache;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::runner::{Runner, TaskError};
 use crate::subnets;
 
@@ -56,7 +56,7 @@ pub struct Membership<'a> {
     survey: Survey,
     founding: Founding,
     /// Sending on this channel triggers the next round immediately.
-    again: watch::Sender<()>,
+    next_round: watch::Sender<()>,
     pub isolation: watch::Sender<Isolation>,
 }
 
@@ -79,7 +79,7 @@ impl<'a> Membership<'a> {
             rebuilder,
             restores,
             timers: Timers::default(),
-            again: watch::Sender::default(),
+            next_round: watch::Sender::default(),
             isolation: watch::Sender::default(),
         }
     }
@@ -96,11 +96,11 @@ impl<'a> Membership<'a> {
         );
         let task = runner
             .task("match the servers to the cluster's nodes")
-            .at_most_every(GATHER);
+            .at_most_every(DEBOUNCE);
         let task = task
             .on(pods.changes())
             .on(self.nodes.changes())
-            .on(self.again.subscribe());
+            .on(self.next_round.subscribe());
         task.run(async || self.reconcile().await).await
     }
 
@@ -118,16 +118,19 @@ impl<'a> Membership<'a> {
         let is_whole = |list: &ListMembersResponse| {
             list.members
                 .iter()
-                .any(|one| one.id == list.leader_id && !one.name.is_empty())
+                .any(|member| member.id == list.leader_id && !member.name.is_empty())
         };
         let list = answer.ok().and_then(Result::ok).filter(is_whole);
-        self.isolation
-            .send_replace(Isolation::of(&snapshot, list.is_some(), &mut self.timers));
+        self.isolation.send_replace(Isolation::detect(
+            &snapshot,
+            list.is_some(),
+            &mut self.timers,
+        ));
         self.rebuilder
             .update_lock(&snapshot, list.as_ref(), &mut self.timers)
             .await?;
         let list = list.filter(|list| self.rebuilder.accepts(list));
-        let has_begun = self.has_begun(list.is_some()).await?;
+        let has_begun = self.is_cluster_created(list.is_some()).await?;
         self.ask_disks(&mut snapshot, list.as_ref(), has_begun)
             .await?;
         let record = Record::read(self.apis).await?;
@@ -172,7 +175,7 @@ impl<'a> Membership<'a> {
                 .extend(snapshot.server(name).and_then(|server| server.claim.uid()));
         }
         if list.is_some() && members.hosts != record.members().hosts {
-            poll::stamp(self.apis).await?;
+            poll::record_move(self.apis).await?;
         }
         if members != record.members() {
             record.write(self.apis, &members).await?;
@@ -183,7 +186,7 @@ impl<'a> Membership<'a> {
         }
         let state = ClusterState {
             members: &members,
-            has_begun,
+            is_cluster_created: has_begun,
             may_grow: snapshot.scheduled() >= snapshot.min_voters().max(3),
             layout: &layout,
             rebuild: self.rebuilder.lock.as_ref(),
@@ -191,7 +194,7 @@ impl<'a> Membership<'a> {
         };
         // Do not return an error from this call until the rebuilder has run. The rebuilder confirms
         // a loss of data with timers, which restart whenever a round skips it.
-        let pods_kept = pods::keep(self.apis, &snapshot, &state).await;
+        let pods_kept = pods::reconcile(self.apis, &snapshot, &state).await;
         let mut progress = Progress::Idle;
         if has_begun && members.placements.is_empty() {
             progress = self
@@ -202,7 +205,7 @@ impl<'a> Membership<'a> {
         let is_urgent =
             self.rebuilder.lock.is_some() && self.timers.lasted("a rebuild") < REBUILT_WITHIN;
         if pods_kept? || is_urgent || matches!(progress, Progress::Made) {
-            self.again.send_replace(());
+            self.next_round.send_replace(());
         }
         self.report(&snapshot, list.is_some(), progress).await?;
         if let Some(step) = step {
@@ -214,7 +217,7 @@ impl<'a> Membership<'a> {
                 &list.unwrap_or_default(),
             )
             .await?;
-            self.again.send_replace(());
+            self.next_round.send_replace(());
             return Ok(());
         }
         if self.rebuilder.lock.is_none() {
@@ -232,8 +235,11 @@ impl<'a> Membership<'a> {
             delete(&self.apis.pods, &server.pod).await?;
         }
         scale::follow_nodes(self.apis, &snapshot, &members, self.rebuilder.is_manual).await?;
-        let is_needed =
-            members.voters.len() > 1 || layout.replicas.iter().any(|one| layout.must_stay(one));
+        let is_needed = members.voters.len() > 1
+            || layout
+                .replicas
+                .iter()
+                .any(|replica| layout.must_stay(replica));
         Ok(budget::set(
             self.apis,
             &snapshot,
@@ -309,8 +315,8 @@ impl<'a> Membership<'a> {
             .await
     }
 
-    async fn has_begun(&self, has_leader: bool) -> Result<bool, Failure> {
-        if within(self.apis.maps.get_opt(subnets::NOTE))
+    async fn is_cluster_created(&self, has_leader: bool) -> Result<bool, Failure> {
+        if with_timeout(self.apis.maps.get_opt(subnets::CLUSTER_CONFIG_MAP))
             .await?
             .is_some()
         {
@@ -321,7 +327,7 @@ impl<'a> Membership<'a> {
         }
         // Start the next round immediately, because the first pods are waiting for the cluster to
         // be created.
-        self.again.send_replace(());
+        self.next_round.send_replace(());
         Ok(has_leader)
     }
 
@@ -378,6 +384,6 @@ fn clear_for_new_cluster(layout: &Layout) -> Option<Step> {
     let stranded = layout
         .replicas
         .iter()
-        .find(|one| one.place == Place::Deleted && one.is_tied)?;
+        .find(|replica| replica.place == NodeState::Deleted && replica.is_tied)?;
     Some(Step::Discard(stranded.name.clone()))
 }

@@ -10,7 +10,7 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
 use super::volumes::HOSTNAME;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 /// The taints that autoscalers set, instead of cordoning, on a node that they are about to remove.
 const REMOVAL_TAINTS: [&str; 3] = [
@@ -44,7 +44,7 @@ pub async fn list(api: &Api<Node>) -> Result<Vec<Arc<Node>>, Failure> {
     let mut parameters = ListParams::default().limit(PAGE_SIZE);
     let mut nodes = Vec::new();
     loop {
-        let mut page = within(api.list(&parameters)).await?;
+        let mut page = with_timeout(api.list(&parameters)).await?;
         page.items.iter_mut().for_each(trim);
         nodes.extend(page.items.into_iter().map(Arc::new));
         parameters.continue_token = page.metadata.continue_.filter(|rest| !rest.is_empty());
@@ -61,13 +61,13 @@ fn readiness(node: &Node) -> &str {
         .flat_map(|status| &status.conditions)
         .flatten();
     conditions
-        .find(|one| one.type_ == "Ready")
-        .map_or("Unknown", |one| &one.status)
+        .find(|condition| condition.type_ == "Ready")
+        .map_or("Unknown", |condition| &condition.status)
 }
 
 /// Returns true if the node's kubelet has stopped reporting, so that its `Ready` condition is
 /// `Unknown`. A node that reports `False` does not count, because it may just be waiting for Berth.
-pub fn is_silent(node: &Node) -> bool {
+pub fn is_unreachable(node: &Node) -> bool {
     readiness(node) == "Unknown"
 }
 
@@ -88,9 +88,9 @@ pub fn is_usable(node: &Node, pod: &PodSpec) -> bool {
         pod.tolerations
             .iter()
             .flatten()
-            .any(|one| tolerates(one, taint))
+            .any(|toleration| tolerates(toleration, taint))
     };
-    !is_silent(node)
+    !is_unreachable(node)
         && !is_cordoned(node)
         && is_selected(node, pod)
         && taints(node).all(|taint| taint.effect == "PreferNoSchedule" || is_tolerated(taint))
@@ -104,12 +104,12 @@ pub fn is_selected(node: &Node, pod: &PodSpec) -> bool {
             .match_expressions
             .iter()
             .flatten()
-            .map(|one| holds(one, labels.get(&one.key)));
+            .map(|requirement| is_satisfied(requirement, labels.get(&requirement.key)));
         let by_name = term
             .match_fields
             .iter()
             .flatten()
-            .map(|one| holds(one, node.metadata.name.as_ref()));
+            .map(|requirement| is_satisfied(requirement, node.metadata.name.as_ref()));
         // All requirements must be satisfied. `min` is used instead of `all` because it returns
         // `None` for an empty term, which must match no node.
         by_label.chain(by_name).min() == Some(true)
@@ -129,7 +129,7 @@ pub fn is_selected(node: &Node, pod: &PodSpec) -> bool {
         && required.is_none_or(|selector| selector.node_selector_terms.iter().any(matches))
 }
 
-fn holds(requirement: &NodeSelectorRequirement, found: Option<&String>) -> bool {
+fn is_satisfied(requirement: &NodeSelectorRequirement, found: Option<&String>) -> bool {
     let values = requirement.values.as_deref().unwrap_or_default();
     let number = |text: Option<&String>| text?.parse::<i64>().ok();
     let numbers = number(found).zip(number(values.first()));
@@ -169,8 +169,8 @@ pub fn addresses(node: &Node) -> Vec<String> {
             .iter()
             .flat_map(|status| &status.addresses)
             .flatten();
-        all.filter(|one| one.type_ == wanted)
-            .map(|one| one.address.clone())
+        all.filter(|entry| entry.type_ == wanted)
+            .map(|entry| entry.address.clone())
             .collect()
     };
     let internal = of_type("InternalIP");

@@ -12,7 +12,7 @@ use berth_proto::v1::ListMembersResponse;
 use kube::ResourceExt;
 use serde::{Deserialize, Serialize};
 
-use super::disks::Data;
+use super::disks::DataFolder;
 use super::plan::Server;
 use super::record::Members;
 use super::snapshot::{Snapshot, Timers};
@@ -85,7 +85,7 @@ pub fn update(
         if timers.lasted("no leader answers") < folder_search::OPEN_FOR {
             return None;
         }
-        resume(snapshot, members)?;
+        place_on_majority(snapshot, members)?;
         return Some(
             "Kubernetes' volume claims do not lead to the voters' data, so the servers go back to them",
         );
@@ -96,7 +96,7 @@ pub fn update(
             "a server with a lower number takes over another's data, so that no pod waits for a node",
         );
     }
-    members.placements = rescue(snapshot, members, timers)?;
+    members.placements = move_stuck_server(snapshot, members, timers)?;
     Some("a new server could not join from its node, and moves. Repair that node, or cordon it")
 }
 
@@ -105,7 +105,7 @@ pub fn update(
 /// not part of that membership, its PVC is marked for deletion.
 ///
 /// Returns `None` if there is nothing to do.
-fn resume(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
+fn place_on_majority(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
     let inventory = &snapshot.inventory;
     let copy = &inventory.lineage.as_ref()?.summary;
     let mounted = inventory.data.iter().filter(|data| data.server.is_some());
@@ -156,11 +156,11 @@ fn resume(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
 
 /// Checks whether a data folder can be used again by the server that last ran on it. Returns the
 /// reason if it cannot.
-pub fn obstacle(snapshot: &Snapshot, data: &Data, summary: &Summary) -> Option<&'static str> {
+pub fn obstacle(snapshot: &Snapshot, data: &DataFolder, summary: &Summary) -> Option<&'static str> {
     let server = snapshot.server(&summary.server);
     if server
         .and_then(|server| snapshot.node_named(node_of(&server.pod)?))
-        .is_some_and(nodes::is_silent)
+        .is_some_and(nodes::is_unreachable)
     {
         return Some(
             "its server's pod is on a silent node; bring that back, or switch it off and delete its Node",
@@ -198,7 +198,11 @@ fn close_gap(snapshot: &Snapshot, layout: &Layout) -> Option<Placements> {
 /// that moves it to another ready node.
 ///
 /// The operator chooses the node itself, because the scheduler would pick the broken node again.
-fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option<Placements> {
+fn move_stuck_server(
+    snapshot: &Snapshot,
+    members: &Members,
+    timers: &mut Timers,
+) -> Option<Placements> {
     let is_captured = |server: &&Server| {
         let name = server.pod.name_any();
         let has_worked = members
@@ -214,7 +218,7 @@ fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option
         let is_stuck = node_of(&server.pod).is_some() && !is_ready(&server.pod);
         let is_reachable = snapshot
             .node_for(server)
-            .is_some_and(|node| !nodes::is_silent(node));
+            .is_some_and(|node| !nodes::is_unreachable(node));
         is_stuck
             && is_reachable
             && !has_worked
@@ -281,7 +285,7 @@ pub fn is_outdated(server: &Server, list: &ListMembersResponse, copy: Option<&Su
     let Some(own) = retired.and_then(|disk| disk.own.summary.as_ref()) else {
         return false;
     };
-    let is_replaced = super::snapshot::named(list, &server.pod.name_any())
+    let is_replaced = super::snapshot::members_named(list, &server.pod.name_any())
         .next()
         .is_some();
     copy.is_some_and(|copy| copy.is_related_to(own))

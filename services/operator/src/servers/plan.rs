@@ -26,7 +26,7 @@ const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
 /// The annotations that stop autoscalers from removing a pod's node. They are set on the server
 /// that is the only voter, because its node may have the only copy of the data. Unlike a disruption
 /// budget, they still let an administrator drain the node.
-const PINS: [(&str, &str); 2] = [
+const AUTOSCALER_ANNOTATIONS: [(&str, &str); 2] = [
     ("karpenter.sh/do-not-disrupt", "true"),
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
 ];
@@ -60,7 +60,7 @@ impl Server {
     }
 
     /// Returns true if the server has reported this state for its data directory.
-    pub fn says(&self, state: State) -> bool {
+    pub fn has_disk_state(&self, state: State) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.state == state)
     }
 
@@ -106,7 +106,7 @@ pub fn first_server(servers: &[Server]) -> Option<Members> {
 pub struct ClusterState<'a> {
     pub members: &'a Members,
     /// True if the cluster has been created, which the ConfigMap `berth-cluster` records.
-    pub has_begun: bool,
+    pub is_cluster_created: bool,
     /// True if enough servers are scheduled for the leader to promote them to voters. The leader
     /// does that by itself, so there may be more voters before the operator's next round.
     pub may_grow: bool,
@@ -120,12 +120,12 @@ pub struct ClusterState<'a> {
 impl ClusterState<'_> {
     /// Returns the labels and annotations that the server's pod should have, as a merge patch for
     /// its metadata.
-    pub fn marks(&self, server: &Server) -> Value {
+    pub fn metadata_patch(&self, server: &Server) -> Value {
         let first = &self.members.bootstrap_claim;
         // Let the other servers join only after the operator has recorded that the cluster exists.
         // Until then, the first server is the only member. If it has to start over, no second
         // cluster is left behind.
-        let state = if self.has_begun {
+        let state = if self.is_cluster_created {
             Some("existing")
         } else {
             (first.is_some() && *first == server.claim.uid()).then_some("new")
@@ -134,7 +134,7 @@ impl ClusterState<'_> {
         let mut annotations = json!({CLUSTER_STATE: order.as_deref().or(state)});
         let has_sole_voter = self.members.voters.len() == 1;
         let is_pinned = has_sole_voter && self.members.voters.contains(&server.pod.name_any());
-        for (key, value) in PINS {
+        for (key, value) in AUTOSCALER_ANNOTATIONS {
             if self.declared[key].is_null() {
                 annotations[key] = json!(is_pinned.then_some(value));
             }
@@ -143,7 +143,7 @@ impl ClusterState<'_> {
             .layout
             .replicas
             .iter()
-            .find(|one| one.name == server.pod.name_any());
+            .find(|replica| replica.name == server.pod.name_any());
         let label = if replica.is_some_and(|replica| self.layout.must_stay(replica)) {
             Some("holds-vote")
         } else {

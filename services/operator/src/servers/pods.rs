@@ -13,11 +13,11 @@ use super::plan::{ClusterState, Server, intruder};
 use super::record::Members;
 use super::snapshot::Snapshot;
 use super::{node_of, volumes};
-use crate::failure::{CONFLICT, Failure, within};
+use crate::failure::{CONFLICT, Failure, with_timeout};
 
 /// Updates the server pods' labels and annotations, and deletes or binds pods and PVCs as needed.
 /// Returns true if a pod is being replaced, so that the next round should follow soon.
-pub async fn keep(
+pub async fn reconcile(
     apis: &Apis,
     snapshot: &Snapshot,
     state: &ClusterState<'_>,
@@ -25,7 +25,7 @@ pub async fn keep(
     let is_placing = !state.members.placements.is_empty();
     let mut is_changing = is_placing;
     for server in &snapshot.servers {
-        mark(apis, &server.pod, state.marks(server)).await?;
+        patch_metadata(apis, &server.pod, state.metadata_patch(server)).await?;
     }
     for (pod, claim) in &snapshot.unclaimed {
         // Decide whether to delete a pod whose PVC is missing or being deleted. There are two
@@ -82,19 +82,20 @@ pub async fn keep(
 async fn bind(apis: &Apis, pod: &Pod, node: &str) -> Result<(), Failure> {
     let name = pod.name_any();
     let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name, "uid": pod.uid()}, "target": {"name": node}});
-    let bound: Result<Value, _> =
-        within(
-            apis.pods
-                .create_subresource("binding", &name, &PostParams::default(), &binding),
-        )
-        .await;
+    let bound: Result<Value, _> = with_timeout(apis.pods.create_subresource(
+        "binding",
+        &name,
+        &PostParams::default(),
+        &binding,
+    ))
+    .await;
     match bound {
-        Err(failure) if !failure.is(CONFLICT) => Err(failure),
+        Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
         _ => Ok(()),
     }
 }
 
-async fn mark(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
+async fn patch_metadata(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
     let present = json!({"labels": pod.labels(), "annotations": pod.annotations()});
     let is_current = ["labels", "annotations"].iter().all(|part| {
         let mut wanted = marks[part].as_object().into_iter().flatten();
@@ -105,7 +106,7 @@ async fn mark(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
         // may have a different PVC.
         marks["uid"] = json!(pod.uid());
         let patch = Patch::Merge(json!({"metadata": marks}));
-        within(
+        with_timeout(
             apis.pods
                 .patch(&pod.name_any(), &PatchParams::default(), &patch),
         )
@@ -119,7 +120,7 @@ async fn mark(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
 /// It also deletes the pods of servers that have no node yet. Their new pods are queued behind the
 /// member's pod, so the scheduler gives the freed node to the member.
 async fn evict(apis: &Apis, intruder: &Server, servers: &[Server]) -> Result<(), Failure> {
-    for waiting in servers.iter().filter(|one| one.node().is_none()) {
+    for waiting in servers.iter().filter(|server| server.node().is_none()) {
         delete(&apis.pods, &waiting.pod).await?;
     }
     delete(&apis.claims, &intruder.claim).await?;

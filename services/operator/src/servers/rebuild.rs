@@ -24,7 +24,7 @@ use super::plan::Server;
 use super::record::Members;
 use super::snapshot::{Snapshot, Timers};
 use super::{folder_search, hosts, nodes};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::runner::TaskError;
 pub use lock::Lock;
 use proof::{DELETED_FOR, Loss, Source};
@@ -69,13 +69,13 @@ impl<'a> Rebuilder<'a> {
         has_leader: bool,
         timers: &mut Timers,
     ) -> Result<Progress, TaskError> {
-        let is_lost = !has_leader && !self.is_manual && Loss::of(snapshot, members).is_some();
+        let is_lost = !has_leader && !self.is_manual && Loss::detect(snapshot, members).is_some();
         let builder = self.lock.as_ref().map(|lock| &lock.builder);
         let is_building = self.lock.as_ref().is_some_and(|lock| {
             !lock.is_built && proof::may_build(snapshot, &lock.builder, timers)
         });
         let progress = if is_lost && !is_building {
-            self.order(snapshot, members, timers).await?
+            self.try_order_rebuild(snapshot, members, timers).await?
         } else {
             poll::close(self.apis).await?;
             match builder {
@@ -89,7 +89,7 @@ impl<'a> Rebuilder<'a> {
                 None if !has_leader
                     && timers.lasted("no leader answers") > folder_search::OPEN_FOR * 2 =>
                 {
-                    proof::standstill(snapshot).map_or(Progress::Idle, Progress::Waiting)
+                    proof::describe_standstill(snapshot).map_or(Progress::Idle, Progress::Waiting)
                 }
                 _ => Progress::Idle,
             }
@@ -99,19 +99,21 @@ impl<'a> Rebuilder<'a> {
 
     /// Orders a server to rebuild the cluster once all conditions for that are met. Otherwise it
     /// reports what it is waiting for.
-    async fn order(
+    async fn try_order_rebuild(
         &self,
         snapshot: &mut Snapshot,
         members: &Members,
         timers: &mut Timers,
     ) -> Result<Progress, TaskError> {
-        let Some(loss) = Loss::of(snapshot, members) else {
+        let Some(loss) = Loss::detect(snapshot, members) else {
             return Ok(Progress::Idle);
         };
         let is_due = loss.lasted(timers) >= DELETED_FOR;
         let manifest = Manifest::read(self.apis).await?;
         let copy = manifest.copy(CURRENT).unwrap_or_default();
-        if let Some(cause) = proof::needs_a_person(self.is_enabled, &copy, manifest.problem()) {
+        if let Some(cause) =
+            proof::manual_rebuild_reason(self.is_enabled, &copy, manifest.problem())
+        {
             return Ok(Progress::Waiting(format!("{cause}. {}", loss.advice())));
         }
         let objection = poll::objection(self.apis, timers).await?;
@@ -134,7 +136,9 @@ impl<'a> Rebuilder<'a> {
                 .values()
                 .map(|host| (host.node.clone(), host.addresses.clone())),
         );
-        if let Some(cause) = objection.or(probe::living_machine(machines, &snapshot.nodes).await) {
+        if let Some(cause) =
+            objection.or(probe::find_running_machine(machines, &snapshot.nodes).await)
+        {
             return Ok(Progress::Waiting(cause));
         }
         let Source { survivor, unused } = match loss.source(snapshot) {
@@ -142,7 +146,7 @@ impl<'a> Rebuilder<'a> {
             Err(cause) => return Ok(Progress::Waiting(cause)),
         };
         snapshot.nodes = nodes::list(&self.apis.nodes).await?;
-        if Loss::of(snapshot, members) != Some(loss) {
+        if Loss::detect(snapshot, members) != Some(loss) {
             return Ok(Progress::Idle);
         }
         let is_candidate = |server: &&Server| {
@@ -250,7 +254,7 @@ impl<'a> Rebuilder<'a> {
             return Ok(Progress::Waiting("the nodes are reporting their pods. If this lasts, run `kubectl berth recover status`".to_owned()));
         }
         let agents = ListParams::default().fields("metadata.name=berth-agent");
-        let agents = within(self.apis.of::<DaemonSet>().list(&agents))
+        let agents = with_timeout(self.apis.namespaced::<DaemonSet>().list(&agents))
             .await?
             .items
             .pop();

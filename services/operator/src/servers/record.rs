@@ -50,7 +50,7 @@ pub struct Host {
 
 impl Host {
     /// Returns true if `node` is this host's Node, or is the same machine after registering again.
-    pub fn is(&self, node: &Node) -> bool {
+    pub fn matches(&self, node: &Node) -> bool {
         node.metadata.name.as_ref() == Some(&self.node)
             && (node.uid() == self.node_uid || nodes::machine(node) == self.machine)
     }
@@ -69,12 +69,12 @@ pub fn replicas_for<'a>(names: impl Iterator<Item = &'a String>) -> usize {
 impl Members {
     /// Builds the membership from the leader's member list. Members without a name are skipped.
     /// They were listed when the cluster was created but never started, so they need no pod.
-    pub fn listed(members: &[Member]) -> Self {
+    pub fn from_member_list(members: &[Member]) -> Self {
         let names = |role: &str| {
             let found = members
                 .iter()
-                .filter(|one| one.role == role && !one.name.is_empty());
-            found.map(|one| one.name.clone()).collect()
+                .filter(|member| member.role == role && !member.name.is_empty());
+            found.map(|member| member.name.clone()).collect()
         };
         Self {
             voters: names("voter"),

@@ -15,12 +15,12 @@ use tracing::info;
 use super::apis::{Apis, delete};
 use super::record::{Members, Record};
 use super::{is_ready, node_of};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 const REVISION: &str = "controller-revision-hash";
 /// How long a pod must remain the next one to replace before it is actually deleted. No server is
 /// ready during a leader election, so the wait is longer than an election takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const REPLACE_AFTER: Duration = Duration::from_secs(20);
 
 /// Deletes outdated server pods that the StatefulSet controller would not replace by itself.
 #[derive(Default)]
@@ -37,14 +37,14 @@ impl Rollout {
         let Some(revision) = set.as_ref().and_then(wanted_revision).filter(is_due) else {
             return Ok(());
         };
-        let pods = within(apis.pods.list(&apis.selector)).await?.items;
+        let pods = with_timeout(apis.pods.list(&apis.selector)).await?.items;
         let members = Record::read(apis).await?.members();
         let Some(pod) = next_to_replace(&pods, revision, &members) else {
             return Ok(());
         };
         let same = before.filter(|(uid, _)| *uid == pod.uid());
         let since = same.map_or_else(Instant::now, |(_, since)| since);
-        if since.elapsed() < PATIENCE && !is_spare(pod, &members) && !cannot_start(pod) {
+        if since.elapsed() < REPLACE_AFTER && !is_spare(pod, &members) && !cannot_start(pod) {
             self.candidate = Some((pod.uid(), since));
             return Ok(());
         }
@@ -83,7 +83,9 @@ fn cannot_start(pod: &Pod) -> bool {
         .status
         .iter()
         .flat_map(|status| &status.container_statuses);
-    let mut states = containers.flatten().filter_map(|one| one.state.as_ref());
+    let mut states = containers
+        .flatten()
+        .filter_map(|status| status.state.as_ref());
     states.any(|state| state.running.is_none())
 }
 

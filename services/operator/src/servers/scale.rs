@@ -11,10 +11,10 @@ use serde_json::json;
 use tracing::info;
 
 use super::apis::Apis;
-use super::nodes::{is_silent, is_usable};
+use super::nodes::{is_unreachable, is_usable};
 use super::record::{Members, replicas_for};
 use super::snapshot::Snapshot;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 /// An annotation that the chart sets on its workloads. It holds the Helm value `replicas`. An
 /// admission policy rejects a value that is too low to keep all raft members running.
@@ -83,14 +83,14 @@ pub async fn follow_nodes(
         snapshot
             .servers
             .iter()
-            .filter(|one| one.is_placed())
-            .map(|one| one.pod.name_any()),
+            .filter(|server| server.is_placed())
+            .map(|server| server.pod.name_any()),
     );
     let usable = snapshot
         .nodes
         .iter()
         .filter(|node| is_usable(node, &snapshot.template));
-    let living = snapshot.nodes.iter().filter(|node| !is_silent(node));
+    let living = snapshot.nodes.iter().filter(|node| !is_unreachable(node));
     let counts = Counts {
         wanted,
         nodes: usable
@@ -114,9 +114,9 @@ pub async fn follow_nodes(
                 0
             })
         };
-        resize(&apis.of::<StatefulSet>(), &set.name_any(), size).await?;
+        resize(&apis.namespaced::<StatefulSet>(), &set.name_any(), size).await?;
     }
-    resize(&apis.of::<Deployment>(), OPERATOR, |current| {
+    resize(&apis.namespaced::<Deployment>(), OPERATOR, |current| {
         counts.operators(current)
     })
     .await
@@ -127,12 +127,12 @@ async fn resize<K>(api: &Api<K>, name: &str, size: impl Fn(usize) -> usize) -> R
 where
     K: Resource + Clone + Debug + DeserializeOwned,
 {
-    let scale = within(api.get_scale(name)).await?;
+    let scale = with_timeout(api.get_scale(name)).await?;
     let current = scale.spec.and_then(|spec| spec.replicas).unwrap_or(0) as usize;
     let replicas = size(current);
     if current > 0 && replicas != current {
         let patch = json!({"metadata": {"resourceVersion": scale.metadata.resource_version}, "spec": {"replicas": replicas}});
-        within(api.patch_scale(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
+        with_timeout(api.patch_scale(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
         info!(
             workload = name,
             replicas, "scaled a workload to match the cluster's nodes"

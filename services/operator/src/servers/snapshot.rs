@@ -15,9 +15,9 @@ use super::disks::Inventory;
 use super::plan::Server;
 use super::record::{Host, Members};
 use super::volumes::{folder_of, pinned_to};
-use super::votes::{Layout, Place, Replica, Role};
+use super::votes::{Layout, NodeState, Replica, Role};
 use super::{is_ready, node_of, nodes, scale};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 /// How long the operator waits before it reacts to a deleted Node, or to a cluster that has exactly
 /// two voters. The wait gives an administrator time to undo the deletion by restarting the kubelet,
@@ -95,15 +95,15 @@ impl Snapshot {
         };
         let mut servers = Vec::new();
         let mut unclaimed = Vec::new();
-        for pod in within(apis.pods.list(&apis.selector)).await? {
-            match within(apis.claims.get_opt(&format!("data-{}", pod.name_any()))).await? {
+        for pod in with_timeout(apis.pods.list(&apis.selector)).await? {
+            match with_timeout(apis.claims.get_opt(&format!("data-{}", pod.name_any()))).await? {
                 Some(claim) if claim.metadata.deletion_timestamp.is_none() => {
                     let volume = match claim
                         .spec
                         .as_ref()
                         .and_then(|spec| spec.volume_name.as_ref())
                     {
-                        Some(name) => within(apis.volumes.get_opt(name)).await?,
+                        Some(name) => with_timeout(apis.volumes.get_opt(name)).await?,
                         None => None,
                     };
                     let hostname = volume.as_ref().and_then(pinned_to).map(str::to_owned);
@@ -212,9 +212,9 @@ impl Snapshot {
             .iter()
             .flat_map(|container| &container.env)
             .flatten();
-        let variable = variables.find(|one| one.name == "BERTH_MIN_VOTERS");
+        let variable = variables.find(|variable| variable.name == "BERTH_MIN_VOTERS");
         variable
-            .and_then(|one| one.value.as_ref()?.parse().ok())
+            .and_then(|variable| variable.value.as_ref()?.parse().ok())
             .unwrap_or(1)
     }
 
@@ -222,10 +222,11 @@ impl Snapshot {
     /// host is updated only if the member is ready and in contact with the leader. Otherwise it
     /// keeps the host in `recorded`.
     pub fn members(&self, list: &ListMembersResponse, recorded: &Members) -> Members {
-        let mut members = Members::listed(&list.members);
+        let mut members = Members::from_member_list(&list.members);
         for name in members.voters.union(&members.learners) {
             let server = self.server(name).filter(|server| {
-                is_ready(&server.pod) && named(list, name).all(|one| is_heard(list, one))
+                is_ready(&server.pod)
+                    && members_named(list, name).all(|member| is_in_contact(list, member))
             });
             let host = server
                 .and_then(|server| self.host_of(server))
@@ -252,7 +253,7 @@ impl Snapshot {
         // A member that was listed when the cluster was created, but never started, is a voter
         // without a name. While such a voter exists, no server counts as healthy.
         let has_nameless_voter =
-            list.is_some_and(|list| named(list, "").any(|one| one.role == "voter"));
+            list.is_some_and(|list| members_named(list, "").any(|member| member.role == "voter"));
         let replica = |name: String| {
             let server = self.server(&name);
             let is_voter = members.voters.contains(&name);
@@ -267,8 +268,9 @@ impl Snapshot {
                 is_tied: server.is_some_and(Server::is_tied),
                 is_healthy: !has_nameless_voter
                     && server.is_some_and(|server| server.is_running() && is_ready(&server.pod))
-                    && list
-                        .is_some_and(|list| named(list, &name).all(|one| is_caught_up(list, one))),
+                    && list.is_some_and(|list| {
+                        members_named(list, &name).all(|member| is_caught_up(list, member))
+                    }),
                 is_retiring: server
                     .and_then(|server| server.claim.uid())
                     .is_some_and(|uid| members.retiring.contains(&uid)),
@@ -313,7 +315,7 @@ impl Snapshot {
     /// waiting for a node for some time, no node is free, and none is likely to come back.
     fn must_shrink(&self, timers: &mut Timers) -> bool {
         let may_return = self
-            .node(|node| nodes::is_cordoned(node) || nodes::is_silent(node))
+            .node(|node| nodes::is_cordoned(node) || nodes::is_unreachable(node))
             .is_some();
         let patience = if may_return {
             NEW_NODES_WITHIN
@@ -327,41 +329,44 @@ impl Snapshot {
             && timers.lasted("a server has no node") > patience
     }
 
-    fn place(&self, name: &str, members: &Members, timers: &mut Timers) -> Place {
+    fn place(&self, name: &str, members: &Members, timers: &mut Timers) -> NodeState {
         // The server's pod is being recreated, so its future node is unknown.
         let Some(server) = self.server(name) else {
-            return Place::Doubtful;
+            return NodeState::Doubtful;
         };
         let node = match members.hosts.get(name) {
             _ if server.is_placed() => self.node_for(server),
-            Some(host) => self.node(|node| host.is(node)),
+            Some(host) => self.node(|node| host.matches(node)),
             // Treat a member without a recorded host as if its Node had been deleted. This state
             // comes from an earlier release, which recorded no hosts and deleted a server's PVC
             // when its Node was deleted.
             None if members.contains(name) => None,
-            None => return Place::Nowhere,
+            None => return NodeState::Nowhere,
         };
         match node {
-            None if timers.lasted(&format!("{name} has no Node")) > GRACE => Place::Deleted,
-            Some(node) if nodes::is_silent(node) && node_of(&server.pod).is_some() => {
-                Place::Doubtful
+            None if timers.lasted(&format!("{name} has no Node")) > GRACE => NodeState::Deleted,
+            Some(node) if nodes::is_unreachable(node) && node_of(&server.pod).is_some() => {
+                NodeState::Doubtful
             }
-            Some(node) if nodes::is_cordoned(node) => Place::Cordoned,
-            Some(node) if nodes::is_usable(node, &self.template) => Place::Usable,
-            _ => Place::Doubtful,
+            Some(node) if nodes::is_cordoned(node) => NodeState::Cordoned,
+            Some(node) if nodes::is_usable(node, &self.template) => NodeState::Usable,
+            _ => NodeState::Doubtful,
         }
     }
 }
 
 /// Returns the raft members with this name. There can be two: a server that has lost its data joins
 /// as a new member, and then replaces the old voter of the same name.
-pub fn named<'a>(list: &'a ListMembersResponse, name: &'a str) -> impl Iterator<Item = &'a Member> {
+pub fn members_named<'a>(
+    list: &'a ListMembersResponse,
+    name: &'a str,
+) -> impl Iterator<Item = &'a Member> {
     list.members
         .iter()
-        .filter(move |one| one.name == name && one.role != "registered")
+        .filter(move |member| member.name == name && member.role != "registered")
 }
 
-fn is_heard(list: &ListMembersResponse, member: &Member) -> bool {
+fn is_in_contact(list: &ListMembersResponse, member: &Member) -> bool {
     member.recently_active || member.id == list.leader_id
 }
 
@@ -374,5 +379,5 @@ fn is_caught_up(list: &ListMembersResponse, member: &Member) -> bool {
             .members
             .iter()
             .all(|other| other.matched_index <= member.matched_index + LAG_MAX);
-    is_heard(list, member) && has_log && member.history_revision > 0
+    is_in_contact(list, member) && has_log && member.history_revision > 0
 }

@@ -6,8 +6,8 @@ use berth_proto::v1::{Change, ListMembersResponse, PromoteMemberRequest, RemoveM
 use kube::Resource;
 
 use super::apis::{Apis, delete};
-use super::snapshot::{Snapshot, named};
-use super::votes::{Layout, Place, Role, Step};
+use super::snapshot::{Snapshot, members_named};
+use super::votes::{Layout, NodeState, Role, Step};
 use crate::runner::TaskError;
 
 pub async fn take(
@@ -21,9 +21,9 @@ pub async fn take(
     let server = snapshot.server(name).ok_or("the server has no pod")?;
     // Identify the member by its id, so that a delayed call cannot affect a later member with the
     // same name.
-    let member = named(list, name)
+    let member = members_named(list, name)
         .last()
-        .map(|one| one.id.to_string())
+        .map(|member| member.id.to_string())
         .unwrap_or_default();
     let change = |reason: &str| {
         Some(Change {
@@ -72,15 +72,18 @@ pub async fn report_stranded(apis: &Apis, snapshot: &Snapshot, layout: &Layout) 
         layout
             .replicas
             .iter()
-            .filter(|one| one.role == Some(Role::Voter)),
+            .filter(|replica| replica.role == Some(Role::Voter)),
     );
-    for voter in voters.iter().filter(|one| one.is_tied && !one.is_scheduled) {
+    for voter in voters
+        .iter()
+        .filter(|replica| replica.is_tied && !replica.is_scheduled)
+    {
         let note = match voter.place {
-            Place::Deleted => {
+            NodeState::Deleted => {
                 "this server's node was deleted, but it can move only while the other voters are a healthy majority. Bring them back. If \
                  they are gone, the events of the StatefulSet berth show the rebuild; without those, run `kubectl berth recover`"
             }
-            Place::Cordoned if voters.len() == 1 => {
+            NodeState::Cordoned if voters.len() == 1 => {
                 "this server is the only voter, and its data are on a cordoned node, so new pods wait. Uncordon that node, and drain it \
                  again when another can take the vote. If you delete the Node instead, the cluster is rebuilt and may lose its history"
             }

@@ -16,12 +16,12 @@ use tracing::info;
 
 use super::apis::{Apis, delete};
 use super::record::{Members, Record};
-use crate::failure::{CONFLICT, Failure, within};
+use crate::failure::{CONFLICT, Failure, with_timeout};
 
 /// The provisioner of the StorageClass whose volumes the operator creates as folders on the nodes.
 const PROVISIONER: &str = "berth.io/host-path";
 /// The PVC annotations in which Kubernetes names the responsible provisioner and the selected node.
-const MADE_BY: &str = "volume.kubernetes.io/storage-provisioner";
+const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
 const NODE: &str = "volume.kubernetes.io/selected-node";
 /// The Node label by which a volume's node affinity pins it to one node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -32,20 +32,20 @@ pub async fn provision(apis: &Apis) -> Result<(), Failure> {
     let Some(parent) = &apis.volumes_folder else {
         return Ok(());
     };
-    let mut claims = within(apis.claims.list(&ListParams::default()))
+    let mut claims = with_timeout(apis.claims.list(&ListParams::default()))
         .await?
         .items;
     claims.retain(|claim| claim.metadata.deletion_timestamp.is_none());
     let members = Record::read(apis).await?.members();
     for claim in claims.iter().filter(|claim| !is_bound(claim)) {
         let placement = server_of(claim).and_then(|server| members.placements.get(server));
-        let chosen = wanted_on(claim)
+        let chosen = requested_node(claim)
             .filter(|node| members.placements.values().all(|other| other.node != *node));
         let Some(node) = placement.map(|own| own.node.as_str()).or(chosen) else {
             continue;
         };
         let named = ListParams::default().fields(&format!("metadata.name={node}"));
-        let node = within(apis.nodes.list(&named)).await?.items.pop();
+        let node = with_timeout(apis.nodes.list(&named)).await?.items.pop();
         let Some(hostname) = node.and_then(|node| node.metadata.labels?.remove(HOSTNAME)) else {
             continue;
         };
@@ -61,7 +61,7 @@ pub async fn provision(apis: &Apis) -> Result<(), Failure> {
         // Each folder has at most one PersistentVolume, which has the folder's name. This keeps
         // Kubernetes from giving one folder to two pods. If that volume already exists but is
         // released, delete it now, and a later round recreates it.
-        if let Some(former) = within(apis.volumes.get_opt(&name)).await? {
+        if let Some(former) = with_timeout(apis.volumes.get_opt(&name)).await? {
             if former
                 .status
                 .iter()
@@ -74,12 +74,12 @@ pub async fn provision(apis: &Apis) -> Result<(), Failure> {
         let Some(volume) = volume(claim, &hostname, parent, name) else {
             continue;
         };
-        match within(apis.volumes.create(&PostParams::default(), &volume)).await {
+        match with_timeout(apis.volumes.create(&PostParams::default(), &volume)).await {
             Ok(_) => info!(
                 claim = claim.metadata.name,
                 "created a PersistentVolume for a server"
             ),
-            Err(failure) if failure.is(CONFLICT) => {}
+            Err(failure) if failure.has_status(CONFLICT) => {}
             Err(failure) => return Err(failure),
         }
     }
@@ -94,7 +94,8 @@ pub fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
         return None;
     };
     let mut all = term.match_expressions.iter().flatten();
-    let by_host = all.find(|one| one.key == HOSTNAME && one.operator == "In")?;
+    let by_host =
+        all.find(|requirement| requirement.key == HOSTNAME && requirement.operator == "In")?;
     match by_host.values.as_deref()? {
         [hostname] => Some(hostname),
         _ => None,
@@ -102,10 +103,10 @@ pub fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
 }
 
 /// Returns the node on which an unbound PVC is waiting for Berth's provisioner to create a volume.
-fn wanted_on(claim: &PersistentVolumeClaim) -> Option<&str> {
+fn requested_node(claim: &PersistentVolumeClaim) -> Option<&str> {
     let is_ours = claim
         .annotations()
-        .get(MADE_BY)
+        .get(PROVISIONER_ANNOTATION)
         .is_some_and(|by| by == PROVISIONER);
     selected_node(claim).filter(|_| is_ours && !is_bound(claim))
 }
@@ -138,7 +139,7 @@ async fn has_a_member(
         .iter()
         .filter(|claim| server_of(claim).is_some_and(|name| members.contains(name)));
     for name in held.filter_map(|claim| claim.spec.as_ref()?.volume_name.as_ref()) {
-        if within(apis.volumes.get_opt(name))
+        if with_timeout(apis.volumes.get_opt(name))
             .await?
             .as_ref()
             .and_then(pinned_to)
@@ -210,7 +211,7 @@ fn volume(
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{HOSTNAME, Path, PersistentVolume, pinned_to, volume, wanted_on};
+    use super::{HOSTNAME, Path, PersistentVolume, pinned_to, requested_node, volume};
 
     fn claim(by: &str, bound: Value) -> k8s_openapi::api::core::v1::PersistentVolumeClaim {
         let claim = json!({
@@ -233,7 +234,7 @@ mod tests {
     #[test]
     fn a_volume_is_where_kubernetes_wants_it() {
         let claim = claim("berth.io/host-path", Value::Null);
-        assert_eq!(wanted_on(&claim), Some("n1"));
+        assert_eq!(requested_node(&claim), Some("n1"));
         let made = volume(
             &claim,
             "host-1",
@@ -270,11 +271,11 @@ mod tests {
     #[test]
     fn only_our_claims_that_wait_get_one() {
         assert_eq!(
-            wanted_on(&claim("rancher.io/local-path", Value::Null)),
+            requested_node(&claim("rancher.io/local-path", Value::Null)),
             None
         );
         assert_eq!(
-            wanted_on(&claim("berth.io/host-path", json!("pvc-7"))),
+            requested_node(&claim("berth.io/host-path", json!("pvc-7"))),
             None
         );
     }

@@ -10,7 +10,7 @@
 
 /// The state of the node that a server runs on, or last ran on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Place {
+pub enum NodeState {
     /// The server has never had a node.
     #[default]
     Nowhere,
@@ -35,7 +35,7 @@ pub struct Replica {
     pub name: String,
     /// The server's raft role, or `None` if it is not a member.
     pub role: Option<Role>,
-    pub place: Place,
+    pub place: NodeState,
     /// True if the server's pod has a node.
     pub is_scheduled: bool,
     /// True if the server's PVC restricts it to one node.
@@ -84,7 +84,7 @@ pub enum Step {
 
 impl Replica {
     fn is_leaving(&self) -> bool {
-        matches!(self.place, Place::Cordoned | Place::Deleted)
+        matches!(self.place, NodeState::Cordoned | NodeState::Deleted)
     }
 
     fn has_left(&self) -> bool {
@@ -102,11 +102,15 @@ impl Layout {
     pub fn next_step(&self) -> Option<Step> {
         let change = match self.voters()[..] {
             [only] => self.hand_over(only),
-            [_, _] => self.end_pair(),
+            [_, _] => self.remove_one_of_two_voters(),
             [_, _, _] => self.move_or_shrink(),
             _ => None,
         };
-        change.or_else(|| self.replicas.iter().find_map(|replica| self.tidy(replica)))
+        change.or_else(|| {
+            self.replicas
+                .iter()
+                .find_map(|replica| self.clean_up_step(replica))
+        })
     }
 
     /// Returns true if this server must not be evicted yet. That is the case if evicting it now
@@ -114,7 +118,9 @@ impl Layout {
     pub fn must_stay(&self, replica: &Replica) -> bool {
         match self.voters()[..] {
             [_] if replica.is_voter() => self.has_room(),
-            [only] => only.is_leaving() && replica.role.is_some() && replica.place == Place::Usable,
+            [only] => {
+                only.is_leaving() && replica.role.is_some() && replica.place == NodeState::Usable
+            }
             [_, _] => replica.is_voter(),
             _ => replica.is_voter() && matches!(self.move_or_shrink(), Some(Step::Remove(_))),
         }
@@ -146,18 +152,21 @@ impl Layout {
         let (highest, lower) = self.replicas.split_last()?;
         let waiting = lower
             .iter()
-            .find(|replica| replica.place == Place::Nowhere)?;
+            .find(|replica| replica.place == NodeState::Nowhere)?;
         let mut members = self
             .replicas
             .iter()
             .filter(|replica| replica.role.is_some());
         let is_calm = self.voters().len() == 1
-            && members.all(|member| member.is_healthy && member.place == Place::Usable);
+            && members.all(|member| member.is_healthy && member.place == NodeState::Usable);
         (self.must_shrink && is_calm && highest.role.is_some()).then_some([waiting, highest])
     }
 
     fn voters(&self) -> Vec<&Replica> {
-        self.replicas.iter().filter(|one| one.is_voter()).collect()
+        self.replicas
+            .iter()
+            .filter(|replica| replica.is_voter())
+            .collect()
     }
 
     /// Returns true if a usable node has no voter on it.
@@ -166,17 +175,19 @@ impl Layout {
             || self
                 .replicas
                 .iter()
-                .any(|one| !one.is_voter() && one.place == Place::Usable)
+                .any(|replica| !replica.is_voter() && replica.place == NodeState::Usable)
     }
 
     fn hand_over(&self, voter: &Replica) -> Option<Step> {
-        let is_heir = |one: &&Replica| {
-            one.role == Some(Role::Learner) && one.place == Place::Usable && one.is_healthy
+        let is_successor = |replica: &&Replica| {
+            replica.role == Some(Role::Learner)
+                && replica.place == NodeState::Usable
+                && replica.is_healthy
         };
-        let heir = self.replicas.iter().find(is_heir)?;
+        let successor = self.replicas.iter().find(is_successor)?;
         let is_in_the_way = self.gap().is_some_and(|[_, highest]| highest.is_voter());
         ((voter.is_leaving() || is_in_the_way) && voter.is_healthy)
-            .then(|| Step::Promote(heir.name.clone()))
+            .then(|| Step::Promote(successor.name.clone()))
     }
 
     /// In a cluster with two voters, returns the step that removes one of them. A voter is removed
@@ -184,13 +195,14 @@ impl Layout {
     ///
     /// A cluster with two voters stops if either one fails. So it should have two only briefly, on
     /// the way to one or three.
-    fn end_pair(&self) -> Option<Step> {
-        let keeper = self.keeper()?;
+    fn remove_one_of_two_voters(&self) -> Option<Step> {
+        let keeper = self.voter_to_keep()?;
         let other = self
             .voters()
             .into_iter()
-            .find(|one| one.name != keeper.name)?;
-        let is_surplus = self.is_pair_overdue && other.place == Place::Usable && !self.has_room();
+            .find(|voter| voter.name != keeper.name)?;
+        let is_surplus =
+            self.is_pair_overdue && other.place == NodeState::Usable && !self.has_room();
         (other.is_leaving() || is_surplus).then(|| Step::Remove(other.name.clone()))
     }
 
@@ -198,46 +210,47 @@ impl Layout {
         let voters = self.voters();
         let is_pool_drained = self.is_operator_evicted
             && !self.has_spare_node
-            && voters.iter().all(|one| one.is_leaving());
+            && voters.iter().all(|voter| voter.is_leaving());
         let absent = voters
             .iter()
-            .find(|one| one.has_left())
+            .find(|voter| voter.has_left())
             .or(voters.last().filter(|_| is_pool_drained))?;
-        let mut others = voters.iter().filter(|one| one.name != absent.name);
-        if !others.clone().all(|one| one.is_healthy) {
+        let mut others = voters.iter().filter(|voter| voter.name != absent.name);
+        if !others.clone().all(|voter| voter.is_healthy) {
             return None;
         }
         if self.has_spare_node {
             return (absent.is_tied && !self.is_spare_starting)
                 .then(|| Step::Discard(absent.name.clone()));
         }
-        let is_for_good = absent.place == Place::Deleted || others.any(|one| one.is_leaving());
-        (is_for_good && !self.expects_nodes && self.keeper().is_some())
+        let is_for_good =
+            absent.place == NodeState::Deleted || others.any(|voter| voter.is_leaving());
+        (is_for_good && !self.expects_nodes && self.voter_to_keep().is_some())
             .then(|| Step::Remove(absent.name.clone()))
     }
 
     /// Returns the voter to keep when the cluster shrinks to one voter. Among the healthy voters on
     /// suitable nodes, it is the one with the lowest ordinal, so that the StatefulSet can be scaled
     /// down.
-    fn keeper(&self) -> Option<&Replica> {
+    fn voter_to_keep(&self) -> Option<&Replica> {
         let voters = self.voters();
-        let place = if voters.iter().all(|one| one.is_leaving()) {
-            Place::Cordoned
+        let place = if voters.iter().all(|voter| voter.is_leaving()) {
+            NodeState::Cordoned
         } else {
-            Place::Usable
+            NodeState::Usable
         };
         voters
             .into_iter()
-            .find(|one| one.is_healthy && one.place == place)
+            .find(|voter| voter.is_healthy && voter.place == place)
     }
 
     /// Returns a clean-up step for a server that is not a voter, if one is needed. If the server
     /// cannot return to its node, it is removed from the membership and then loses its PVC. The PVC
     /// of a member that was removed on purpose is deleted too.
-    fn tidy(&self, replica: &Replica) -> Option<Step> {
+    fn clean_up_step(&self, replica: &Replica) -> Option<Step> {
         let name = replica.name.clone();
         let is_stranded =
-            replica.has_left() && (replica.place == Place::Deleted || self.has_spare_node);
+            replica.has_left() && (replica.place == NodeState::Deleted || self.has_spare_node);
         match replica.role {
             Some(Role::Voter) => None,
             Some(Role::Learner) => is_stranded.then_some(Step::Remove(name)),

@@ -17,9 +17,9 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::wait::{LOOK_EVERY, SETTLED_AFTER, nodes_down, unready};
+use super::wait::{POLL_EVERY, STALLED_AFTER, nodes_down, unready_count};
 use crate::chain;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 
 /// The name of the clean-up DaemonSet, and also of its ServiceAccount, Role and RoleBinding.
 pub(super) const NAME: &str = "berth-cleanup";
@@ -74,7 +74,7 @@ pub async fn wait(kubernetes: &Client, until_deleted: bool) {
                 ));
             }
             Ok(now) if now != last.0 => last = (now, Instant::now()),
-            Ok(now) if last.1.elapsed() > SETTLED_AFTER => {
+            Ok(now) if last.1.elapsed() > STALLED_AFTER => {
                 let missing = if let Progress::Missing(missing) = now {
                     missing
                 } else {
@@ -101,13 +101,13 @@ pub async fn wait(kubernetes: &Client, until_deleted: bool) {
                 "cannot read the DaemonSet {NAME}; trying again"
             ),
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
 async fn progress(kubernetes: &Client) -> Result<Progress, Failure> {
-    let set =
-        within(Api::<DaemonSet>::default_namespaced(kubernetes.clone()).get_opt(NAME)).await?;
+    let set = with_timeout(Api::<DaemonSet>::default_namespaced(kubernetes.clone()).get_opt(NAME))
+        .await?;
     let pods = Api::<Pod>::default_namespaced(kubernetes.clone());
     let pods = pods
         .list(&ListParams::default().labels(SELECTOR))
@@ -148,7 +148,7 @@ fn pod_count(pod: &Pod) -> Option<usize> {
     let all = pod.status.as_ref()?.init_container_statuses.as_ref()?;
     let ended = all
         .iter()
-        .find(|one| one.name == START)?
+        .find(|status| status.name == START)?
         .state
         .as_ref()?
         .terminated
@@ -170,14 +170,14 @@ pub async fn delete_when_ready(kubernetes: &Client) {
                 "cannot read or delete the DaemonSet {NAME}; trying again"
             ),
         }
-        sleep((begun.elapsed() / 10).clamp(LOOK_EVERY, PAUSE_MAX)).await;
+        sleep((begun.elapsed() / 10).clamp(POLL_EVERY, PAUSE_MAX)).await;
     }
 }
 
 async fn delete_if_ready(kubernetes: &Client) -> Result<bool, Failure> {
     let sets = Api::<DaemonSet>::default_namespaced(kubernetes.clone());
-    let set = within(sets.get(NAME)).await?;
-    if unready(&set) != Some(0) {
+    let set = with_timeout(sets.get(NAME)).await?;
+    if unready_count(&set) != Some(0) {
         return Ok(false);
     }
     // Make the DaemonSet the owner of its RBAC objects, so that the garbage collector deletes them
@@ -190,8 +190,8 @@ async fn delete_if_ready(kubernetes: &Client) -> Result<bool, Failure> {
         ApiResource::erase::<RoleBinding>(&()),
     ] {
         let objects = Api::<DynamicObject>::default_namespaced_with(kubernetes.clone(), &kind);
-        within(objects.patch(NAME, &PatchParams::default(), &owned)).await?;
+        with_timeout(objects.patch(NAME, &PatchParams::default(), &owned)).await?;
     }
-    within(sets.delete(NAME, &DeleteParams::background())).await?;
+    with_timeout(sets.delete(NAME, &DeleteParams::background())).await?;
     Ok(true)
 }

@@ -14,9 +14,9 @@ use kube::{Api, Client, ResourceExt};
 use tracing::info;
 
 use super::cleanup::NAME as CLEANUP;
-use super::wait::unready;
+use super::wait::unready_count;
 use crate::arguments::Arguments;
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::runner::Runner;
 
 const UNINSTALL: &str = "berth-uninstall";
@@ -42,7 +42,11 @@ pub(crate) async fn delete_leftovers(
 /// left.
 async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failure> {
     let sets = Api::<DaemonSet>::namespaced(kubernetes.clone(), namespace);
-    let Some(agents) = within(sets.list(&named("berth-agent"))).await?.items.pop() else {
+    let Some(agents) = with_timeout(sets.list(&named("berth-agent")))
+        .await?
+        .items
+        .pop()
+    else {
         return Ok(false);
     };
     for (kind, name) in [
@@ -56,13 +60,13 @@ async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failur
         (ApiResource::erase::<ServiceAccount>(&()), UNINSTALL),
     ] {
         let all = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
-        let found = within(all.list(&named(name))).await?;
-        for hook in found.iter().filter(|one| is_leftover(one, &agents)) {
+        let found = with_timeout(all.list(&named(name))).await?;
+        for hook in found.iter().filter(|object| is_leftover(object, &agents)) {
             // Do not delete a clean-up DaemonSet with ready pods until all agents are ready. A
             // ready clean-up pod removes the node's tunnel device when it stops, unless a new agent
             // has already started on that node.
             let has_ready_pods = hook.data["status"]["numberReady"].as_u64() > Some(0);
-            if has_ready_pods && unready(&agents) != Some(0) {
+            if has_ready_pods && unready_count(&agents) != Some(0) {
                 return Ok(false);
             }
             delete(kubernetes, &kind, hook).await?;
@@ -94,7 +98,7 @@ async fn delete(
         uid: hook.uid(),
         resource_version: None,
     });
-    within(objects.delete(&name, &only_this)).await?;
+    with_timeout(objects.delete(&name, &only_this)).await?;
     info!(
         kind = kind.kind,
         namespace, name, "deleted a hook of an earlier uninstall"

@@ -17,15 +17,15 @@ use tracing::{info, warn};
 
 use super::cleanup;
 use crate::arguments::Arguments;
-use crate::failure::{Failure, within};
-use crate::run::stopped;
+use crate::failure::{Failure, with_timeout};
+use crate::run::shutdown_signal;
 use crate::{Error, chain, cluster};
 
 /// How often the awaited condition is checked.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(super) const POLL_EVERY: Duration = Duration::from_secs(1);
 /// If a DaemonSet makes no progress for this long, the command checks whether its missing pods are
 /// on nodes that are down.
-pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(30);
+pub(super) const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// The conditions that `berth-operator wait` can wait for.
 #[derive(Clone, Debug, Subcommand)]
@@ -75,7 +75,7 @@ pub async fn wait(arguments: &Arguments, awaited: &Awaited) -> Result<(), Error>
             timeout_seconds,
         } => {
             let limit = timeout_seconds.map_or(Duration::MAX, Duration::from_secs);
-            agent_end(state_dir.join("lock"), limit).await
+            wait_for_agent_exit(state_dir.join("lock"), limit).await
         }
         Awaited::CleanUp { until_deleted } => {
             let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
@@ -84,11 +84,11 @@ pub async fn wait(arguments: &Arguments, awaited: &Awaited) -> Result<(), Error>
         }
         Awaited::Uninstall { namespace } => {
             let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
-            uninstall(Api::namespaced(kubernetes, namespace)).await;
+            wait_for_uninstall(Api::namespaced(kubernetes, namespace)).await;
             Ok(())
         }
         Awaited::LastPod => {
-            let stopped = stopped()?;
+            let stopped = shutdown_signal()?;
             let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
             tokio::spawn(async move { cleanup::delete_when_ready(&kubernetes).await });
             stopped.await;
@@ -96,11 +96,11 @@ pub async fn wait(arguments: &Arguments, awaited: &Awaited) -> Result<(), Error>
         }
         Awaited::DaemonSet { name } => {
             let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
-            daemon_set(&kubernetes, name).await;
+            wait_for_daemon_set(&kubernetes, name).await;
             Ok(())
         }
         Awaited::Signal => {
-            stopped()?.await;
+            shutdown_signal()?.await;
             Ok(())
         }
     }
@@ -108,14 +108,14 @@ pub async fn wait(arguments: &Arguments, awaited: &Awaited) -> Result<(), Error>
 
 /// Waits until the agent's lock file is free or `limit` has passed. An agent holds this lock for as
 /// long as it runs.
-async fn agent_end(path: PathBuf, limit: Duration) -> Result<(), Error> {
+async fn wait_for_agent_exit(path: PathBuf, limit: Duration) -> Result<(), Error> {
     let begun = Instant::now();
     loop {
         match File::open(&path)
             .map_err(TryLockError::Error)
             .and_then(|file| file.try_lock())
         {
-            Err(TryLockError::WouldBlock) if begun.elapsed() < limit => sleep(LOOK_EVERY).await,
+            Err(TryLockError::WouldBlock) if begun.elapsed() < limit => sleep(POLL_EVERY).await,
             Err(TryLockError::Error(source)) if source.kind() != ErrorKind::NotFound => {
                 return Err(Error::Lock { path, source });
             }
@@ -124,14 +124,14 @@ async fn agent_end(path: PathBuf, limit: Duration) -> Result<(), Error> {
     }
 }
 
-async fn uninstall(sets: Api<DaemonSet>) {
+async fn wait_for_uninstall(sets: Api<DaemonSet>) {
     loop {
-        match within(sets.get_opt("berth-agent")).await {
+        match with_timeout(sets.get_opt("berth-agent")).await {
             Ok(Some(set)) if set.metadata.deletion_timestamp.is_none() => {
                 warn!(
                     "Berth is installed, so this uninstall hook waits; delete it, and give `helm template` the option --no-hooks"
                 );
-                sleep(SETTLED_AFTER).await;
+                sleep(STALLED_AFTER).await;
             }
             Ok(_) => return,
             Err(failure) => warn!(
@@ -139,20 +139,20 @@ async fn uninstall(sets: Api<DaemonSet>) {
                 "cannot read the DaemonSet berth-agent; trying again"
             ),
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
-async fn daemon_set(kubernetes: &kube::Client, name: &str) {
+async fn wait_for_daemon_set(kubernetes: &kube::Client, name: &str) {
     let mut last = (None, Instant::now());
     loop {
-        match missing(kubernetes, name).await {
+        match fetch_unready_count(kubernetes, name).await {
             Ok(Some(0)) => return,
             Ok(missing) if missing != last.0 => {
                 info!(missing, "waiting for the pods of the DaemonSet {name}");
                 last = (missing, Instant::now());
             }
-            Ok(Some(missing)) if last.1.elapsed() > SETTLED_AFTER => {
+            Ok(Some(missing)) if last.1.elapsed() > STALLED_AFTER => {
                 if nodes_down(kubernetes)
                     .await
                     .is_ok_and(|down| missing <= down)
@@ -174,18 +174,21 @@ async fn daemon_set(kubernetes: &kube::Client, name: &str) {
                 "cannot read the DaemonSet {name}; trying again"
             ),
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
-async fn missing(kubernetes: &kube::Client, name: &str) -> Result<Option<usize>, Failure> {
+async fn fetch_unready_count(
+    kubernetes: &kube::Client,
+    name: &str,
+) -> Result<Option<usize>, Failure> {
     let sets = Api::<DaemonSet>::default_namespaced(kubernetes.clone());
-    Ok(unready(&within(sets.get(name)).await?))
+    Ok(unready_count(&with_timeout(sets.get(name)).await?))
 }
 
 /// Returns the number of the DaemonSet's pods that are not ready, or `None` if its controller has
 /// not counted the nodes yet.
-pub(super) fn unready(set: &DaemonSet) -> Option<usize> {
+pub(super) fn unready_count(set: &DaemonSet) -> Option<usize> {
     let status = set.status.as_ref()?;
     let missing = usize::try_from(status.desired_number_scheduled - status.number_ready);
     status.observed_generation.map(|_| missing.unwrap_or(0))
@@ -201,6 +204,6 @@ pub(super) async fn nodes_down(kubernetes: &kube::Client) -> kube::Result<usize>
         .filter_map(|node| node.status?.conditions)
         .flatten();
     Ok(conditions
-        .filter(|one| one.type_ == "Ready" && one.status == "Unknown")
+        .filter(|condition| condition.type_ == "Ready" && condition.status == "Unknown")
         .count())
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use berth_policy::{
     Binding, Connection, Direction, ENTRIES_MAX, Endpoint, NodeState, Owner, Pod, Policy, Rules,
-    WatcherId, truncated,
+    WatcherId, policies_over_limit,
 };
 use berth_proto::v1::*;
 use prost::Message;
@@ -324,7 +324,7 @@ fn too_many_rules_fail_closed() {
     let policies = [second, Policy::new(&first)];
     assert!(policies[1].problems[0].contains("more than 20000"));
     assert_eq!(
-        truncated(&policies, &pod(0, "here"), Direction::Ingress),
+        policies_over_limit(&policies, &pod(0, "here"), Direction::Ingress),
         [&policies[0]]
     );
 }

@@ -40,7 +40,7 @@ impl World {
     pub fn allows(&self, pod: &Pod, direction: Direction, peer: IpAddr, port: Port) -> bool {
         let policies = self.policies.values();
         let selecting = policies
-            .filter(|one| one.namespace == pod.namespace && matches(&one.pods, &pod.labels));
+            .filter(|fact| fact.namespace == pod.namespace && matches(&fact.pods, &pod.labels));
         let lists = selecting.filter_map(|policy| match direction {
             Direction::Ingress => policy.ingress.as_ref(),
             Direction::Egress => policy.egress.as_ref(),
@@ -56,12 +56,12 @@ impl World {
                     || rule
                         .peers
                         .iter()
-                        .any(|one| self.is_peer(one, &pod.namespace, peer)))
+                        .any(|policy_peer| self.is_peer(policy_peer, &pod.namespace, peer)))
                     && (rule.ports.is_empty()
                         || rule
                             .ports
                             .iter()
-                            .any(|one| self.is_port(one, destination, port)))
+                            .any(|policy_port| self.is_port(policy_port, destination, port)))
             })
     }
 
@@ -105,7 +105,7 @@ impl World {
 fn matches(selector: &Option<PolicySelector>, labels: &Labels) -> bool {
     selector
         .iter()
-        .flat_map(|one| &one.requirements)
+        .flat_map(|selector| &selector.requirements)
         .all(
             |requirement| match (requirement.operator.as_str(), labels.get(&requirement.key)) {
                 ("In", Some(value)) => requirement.values.contains(value),

@@ -24,7 +24,7 @@ fn snapshot(addresses: &[IpAddr], is_partial: bool) -> PolicyUpdate {
 
 fn members(state: &NodeState) -> Vec<IpAddr> {
     state
-        .held()
+        .held_peers()
         .addresses
         .iter()
         .flat_map(peer_addresses::decode)

@@ -129,11 +129,11 @@ impl Generator {
     }
 
     fn port(&mut self) -> PolicyPort {
-        let (one, other) = (u32::from(self.of(&PORTS)), u32::from(self.of(&PORTS)));
+        let (number, other) = (u32::from(self.of(&PORTS)), u32::from(self.of(&PORTS)));
         let (number, end, name) = match self.below(7) {
             0 => (0, 0, ""),
-            1 | 2 => (one, 0, ""),
-            3 => (one.min(other), one.max(other), ""),
+            1 | 2 => (number, 0, ""),
+            3 => (number.min(other), number.max(other), ""),
             _ => (0, 0, self.of(&["http", "http", "dns", "nobody"])),
         };
         PolicyPort {

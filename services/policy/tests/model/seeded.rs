@@ -80,7 +80,7 @@ impl Run {
                 world
                     .bindings
                     .remove(&address)
-                    .map_or(0, |one| one.generation),
+                    .map_or(0, |binding| binding.generation),
             ),
             18 => self.relabel(&key.0),
             _ => self.relist(address, &key),
@@ -157,8 +157,8 @@ impl Run {
                 .world
                 .policies
                 .values()
-                .filter(|one| one.egress.is_some());
-            let closed: BTreeSet<_> = closed.map(|one| &one.namespace).collect();
+                .filter(|fact| fact.egress.is_some());
+            let closed: BTreeSet<_> = closed.map(|fact| &fact.namespace).collect();
             if !state.pods.keys().eq(own.map(|(key, _)| key))
                 || !state.sets.keys().eq(&used)
                 || !state.settings.egress_namespaces.iter().eq(closed)

@@ -62,7 +62,7 @@ impl InstanceTypes {
         let limits = self.limits(instance_type)?;
         Ok(Capacity {
             eni_slots: limits.pod_enis(),
-            addresses_per_eni: match mode.shares() {
+            addresses_per_eni: match mode.shares_enis() {
                 true => limits.addresses_per_eni,
                 false => 1,
             },
@@ -90,8 +90,8 @@ impl InstanceTypes {
             ..NodeSetup::default()
         };
         let obstacles = self.limits(instance_type)?.capacity(&setup).obstacles;
-        let stands = |obstacle: &&Obstacle| !(allow_few_pods && can_be_allowed(obstacle));
-        let Some(obstacle) = obstacles.iter().find(stands) else {
+        let is_blocking = |obstacle: &&Obstacle| !(allow_few_pods && can_be_allowed(obstacle));
+        let Some(obstacle) = obstacles.iter().find(is_blocking) else {
             return Ok(());
         };
         let advice = match can_be_allowed(obstacle) {
@@ -106,7 +106,7 @@ impl InstanceTypes {
     /// Returns the ENI and address limits of an instance type. Fails if the type name is empty or
     /// unknown.
     pub fn limits(&self, instance_type: &InstanceType) -> Result<InstanceLimits, Refusal> {
-        berth_planning::limits(instance_type, &|one| self.find(one))
+        berth_planning::limits(instance_type, &|name| self.find(name))
     }
 }
 

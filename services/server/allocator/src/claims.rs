@@ -16,7 +16,7 @@ use crate::term::LedgerView;
 use berth_domain::command::{Command, FactsVersion};
 use berth_domain::id::{ClaimId, ClusterName};
 use berth_domain::row::Claim;
-use berth_domain::version::LIFE_CYCLE;
+use berth_domain::version::V8;
 use berthd_facts::Facts;
 use expiry::Expiry;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// The page size of the periodic sweep over all claims. Each step checks up to this many claims
 /// that have a pod, and up to this many that have none. At this rate, 100,000 claims are checked
 /// within minutes, at no noticeable cost.
-const CLAIMS_PER_LOOK: usize = 512;
+const CLAIMS_PER_STEP: usize = 512;
 
 /// The inputs for checking claims: the leader's view of the ledger, the Kubernetes state that the
 /// operator reports, and the current ledger time.
@@ -57,11 +57,11 @@ impl Sweep {
     pub fn advance(&mut self, inputs: &Inputs<'_>) -> Vec<Due> {
         let vacant = inputs
             .view
-            .expiring_claims(self.vacant_after, CLAIMS_PER_LOOK);
+            .expiring_claims(self.vacant_after, CLAIMS_PER_STEP);
         self.vacant_after = cursor_after(&vacant);
         let mut due = self.expiry.due(&vacant, inputs);
-        if inputs.view.version() >= LIFE_CYCLE {
-            let bound = inputs.view.bound_claims(self.bound_after, CLAIMS_PER_LOOK);
+        if inputs.view.version() >= V8 {
+            let bound = inputs.view.bound_claims(self.bound_after, CLAIMS_PER_STEP);
             self.bound_after = cursor_after(&bound);
             due.extend(
                 bound
@@ -74,7 +74,7 @@ impl Sweep {
 }
 
 fn cursor_after(page: &[Arc<Claim>]) -> ClaimId {
-    page.get(CLAIMS_PER_LOOK - 1)
+    page.get(CLAIMS_PER_STEP - 1)
         .map_or(ClaimId(0), |last| last.id)
 }
 

@@ -15,7 +15,7 @@ pub mod state;
 
 pub(crate) use actor::CloudActor;
 pub use executor::OnAnswer;
-pub(crate) use executor::{Executor, of_runtime};
+pub(crate) use executor::{Executor, tokio_executor};
 pub(crate) use message::{Changed, CheckMachine, End, Observe};
 pub use message::{LastAudit, LoadInstanceType, SendCall};
 
@@ -62,7 +62,7 @@ impl Provision {
     pub fn of(cloud: Arc<dyn Cloud>, limits: Limits) -> Self {
         let makes_enis = cloud.makes_enis();
         Self {
-            executor: of_runtime(cloud),
+            executor: tokio_executor(cloud),
             limits,
             makes_enis,
             orphan_after_ms: Some(ORPHAN_AFTER_MS),

@@ -21,7 +21,7 @@ pub struct Holder<'a> {
 /// Returns text for an error message about a static address that an old pod still holds. It lists
 /// the events that would prove that the pod is gone. It also gives the command with which an
 /// administrator can confirm this manually. The text has no final period.
-pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> String {
+pub fn describe_awaited_proofs(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> String {
     let node = holder.node;
     let by_itself = format!(
         "the old pod's CNI DEL, a reboot of node {node}, or {node} being switched off and then deleted or marked out of service in Kubernetes"
@@ -51,9 +51,9 @@ pub fn no_surge_command(namespace: &str, deployment: &str) -> String {
 /// - An expiry would not free the address.
 /// - The remaining time is unknown.
 /// - The agent has renewed the session recently, and so will probably renew it again.
-pub(crate) fn by_itself_ms(vswitch: &VSwitch, holder: Holder<'_>) -> Option<u64> {
+pub(crate) fn time_until_expiry_ms(vswitch: &VSwitch, holder: Holder<'_>) -> Option<u64> {
     let left = holder.left.filter(|_| is_open_fence(vswitch, holder))?;
-    (left.heard_ms_ago > left.expires_in_ms).then_some(left.expires_in_ms)
+    (left.renewed_ms_ago > left.expires_in_ms).then_some(left.expires_in_ms)
 }
 
 /// Returns true if the node's session is still open, and its expiry would prove that the old pod
@@ -83,7 +83,7 @@ fn expiry(vswitch: &VSwitch, holder: Holder<'_>) -> Option<String> {
     is_open_fence(vswitch, holder).then(|| match holder.left {
         Some(left) => format!(
             " (last renewed {} s ago; it expires in {} s if the agent stays silent)",
-            left.heard_ms_ago / 1_000,
+            left.renewed_ms_ago / 1_000,
             left.expires_in_ms.div_ceil(1_000)
         ),
         None => String::new(),

@@ -211,14 +211,14 @@ impl<'a> Judge<'a> {
     }
 
     /// Returns the verdict on a pod whose static address another pod is waiting for.
-    pub(crate) fn awaited(&self, row: &Allocation, is_machine_off: bool) -> Verdict {
+    pub(crate) fn verdict_for_awaited(&self, row: &Allocation, is_machine_off: bool) -> Verdict {
         let Some(node) = self.rows.node(row.node) else {
             return Verdict::Stays;
         };
         self.verdict(Case {
             row,
             node,
-            kubelet: &Kubelet::Unsaid,
+            kubelet: &Kubelet::Unknown,
             neighbours: &[],
             is_awaited: true,
             is_machine_off,
@@ -235,7 +235,7 @@ impl<'a> Judge<'a> {
             return false;
         };
         self.rows.node(*node).is_some_and(|node| {
-            node.fences.of(*generation).is_some()
+            node.fences.find(*generation).is_some()
                 || self.is_agent_silent(node)
                 || self.is_kubelet_silent(node)
         })
@@ -261,7 +261,7 @@ impl<'a> Judge<'a> {
         let Some((vswitch, claim)) = self.rows.vswitch(row.vswitch).zip(row.claim) else {
             return Verdict::Stays;
         };
-        if session.is_some_and(|session| session.silences(row.generation, claim, vswitch)) {
+        if session.is_some_and(|session| session.proves_fenced(row.generation, claim, vswitch)) {
             Verdict::Silenced
         } else if vswitch.fencing() == Fencing::Overlay {
             self.by_overlay(case, vswitch)
@@ -301,8 +301,10 @@ impl<'a> Judge<'a> {
     fn given_up_at(&self, case: Case<'_>) -> Option<FactsVersion> {
         let Case { row, node, .. } = case;
         if !has_uid(row)
-            || !self.facts.is_unreachable(node.name.small().as_str())
-            || !self.facts.are_current(&row.key.cluster, row.bound_wall_ms)
+            || !self.facts.is_unreachable(node.name.to_lowercase().as_str())
+            || !self
+                .facts
+                .is_current_since(&row.key.cluster, row.bound_wall_ms)
         {
             return None;
         }
@@ -317,12 +319,12 @@ impl<'a> Judge<'a> {
     /// mistake, it comes back with its pods still running.
     fn by_node_object(&self, case: Case<'_>) -> Option<Proof> {
         let name = &case.node.name;
-        let said = self
-            .facts
-            .node(&case.row.key.cluster, name.small().as_str(), |name| {
-                self.is_ours(name)
-            });
-        let (what, source, version) = match said? {
+        let reported = self.facts.node_gone_evidence(
+            &case.row.key.cluster,
+            name.to_lowercase().as_str(),
+            |name| self.is_ours(name),
+        );
+        let (what, source, version) = match reported? {
             NodeGone::OutOfService(source, version) => ("is out of service", source, version),
             NodeGone::Gone(source, _) => ("was deleted", source, self.pod(case).gone_at()?),
         };
@@ -347,17 +349,19 @@ impl<'a> Judge<'a> {
         });
         let name = &node.name;
         let is_same_boot =
-            matches!(kubelet, Kubelet::There { boot, .. } if *boot == *row.boot.as_str());
+            matches!(kubelet, Kubelet::Present { boot, .. } if *boot == *row.boot.as_str());
         let (lasts_ms, reason) = match kubelet {
-            Kubelet::Unsaid | Kubelet::There { .. } if has_veto => return None,
-            Kubelet::There { .. } if !is_same_boot && self.has_namesake(node) => return None,
+            Kubelet::Unknown | Kubelet::Present { .. } if has_veto => return None,
+            Kubelet::Present { .. } if !is_same_boot && self.has_other_machine_as_kubelet(node) => {
+                return None;
+            }
             Kubelet::Gone if has_uid(row) && self.is_runtime_silent(node) => {
                 let lasts_ms = pod
                     .gone_at()
                     .map_or(NODE_GONE_ALONE_MS, |_| NODE_GONE_FOR_MS);
                 (lasts_ms, format!("node {name} was deleted from Kubernetes"))
             }
-            Kubelet::There {
+            Kubelet::Present {
                 is_ready: true,
                 boot,
             } if !is_same_boot && !boot.is_empty() && !row.boot.as_str().is_empty() => {
@@ -366,7 +370,7 @@ impl<'a> Judge<'a> {
             _ if !is_same_boot && self.has_rebooted(row) => {
                 (0, format!("node {name} has rebooted"))
             }
-            Kubelet::There { is_ready: true, .. }
+            Kubelet::Present { is_ready: true, .. }
                 if pod.gone_at().is_some() && self.facts.has_ended(&row.key.cluster, &row.pod) =>
             {
                 (
@@ -400,8 +404,8 @@ impl<'a> Judge<'a> {
         if !self.kubelet_matches(node, holder, |relation| relation == Relation::OtherMachine) {
             return Some(format!("node {name} has rebooted"));
         }
-        let heard = self.sessions.boot_heard_ms_ago(node.id, &row.boot);
-        let is_silent = heard.is_none_or(|ms_ago| ms_ago >= REBOOTED_FOR_MS);
+        let last_call_ms_ago = self.sessions.boot_heard_ms_ago(node.id, &row.boot);
+        let is_silent = last_call_ms_ago.is_none_or(|ms_ago| ms_ago >= REBOOTED_FOR_MS);
         is_silent.then(|| format!("another machine has become node {name}"))
     }
 
@@ -438,7 +442,7 @@ impl<'a> Judge<'a> {
                 .neighbours
                 .iter()
                 .any(|other| other.pod.uid.as_str() == fact.uid);
-            if has_sandbox || !case.node.name.is_said(&fact.node) {
+            if has_sandbox || !case.node.name.matches_lenient(&fact.node) {
                 return Pod::Ended(version);
             }
         } else if fact.no_address {
@@ -462,13 +466,13 @@ impl<'a> Judge<'a> {
     }
 
     fn has_rebooted(&self, row: &Allocation) -> bool {
-        let over_for = || self.sessions.over_for(row.node, &row.boot);
+        let over_for = || self.sessions.rebooted_ms_ago(row.node, &row.boot);
         !row.boot.as_str().is_empty() && over_for().is_some_and(|ms| ms >= REBOOTED_FOR_MS)
     }
 
     pub(crate) fn is_runtime_silent(&self, node: &Node) -> bool {
-        let heard = self.sessions.runtime_heard_ms_ago(node.id);
-        heard.is_none_or(|ms_ago| ms_ago >= NODE_GONE_FOR_MS)
+        let last_call_ms_ago = self.sessions.runtime_heard_ms_ago(node.id);
+        last_call_ms_ago.is_none_or(|ms_ago| ms_ago >= NODE_GONE_FOR_MS)
             && !self.sessions.is_locked_out(node.id)
     }
 
@@ -487,7 +491,7 @@ impl<'a> Judge<'a> {
     /// also true if the Node now belongs to a replacement machine, or to a new boot of the same
     /// machine.
     fn is_kubelet_silent(&self, node: &Node) -> bool {
-        self.facts.is_unreachable(node.name.small().as_str())
+        self.facts.is_unreachable(node.name.to_lowercase().as_str())
             || self.has_other_kubelet(node)
             || self.is_deleted(node)
     }
@@ -503,7 +507,7 @@ impl<'a> Judge<'a> {
 
     /// Returns true if the kubelet of another machine has taken over this node's Node object. That
     /// kubelet reports a different boot ID, which must not be mistaken for a reboot of this node.
-    fn has_namesake(&self, node: &Node) -> bool {
+    fn has_other_machine_as_kubelet(&self, node: &Node) -> bool {
         let Some(session) = self.rows.session(node.id) else {
             return false;
         };
@@ -519,7 +523,7 @@ impl<'a> Judge<'a> {
             ) && node.uid.as_ref().is_none_or(|uid| uid.as_str() == fact.uid)
         };
         self.facts
-            .node_matches(node.name.small().as_str(), is_namesake)
+            .node_matches(node.name.to_lowercase().as_str(), is_namesake)
     }
 
     fn kubelet_matches(
@@ -529,18 +533,19 @@ impl<'a> Judge<'a> {
         condition: impl Fn(Relation) -> bool,
     ) -> bool {
         let is_met = |fact: &NodeFact| condition(known.compare(Sighting::of_kubelet(fact)));
-        self.facts.node_matches(node.name.small().as_str(), is_met)
+        self.facts
+            .node_matches(node.name.to_lowercase().as_str(), is_met)
     }
 
     /// Returns true if Kubernetes no longer has a Node with this name.
     pub(crate) fn is_deleted(&self, node: &Node) -> bool {
         self.facts
-            .has_lost_node(node.name.small().as_str(), |name| self.is_ours(name))
+            .has_lost_node(node.name.to_lowercase().as_str(), |name| self.is_ours(name))
     }
 
     /// Returns true if the Kubernetes node with this name is registered in the ledger.
     pub(crate) fn is_ours(&self, name: &str) -> bool {
-        NodeName::said(name).is_ok_and(|name| self.rows.has_node(&name))
+        NodeName::parse_lenient(name).is_ok_and(|name| self.rows.has_node(&name))
     }
 }
 

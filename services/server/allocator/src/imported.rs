@@ -51,7 +51,10 @@ pub(crate) fn ipam_claim(
     );
     let (instance, wish) = (instance.instance.as_ref()?, wish.ipam_claim.as_ref()?);
     let has_guest = instance.pod_uids.iter().any(|uid| uid == pod.uid.as_str())
-        && view.node_by_id(row.node)?.name.is_said(&instance.node);
+        && view
+            .node_by_id(row.node)?
+            .name
+            .matches_lenient(&instance.node);
     let asked = parse::addresses(wish.addresses.iter().map(String::as_str)).ok()?;
     let fits = ["", vm].contains(&wish.vm.as_str())
         && ["", key.interface.as_str()].contains(&wish.interface.as_str())

@@ -94,7 +94,8 @@ impl<'a> Machine<'a> {
 
     pub fn compare(&self, seen: Sighting<'_>) -> Relation {
         let is_among = |boots: &[BootId]| boots.iter().any(|boot| boot.as_str() == seen.boot);
-        let differ = |one: &str, other: &str| !one.is_empty() && !other.is_empty() && one != other;
+        let differ =
+            |left: &str, right: &str| !left.is_empty() && !right.is_empty() && left != right;
         let is_same_boot = !seen.boot.is_empty() && seen.boot == self.last.boot;
         let has_other_id = differ(seen.machine, self.last.machine);
         if is_among(self.ended_boots) {

@@ -28,10 +28,10 @@ pub fn check<'a>(
             Some(row) if row.excludes(address) => {
                 let (name, cidrs) = (&row.name, cidrs(row));
                 return Err(refused(match row.reservation_of(address) {
-                    Some(one) => format!(
+                    Some(reservation) => format!(
                         "is {} in vSwitch {name}: request another address, or with the owner's consent run `berthctl reservation delete {}`",
-                        one.purpose(),
-                        one.range
+                        reservation.purpose(),
+                        reservation.range
                     ),
                     None => format!(
                         "is excluded in vSwitch {name} ({cidrs}): request another address, or let Berth choose one"

@@ -10,7 +10,7 @@ pub static PERIODS: LazyLock<Periods> = LazyLock::new(|| {
         && let Ok(changes) = std::env::var("BERTH_TEST_PERIODS")
     {
         // Panic on an invalid value, so that a test with a typo fails.
-        return Periods::changed(&changes).expect("BERTH_TEST_PERIODS has NAME=MS pairs");
+        return Periods::with_overrides(&changes).expect("BERTH_TEST_PERIODS has NAME=MS pairs");
     }
     Periods::default()
 });
@@ -69,7 +69,7 @@ impl Default for Periods {
 impl Periods {
     /// Returns the default periods with the overrides in `changes` applied, or `None` if that text
     /// is invalid. If a name occurs twice, the last value wins.
-    fn changed(changes: &str) -> Option<Self> {
+    fn with_overrides(changes: &str) -> Option<Self> {
         let mut periods = Self::default();
         for change in changes.split_terminator(',') {
             let (name, ms) = change.split_once('=')?;
@@ -100,9 +100,9 @@ mod tests {
             audit: Schedule::new(7, 7),
             ..Periods::default()
         };
-        assert_eq!(Periods::changed("audit=5,audit=7,"), Some(expected));
+        assert_eq!(Periods::with_overrides("audit=5,audit=7,"), Some(expected));
         for typo in ["audits=7", "audit", "audit=7s"] {
-            assert_eq!(Periods::changed(typo), None, "{typo}");
+            assert_eq!(Periods::with_overrides(typo), None, "{typo}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Parses and formats a claim's release policy as users write it: "keep" or "never", "delete",
 //! "scale-down", or "ttl=10m".
 
-use berth_conventions::input::length_of_time;
+use berth_conventions::input::parse_duration;
 use berth_domain::row::Policy;
-use berthd_facts::annotations::plain;
+use berthd_facts::annotations::canonical_spelling;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The default release policy for a specific address that a pod requests by annotation. The address
@@ -36,13 +36,15 @@ pub fn accept_ttls_from(least_ms: u64) {
 /// Parses a release policy, ignoring letter case and spaces. The error message lists the allowed
 /// values.
 pub fn parse(text: &str) -> Result<Policy, String> {
-    match plain(text).as_str() {
+    match canonical_spelling(text).as_str() {
         "keep" | "never" => Ok(Policy::Never),
         "delete" => Ok(Policy::Delete),
         "scaledown" => Ok(Policy::OnScaleDown),
         _ => {
             let refused = |why: &str| format!("{text:?} is not a release policy{why}: {FORM}");
-            let parts = text.split_once('=').filter(|(key, _)| plain(key) == "ttl");
+            let parts = text
+                .split_once('=')
+                .filter(|(key, _)| canonical_spelling(key) == "ttl");
             let (key, length) = parts.ok_or_else(|| refused(""))?;
             // Lowercase the unit only if the key "ttl" is not in lower case either. In "ttl=10M",
             // the user may have meant months, so the M must not be read as minutes. "TTL=10M" is
@@ -52,7 +54,7 @@ pub fn parse(text: &str) -> Result<Policy, String> {
                 _ => length.to_lowercase(),
             };
             let ttl =
-                length_of_time(&length).map_err(|why| refused(&format!(", because {why}")))?;
+                parse_duration(&length).map_err(|why| refused(&format!(", because {why}")))?;
             let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
             let least_ms = LEAST_MS.load(Ordering::Relaxed);
             match (least_ms..=TTL_MOST_MS).contains(&ttl_ms) {

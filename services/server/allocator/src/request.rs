@@ -190,7 +190,7 @@ impl AddressRequest {
             self.groups
                 .described(|groups| format!("security groups {}", joined(groups, ", "))),
             self.policy
-                .described(|policy| format!("release policy {}", policy_word(*policy))),
+                .described(|policy| format!("release policy {}", policy_annotation_value(*policy))),
         ];
         let mut parts: Vec<_> = parts.into_iter().flatten().collect();
         parts.dedup();
@@ -199,7 +199,7 @@ impl AddressRequest {
             format!("{values} ({})", alike[0].1)
         };
         parts
-            .chunk_by(|one, next| one.1 == next.1)
+            .chunk_by(|phrase_part, next| phrase_part.1 == next.1)
             .map(phrase)
             .collect()
     }
@@ -223,7 +223,7 @@ impl Pod {
 
 /// Returns the error text for a pod that requests a static address although its PodNetworking rule
 /// forbids that.
-pub fn no_statics(rule: &PodNetworking) -> String {
+pub fn static_forbidden_message(rule: &PodNetworking) -> String {
     format!(
         "a static address was requested, but PodNetworking {} does not allow static addresses for its pods; see `berthctl policy show {}`",
         rule.name, rule.name
@@ -237,7 +237,7 @@ pub fn vswitch_names(ids: &[VSwitchId], rows: &impl Rows) -> String {
 }
 
 /// Formats a release policy as the manual writes it in annotations, with "keep" instead of "never".
-pub fn policy_word(policy: Policy) -> String {
+pub fn policy_annotation_value(policy: Policy) -> String {
     match policy {
         Policy::Never => "keep".to_owned(),
         other => release_policy::text(other),
@@ -245,6 +245,6 @@ pub fn policy_word(policy: Policy) -> String {
 }
 
 pub fn joined(items: impl IntoIterator<Item = impl ToString>, separator: &str) -> String {
-    let texts: Vec<String> = items.into_iter().map(|one| one.to_string()).collect();
+    let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     texts.join(separator)
 }

@@ -44,19 +44,19 @@ use berth_domain::command::Command;
 use berth_domain::id::{NodeId, Revision, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::VSwitch;
-use berth_domain::version::{BASE, ClusterVersion};
+use berth_domain::version::{ClusterVersion, V1};
 use berth_raft::driver::event::Event;
 use berth_raft::status::Role;
 use berthd_facts::Facts;
 use berthd_replica::failure::Failure;
 use berthd_replica::journal::{
-    Begin, Journal, LedgerClock, Lose, Propose, Settle, Settled, StepDetector,
+    Begin, EntryOutcome, EntryOutcomes, Journal, LeadershipLost, LedgerClock, Propose, StepDetector,
 };
 use berthd_replica::machine::Effect;
 use berthd_replica::request::Request;
 use berthd_replica::versions;
 use housekeeping::Housekeeping;
-use start::{Sought, TermSnapshot};
+use start::{AllocationSearch, TermSnapshot};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -140,7 +140,7 @@ impl Router {
             ledger,
             role: Role::default(),
             announced,
-            first_version: BASE,
+            first_version: V1,
             provision: None,
             instance_types: InstanceTypes::default(),
             mailboxes: Mailboxes::default(),
@@ -244,7 +244,7 @@ impl Router {
         if is_new {
             let address = context.address();
             let then = move || address.deliver(FirstVersionSettled { number });
-            versions::begin(self.first_version, &self.journal, then);
+            versions::propose_initial_version(self.first_version, &self.journal, then);
         }
         let rows: Vec<Arc<VSwitch>> = start.view.vswitches().cloned().collect();
         let term = Rc::new(Term {
@@ -289,7 +289,7 @@ impl Router {
 
     fn end_term(&mut self) {
         let stage = std::mem::replace(&mut self.stage, Stage::Idle);
-        self.journal.deliver(Lose);
+        self.journal.deliver(LeadershipLost);
         self.facts.resign();
         self.sessions.resign();
         let Stage::TermActors(leading) = stage else {
@@ -355,7 +355,7 @@ impl Router {
         };
         let known = name.and_then(|name| leading.term.view.borrow().node(name).map(|node| node.id));
         if let Some(node) = known {
-            leading.term.sessions.hear_runtime(node);
+            leading.term.sessions.record_runtime_call(node);
         }
         match (known, &request) {
             (Some(node), _) => self.send(node, request),
@@ -400,7 +400,7 @@ impl Router {
         let Request::Del { request: del, .. } = &request else {
             return; // only those are located
         };
-        let sought = Sought::of(del);
+        let sought = AllocationSearch::of(del);
         let number = self.role.term;
         let address = context.address();
         let reply = Reply::call(move |node: Result<Option<NodeId>, Unanswered>| match node {
@@ -484,7 +484,7 @@ impl Actor for Router {
     type Observation = Role;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.keep_house(context);
+        self.run_housekeeping(context);
     }
 
     fn observe(&self) -> Role {
@@ -500,7 +500,7 @@ impl Handler<Turn> for Router {
                 Event::Applied {
                     mut effect, index, ..
                 } => {
-                    settled.push(Settled::Applied {
+                    settled.push(EntryOutcome::Applied {
                         leader_boot: effect.leader_boot,
                         batch: effect.batch,
                         index,
@@ -508,12 +508,15 @@ impl Handler<Turn> for Router {
                     });
                     effects.push(effect);
                 }
-                Event::Dropped { data, reason } => settled.push(Settled::Dropped { data, reason }),
+                Event::Dropped { data, reason } => {
+                    settled.push(EntryOutcome::Dropped { data, reason })
+                }
                 Event::Role(role) => {
                     // Process the events so far before the role changes, because they belong to the
                     // previous term.
                     self.apply(std::mem::take(&mut effects), context);
-                    self.journal.deliver(Settle(std::mem::take(&mut settled)));
+                    self.journal
+                        .deliver(EntryOutcomes(std::mem::take(&mut settled)));
                     self.on_role(role, context);
                 }
                 Event::MembershipChanged { .. }
@@ -523,7 +526,7 @@ impl Handler<Turn> for Router {
         }
         self.apply(effects, context);
         if !settled.is_empty() {
-            self.journal.deliver(Settle(settled));
+            self.journal.deliver(EntryOutcomes(settled));
         }
     }
 }

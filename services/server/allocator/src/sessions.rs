@@ -107,8 +107,8 @@ impl Sessions {
     /// ensures that a session never expires right after the agent was told that it was renewed.
     pub fn extend(&self, session: SessionEpoch) -> Result<(), Failure> {
         let now_ms = self.clock.now_ms();
-        let heard = self.state().hear(session, now_ms);
-        Self::heard(heard)
+        let is_alive = self.state().extend(session, now_ms);
+        Self::renewal_result(is_alive)
     }
 
     /// Extends a session like [`Self::extend`], and records the renewal's timestamp. The agent
@@ -116,11 +116,11 @@ impl Sessions {
     /// value is 0 if the agent saved none.
     pub fn record_renewal(&self, session: SessionEpoch, sent_at_ms: u64) -> Result<(), Failure> {
         let now_ms = self.clock.now_ms();
-        let heard = self.state().record_renewal(session, sent_at_ms, now_ms);
-        Self::heard(heard)
+        let is_alive = self.state().record_renewal(session, sent_at_ms, now_ms);
+        Self::renewal_result(is_alive)
     }
 
-    fn heard(is_alive: Option<bool>) -> Result<(), Failure> {
+    fn renewal_result(is_alive: Option<bool>) -> Result<(), Failure> {
         match is_alive {
             None => Err(Failure::NotLeader {
                 leader_endpoint: None,
@@ -134,8 +134,8 @@ impl Sessions {
     }
 
     /// Returns the sessions among `open` that have expired. Each is returned only once, unless
-    /// [`Sessions::keep`] is called for it.
-    pub fn due(&self, open: impl Iterator<Item = SessionEpoch>) -> Vec<SessionEpoch> {
+    /// [`Sessions::cancel_expiry`] is called for it.
+    pub fn take_expired(&self, open: impl Iterator<Item = SessionEpoch>) -> Vec<SessionEpoch> {
         let now_ms = self.clock.now_ms();
         self.state().due(open, now_ms, self.times)
     }
@@ -161,12 +161,12 @@ impl Sessions {
     }
 
     /// Marks a session as open again, because the proposal to expire it has failed.
-    pub fn keep(&self, session: SessionEpoch) {
+    pub fn cancel_expiry(&self, session: SessionEpoch) {
         self.state().keep(session);
     }
 
     /// Returns the time since the agent's last renewal, and the time until its session expires.
-    pub fn left(&self, session: SessionEpoch) -> Option<TimeLeft> {
+    pub fn time_left(&self, session: SessionEpoch) -> Option<TimeLeft> {
         let now_ms = self.clock.now_ms();
         self.state().left(session, now_ms, self.times)
     }
@@ -174,7 +174,7 @@ impl Sessions {
     /// Replaces the list of sandboxes that this session's agent reports as missing.
     pub fn report_missing(&self, session: SessionEpoch, missed: Vec<Missed>) {
         let now_ms = self.clock.now_ms();
-        self.state().miss(session, missed, now_ms);
+        self.state().report_missing(session, missed, now_ms);
     }
 
     /// Replaces the set of allocations whose sandboxes this session's agent reports as running. The
@@ -185,27 +185,27 @@ impl Sessions {
         living: BTreeSet<Generation>,
         at: Revision,
     ) {
-        self.state().see(session, living, at);
+        self.state().report_running(session, living, at);
     }
 
     /// Returns true if the agent's last report of running sandboxes is recent enough to cover the
     /// allocation with this generation.
     pub fn has_reported(&self, session: SessionEpoch, generation: Generation) -> bool {
-        self.state().has_looked(session, generation)
+        self.state().has_reported(session, generation)
     }
 
     /// Returns true if the agent's last report lists the sandbox of this allocation as running.
-    pub fn sees(&self, session: SessionEpoch, generation: Generation) -> bool {
-        self.state().sees(session, generation)
+    pub fn is_reported_running(&self, session: SessionEpoch, generation: Generation) -> bool {
+        self.state().is_reported_running(session, generation)
     }
 
     /// Returns true if the agent currently reports the sandbox of this allocation as missing.
-    pub fn misses(&self, session: SessionEpoch, generation: Generation) -> bool {
-        self.state().misses(session, generation)
+    pub fn is_reported_missing(&self, session: SessionEpoch, generation: Generation) -> bool {
+        self.state().is_reported_missing(session, generation)
     }
 
     /// Records that a container runtime has made a call with this node's name, from any machine.
-    pub(crate) fn hear_runtime(&self, node: NodeId) {
+    pub(crate) fn record_runtime_call(&self, node: NodeId) {
         let now_ms = self.clock.now_ms();
         self.state().runtime_heard_at_ms.insert(node, now_ms);
     }
@@ -213,9 +213,9 @@ impl Sessions {
     /// Checks whether the node has rebooted since `boot`. Returns how long its container runtime
     /// has been calling only from a later boot. Returns `None` if `boot` may still be the current
     /// one.
-    pub(crate) fn over_for(&self, node: NodeId, boot: &BootId) -> Option<u64> {
+    pub(crate) fn rebooted_ms_ago(&self, node: NodeId, boot: &BootId) -> Option<u64> {
         let now_ms = self.clock.now_ms();
-        self.state().boots.over_for(node, boot, now_ms)
+        self.state().boots.rebooted_ms_ago(node, boot, now_ms)
     }
 
     /// Returns the time since the node's container runtime last made a call, or `None` if this
@@ -241,7 +241,7 @@ impl Sessions {
     /// Replaces the differences that this session's agent has found between its pods' addresses and
     /// the ledger.
     pub fn report_differences(&self, session: SessionEpoch, differences: Vec<Difference>) {
-        self.state().differ(session, differences);
+        self.state().report_differences(session, differences);
     }
 
     pub fn differences(&self, session: SessionEpoch) -> Vec<Difference> {
@@ -263,7 +263,7 @@ impl Sessions {
     /// released allocation that is not in the list thereby counts as confirmed. `open` is `None` if
     /// the agent is too old to send the list.
     pub fn report_open(&self, session: SessionEpoch, open: Option<&[Generation]>) {
-        self.state().keeps_open(session, open);
+        self.state().report_open(session, open);
     }
 
     /// Checks whether a released allocation's address may still be active on its old node. If so,
@@ -271,58 +271,61 @@ impl Sessions {
     /// to wait.
     pub fn unconfirmed_release(&self, generation: Generation) -> Option<UnconfirmedRelease> {
         let now_ms = self.clock.now_ms();
-        self.state().doubted(generation, now_ms, self.times)
+        self.state()
+            .unconfirmed_release(generation, now_ms, self.times)
     }
 
-    /// Records a confirmed session renewal from the agent whose boot ID is `speaks`. Another boot
+    /// Records a confirmed session renewal from the agent whose boot ID is `current_boot`. Another boot
     /// may already have asked for the same node. This renewal proves that such a boot is on a
     /// different machine.
-    pub fn renewed(&self, speaks: &BootId, sent_at_ms: u64) {
-        self.state().renewed(speaks, sent_at_ms);
+    pub fn renewed(&self, current_boot: &BootId, sent_at_ms: u64) {
+        self.state().renewed(current_boot, sent_at_ms);
     }
 
-    /// Checks whether `claimant`, an agent with a new boot ID, may take over a node. `speaks` is
+    /// Checks whether `claimant`, an agent with a new boot ID, may take over a node. `current_boot` is
     /// the node's current boot ID, and `session` is the session of that boot, if it is still open.
-    pub fn follow(
+    pub fn check_takeover(
         &self,
-        (speaks, session): (&BootId, Option<SessionEpoch>),
+        (current_boot, session): (&BootId, Option<SessionEpoch>),
         claimant: &Claimant,
     ) -> Result<(), Contested> {
         let now_ms = self.clock.now_ms();
-        let last = (speaks, session);
-        self.state().follow(last, claimant, now_ms, self.times)
+        let last = (current_boot, session);
+        self.state()
+            .check_takeover(last, claimant, now_ms, self.times)
     }
 
-    /// Records that a machine with a different identity has asked for a node's session. `speaks` is
+    /// Records that a machine with a different identity has asked for a node's session. `current_boot` is
     /// the node's current boot ID.
-    pub fn refuse(&self, speaks: &BootId, claimant: &Claimant) {
+    pub fn refuse(&self, current_boot: &BootId, claimant: &Claimant) {
         let now_ms = self.clock.now_ms();
-        self.state().refuse(speaks, claimant, now_ms);
+        self.state().refuse(current_boot, claimant, now_ms);
     }
 
     /// Called when a new boot has taken over a node from the boot `before`. Forgets the other
     /// machines that had competed with the old boot for that node.
-    pub fn settle(&self, before: &BootId) {
-        self.state().settle(before);
+    pub fn forget_rivals(&self, before: &BootId) {
+        self.state().forget_rivals(before);
     }
 
     /// Returns the boot IDs of other machines that have certainly asked for the same node as the
-    /// boot `speaks`. The caller records them in the ledger.
-    pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
-        self.state().known_clones(speaks)
+    /// boot `current_boot`. The caller records them in the ledger.
+    pub fn known_clones(&self, current_boot: &BootId) -> Vec<BootId> {
+        self.state().known_clones(current_boot)
     }
 
-    /// Returns the other machines that recently used the same node name as the boot `speaks`.
-    pub fn rivals(&self, speaks: &BootId) -> Vec<Rival> {
+    /// Returns the other machines that recently used the same node name as the boot `current_boot`.
+    pub fn rivals(&self, current_boot: &BootId) -> Vec<Rival> {
         let now_ms = self.clock.now_ms();
-        self.state().rivals(speaks, now_ms)
+        self.state().rivals(current_boot, now_ms)
     }
 
     /// Returns true if the session was renewed so recently that its node must still be in the same
     /// boot.
-    pub(crate) fn speaks(&self, session: SessionEpoch) -> bool {
+    pub(crate) fn is_recently_renewed(&self, session: SessionEpoch) -> bool {
         let now_ms = self.clock.now_ms();
-        self.state().speaks(session, now_ms, self.times)
+        self.state()
+            .is_recently_renewed(session, now_ms, self.times)
     }
 
     /// Records whether a network's main plugin is a bridge that acts as the pods' gateway, as the
@@ -345,21 +348,21 @@ impl Sessions {
     /// these addresses are not lent out again.
     pub fn recall(&self, lent: Lent) {
         let now_ms = self.clock.now_ms();
-        self.state().wanted.add(lent, now_ms);
+        self.state().recalls.add(lent, now_ms);
     }
 
     /// Returns the lent addresses that are being recalled because they were explicitly requested.
     /// No other pod gets them meanwhile.
     pub fn recalled_addresses(&self) -> Vec<IpAddr> {
         let now_ms = self.clock.now_ms();
-        self.state().wanted.named(now_ms)
+        self.state().recalls.named(now_ms)
     }
 
     /// Returns true if the node's agent must return the addresses of this vSwitch that were lent to
     /// it.
     pub fn is_recalled(&self, node: &NodeName, vswitch: VSwitchId) -> bool {
         let state = self.state();
-        let wanted = &state.wanted;
+        let wanted = &state.recalls;
         let now_ms = self.clock.now_ms();
         !wanted.is_empty()
             && (wanted.has(&Lent::Of(vswitch), now_ms)

@@ -16,7 +16,7 @@ pub use cloud_errors::{Holder, Trouble};
 pub use cloud_limits::CloudLimits;
 pub use drift::{Drift, Flaw};
 pub use ledger_reader::{LedgerReader, SpawnBlocking};
-pub(crate) use ledger_view::{LedgerView, Promised, Standing, Uses};
+pub(crate) use ledger_view::{ClaimLocation, LedgerView, Promised, Uses};
 
 use crate::capacity::InstanceTypes;
 use crate::sessions::Sessions;

@@ -52,7 +52,7 @@ const EXPORT_FLOWS: &str = "/berth.v1.Flows/Export";
 
 /// Splits a request into its message and the authenticated caller, which the `entry` layer has
 /// stored in its extensions.
-pub fn taken<T>(mut request: Request<T>) -> Result<(Caller, T), Status> {
+pub fn split_request<T>(mut request: Request<T>) -> Result<(Caller, T), Status> {
     let caller = request.extensions_mut().remove::<Caller>();
     // A request without a caller has bypassed authentication, so refuse it.
     let caller =

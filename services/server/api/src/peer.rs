@@ -74,7 +74,7 @@ pub trait Replica: Send + Sync + 'static {
 
     /// Records which cluster versions a member supports. Returns an error if the current cluster
     /// version is not among them.
-    fn applies(&self, member: MemberId, versions: VersionRange) -> Result<(), CannotApply>;
+    fn record_versions(&self, member: MemberId, versions: VersionRange) -> Result<(), CannotApply>;
 
     /// Delivers the raft messages of one frame, in order. The implementation may drop them, because
     /// raft retransmits.
@@ -85,7 +85,7 @@ pub trait Replica: Send + Sync + 'static {
     fn vitals(&self) -> Vitals;
 
     /// Records the health data that another member has sent with a frame.
-    fn heard(&self, from: MemberId, vitals: Vitals);
+    fn record_vitals(&self, from: MemberId, vitals: Vitals);
 
     /// Reports that the stream to this member has broken, or could not be opened.
     fn unreachable(&self, to: MemberId);
@@ -93,7 +93,7 @@ pub trait Replica: Send + Sync + 'static {
     /// Reports that this replica has rejected another one as not being a member, or was rejected by
     /// it. Either one of the two was removed from the cluster, or one has an outdated member list.
     /// The leader must be asked which it is.
-    fn disagrees(&self);
+    fn report_membership_conflict(&self);
 
     /// Returns the metadata of the newest snapshot, provided that its log index is at least
     /// `index`.

@@ -15,15 +15,20 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     for node in ledger.nodes() {
         if let Some(session) = ledger.open_session(node.id) {
             let mut differences = backend.sessions.differences(session.epoch);
-            differences.retain(|one| ledger.allocation(&one.allocation.key).is_some());
-            found.extend(differences.iter().map(|one| of_difference(&node.name, one)));
+            differences
+                .retain(|difference| ledger.allocation(&difference.allocation.key).is_some());
+            found.extend(
+                differences
+                    .iter()
+                    .map(|difference| of_difference(&node.name, difference)),
+            );
         }
         if let Some(session) = ledger.last_session(node.id) {
             let rivals = backend.sessions.rivals(&session.boot);
             found.extend(
                 rivals
                     .iter()
-                    .map(|one| of_rival(&node.name, &session.boot, one)),
+                    .map(|rival| of_rival(&node.name, &session.boot, rival)),
             );
         }
         if let Some(message) = backend.sessions.namesake(node.id) {
@@ -31,7 +36,11 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             found.push(Finding::new(Reason::DuplicateNodeName, subject, message));
         }
         let problems = backend.sessions.network_problems(ledger, node.id);
-        found.extend(problems.iter().map(|one| of_problem(&node.name, one)));
+        found.extend(
+            problems
+                .iter()
+                .map(|problem| of_problem(&node.name, problem)),
+        );
     }
     let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
     for (node, message) in judge.former_holders() {
@@ -73,7 +82,7 @@ fn of_difference(node: &NodeName, difference: &Difference) -> Finding {
         "node {node}: pod {}/{} (sandbox {}) {what}; unless you changed its addresses on purpose, re-create the pod",
         row.pod.namespace, row.pod.name, row.key.container
     );
-    Finding::new(reason, Subject::holder(row), message).about(interface)
+    Finding::new(reason, Subject::holder(row), message).with_detail(interface)
 }
 
 fn of_rival(node: &NodeName, boot: &BootId, rival: &Rival) -> Finding {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 /// A reader that accepts an older result waits this long for a new one, and then gets the previous
 /// result. This must be less than the two seconds that a metrics scrape may take.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_FOR_NEW_RESULT: Duration = Duration::from_secs(1);
 /// A result older than this is never returned. If the computation hangs, metrics scrapes then stop
 /// getting data, instead of showing old data forever.
 const OUTDATED_AFTER: Duration = Duration::from_secs(120);
@@ -75,7 +75,9 @@ impl<T: Send + Sync + 'static> Cache<T> {
             })?
         };
         match within(OUTDATED_AFTER).filter(|_| !age_max.is_zero()) {
-            Some(last) => timeout(PATIENCE, renewed).await.unwrap_or(Ok(last)),
+            Some(last) => timeout(WAIT_FOR_NEW_RESULT, renewed)
+                .await
+                .unwrap_or(Ok(last)),
             None => renewed.await,
         }
     }

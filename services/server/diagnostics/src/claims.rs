@@ -5,7 +5,7 @@ use crate::workloads::Workloads;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Claim, ClaimState};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berthd_allocator::claims::{Kind, Warning, warnings};
 use berthd_facts::Facts;
 use berthd_leader::wall_clock::now_wall_ms;
@@ -19,14 +19,14 @@ const PARKING_MS: u64 = 30_000;
 /// Returns the problems with claims whose pod exists. These are published as events on that pod.
 pub(crate) fn with_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> {
     let all = warnings(ledger, facts).into_iter();
-    all.filter(|one| one.pod_exists).map(finding)
+    all.filter(|warning| warning.pod_exists).map(finding)
 }
 
 /// Returns the problems with claims that have no pod, including orphaned claims and addresses that
 /// are on no ENI. A claim that has another warning is not also reported as orphaned.
 pub(crate) fn without_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> {
     let all = warnings(ledger, facts);
-    let warned: HashSet<_> = all.iter().map(|one| &one.claim).collect();
+    let warned: HashSet<_> = all.iter().map(|warning| &warning.claim).collect();
     let workloads = Workloads::new(ledger, facts, now_wall_ms());
     let others = ledger
         .claims()
@@ -35,16 +35,16 @@ pub(crate) fn without_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item 
         .filter_map(|claim| workloads.orphan_finding(claim))
         .collect();
     all.into_iter()
-        .filter(|one| !one.pod_exists)
+        .filter(|warning| !warning.pod_exists)
         .map(finding)
         .chain(orphans)
-        .chain(exposed(ledger))
+        .chain(addresses_on_no_eni(ledger))
 }
 
 /// Reports the unused claims whose address should be on an ENI by now, but is not. The cloud could
 /// give such an address to something else. Claims that have already lost their address are reported
 /// separately.
-fn exposed(ledger: &Ledger) -> Vec<Finding> {
+fn addresses_on_no_eni(ledger: &Ledger) -> Vec<Finding> {
     // Add the wall time since the last raft entry, because ledger time only advances with each
     // entry.
     let now_ms = ledger.ledger_time_ms() + now_wall_ms().saturating_sub(ledger.wall_time_ms());
@@ -52,7 +52,7 @@ fn exposed(ledger: &Ledger) -> Vec<Finding> {
         ClaimState::Held { since_ms, .. } => since_ms + PARKING_MS <= now_ms,
         ClaimState::Bound { .. } => false,
     };
-    let cause = if ledger.version() < OWNERS {
+    let cause = if ledger.version() < V9 {
         "finish the upgrade of the servers"
     } else if ledger.node_pools().next().is_none() {
         "create a node pool, whose security groups Berth needs for an ENI"

@@ -59,7 +59,7 @@ fn of_job(ledger: &Ledger, slow: &SlowJob) -> Finding {
         .as_deref()
         .unwrap_or("see `berthctl job list` and `berthctl cloud status`");
     let message = format!("cloud job {} does not end: {why}", slow.job.id);
-    Finding::new(reason, subject(ledger, node), message).about(slow.job.id)
+    Finding::new(reason, subject(ledger, node), message).with_detail(slow.job.id)
 }
 
 fn of_eip(ledger: &Ledger, address: IpAddr, eip: &str) -> Finding {
@@ -78,5 +78,5 @@ fn of_eip(ledger: &Ledger, address: IpAddr, eip: &str) -> Finding {
         ),
     };
     let message = format!("{address} has the EIP {eip}, {effect}");
-    Finding::new(Reason::AddressHasEip, subject, message).about(address)
+    Finding::new(Reason::AddressHasEip, subject, message).with_detail(address)
 }

@@ -33,7 +33,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
             };
             // Report the object only if the operator has sent an update since the object's grace
             // period ended. Older data does not show that the problem has lasted that long.
-            if !object.is_gone && !facts.is_heard_since(&cluster, object.since_ms + grace_ms) {
+            if !object.is_gone && !facts.has_reported_since(&cluster, object.since_ms + grace_ms) {
                 continue;
             }
             let concerned = pods.iter().filter(|pod| {
@@ -61,7 +61,7 @@ fn refused<'a>(
         let more = names.split_off(PODS_NAMED_MAX).len();
         names.push(format!("and {more} more"));
     }
-    let mut message = object.trouble();
+    let mut message = object.describe_problem();
     if !names.is_empty() {
         message += &format!(". It concerns these pods: {}", names.join(", "));
         if object.fact.state() == DeclaredState::Refused

@@ -10,7 +10,11 @@ use berthd_facts::{Departure, Facts};
 ///
 /// If the node was drained or deleted on purpose, the finding about its silent agent becomes a
 /// note. Other findings caused by its absence give `None`.
-pub(crate) fn excuse(ledger: &Ledger, facts: &Facts, finding: Finding) -> Option<Finding> {
+pub(crate) fn hide_if_node_left(
+    ledger: &Ledger,
+    facts: &Facts,
+    finding: Finding,
+) -> Option<Finding> {
     let node = &finding.subject.name;
     let is_of_absence = finding.subject.kind == "Node"
         && matches!(

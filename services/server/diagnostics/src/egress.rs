@@ -42,7 +42,9 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
                     first.name
                 );
                 let subject = Subject::pod(&name.cluster, &name.namespace, &pod.name);
-                found.push(Finding::new(Reason::EgressClaimsOverlap, subject, message).about(name));
+                found.push(
+                    Finding::new(Reason::EgressClaimsOverlap, subject, message).with_detail(name),
+                );
             }
             older.push((claim, egress));
         }
@@ -105,7 +107,8 @@ fn not_served(ledger: &Ledger, facts: &Facts, name: &ClaimName, egress: &Egress)
                 "egress claim {name} selects the pod, but outside hosts do not see its address, because {cause}, or narrow the podSelector"
             );
             let subject = Subject::pod(&name.cluster, &name.namespace, pod);
-            found.push(Finding::new(Reason::EgressPodNotServed, subject, message).about(name));
+            found
+                .push(Finding::new(Reason::EgressPodNotServed, subject, message).with_detail(name));
         }
     }
     found

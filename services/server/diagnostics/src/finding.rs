@@ -20,7 +20,7 @@ pub struct Finding {
     pub reason: Reason,
     pub subject: Subject,
     /// Tells apart several findings with the same reason and subject. For example, it may be an
-    /// address. See [`Finding::about`].
+    /// address. See [`Finding::with_detail`].
     pub detail: Option<String>,
     /// Describes the cause, and what to do about it in this case.
     pub message: String,
@@ -95,7 +95,7 @@ impl Finding {
 
     /// Adds the peer, range or address that this finding concerns. It becomes part of the ID, so
     /// that acknowledging this finding does not hide others about the same object.
-    pub fn about(self, detail: impl ToString) -> Self {
+    pub fn with_detail(self, detail: impl ToString) -> Self {
         Self {
             detail: Some(printable(detail.to_string(), DETAIL_BYTES_MAX)),
             ..self

@@ -11,14 +11,14 @@ use std::net::IpAddr;
 
 /// Returns the addresses that a bridge would take as its gateway: the first address of each routed
 /// subnet that has no gateway.
-pub fn implied(row: &VSwitch) -> impl Iterator<Item = IpAddr> {
+pub fn implied_gateways(row: &VSwitch) -> impl Iterator<Item = IpAddr> {
     row.subnets()
         .filter(|subnet| row.kind == NetworkKind::Routed && subnet.gateway.is_none())
         .filter_map(Subnet::first_host)
 }
 
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
-    let addresses = ledger.vswitches().flat_map(|row| implied(row));
+    let addresses = ledger.vswitches().flat_map(|row| implied_gateways(row));
     addresses
         .filter_map(|address| taken(ledger, backend, address))
         .collect()
@@ -53,5 +53,5 @@ fn taken(ledger: &Ledger, backend: &Backend, address: IpAddr) -> Option<Finding>
             ),
         ),
     };
-    Some(Finding::new(reason, Subject::holder(row), message).about(address))
+    Some(Finding::new(reason, Subject::holder(row), message).with_detail(address))
 }

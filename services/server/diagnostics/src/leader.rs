@@ -93,10 +93,13 @@ impl LeaderFindings {
             .reads
             .read_frozen(move |ledger, _| objects::reports_pending(ledger, &asked))
             .await?;
-        let mismatches = mismatches::of(backend, None).await?;
+        let mismatches = mismatches::find(backend, None).await?;
         let found = Found {
             reports_pending,
-            not_static: mismatches.iter().filter(|one| one.is_dynamic).count(),
+            not_static: mismatches
+                .iter()
+                .filter(|mismatch| mismatch.is_dynamic)
+                .count(),
             of_objects: objects::list(backend, &self.policies, mismatches).await?,
             of_holders: warnings::without_pods(backend).await?,
             not_compared: audit::not_compared(backend).await?,

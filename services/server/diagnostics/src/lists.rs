@@ -21,7 +21,7 @@ const POLICY_EVENTS_MAX: usize = 500;
 /// Builds the list of findings for `berthctl check`, `berthctl status` and the console, with the
 /// most severe first.
 pub fn report(mut all: Vec<Finding>) -> v1::ListWarningsResponse {
-    all.sort_by_key(|one| (one.acknowledgement.is_some(), one.severity()));
+    all.sort_by_key(|finding| (finding.acknowledgement.is_some(), finding.severity()));
     let totals = count_by_reason(&all);
     let kept = limited(all, FINDINGS_MAX);
     let mut report = v1::ListWarningsResponse {
@@ -55,16 +55,21 @@ pub fn report(mut all: Vec<Finding>) -> v1::ListWarningsResponse {
 /// finding about a pod may produce a second event, on the pod's workload.
 pub fn events(all: &[Finding]) -> Vec<Finding> {
     let mut problems = HashMap::<_, usize>::new();
-    for one in all.iter().filter(|one| one.is_from_agent) {
-        *problems.entry((&one.subject, &one.reason)).or_default() += 1;
+    for finding in all.iter().filter(|finding| finding.is_from_agent) {
+        *problems
+            .entry((&finding.subject, &finding.reason))
+            .or_default() += 1;
     }
     let mut events = Vec::new();
-    for one in all.iter().filter(|one| one.severity() != Severity::Note) {
-        if !one.is_from_agent {
-            events.push(one.clone());
-            events.extend(of_workload(one));
-        } else if let Some(count) = problems.remove(&(&one.subject, &one.reason)) {
-            let mut event = one.clone();
+    for finding in all
+        .iter()
+        .filter(|finding| finding.severity() != Severity::Note)
+    {
+        if !finding.is_from_agent {
+            events.push(finding.clone());
+            events.extend(of_workload(finding));
+        } else if let Some(count) = problems.remove(&(&finding.subject, &finding.reason)) {
+            let mut event = finding.clone();
             if count > 1 {
                 event.message += &format!(" (and {} more: see `berthctl check`)", count - 1);
             }
@@ -79,7 +84,7 @@ pub fn events(all: &[Finding]) -> Vec<Finding> {
 pub fn first_events(all: &[Finding]) -> Vec<Finding> {
     let (of_policies, others) = events(all)
         .into_iter()
-        .partition(|one| one.subject.kind == "NetworkPolicy");
+        .partition(|finding| finding.subject.kind == "NetworkPolicy");
     let mut first = limited(others, EVENTS_MAX);
     first.extend(limited(of_policies, POLICY_EVENTS_MAX));
     first
@@ -144,8 +149,8 @@ fn listed_max(reason: &Reason) -> usize {
 
 fn count_by_reason(all: &[Finding]) -> BTreeMap<Reason, usize> {
     let mut counts = BTreeMap::new();
-    for one in all {
-        *counts.entry(one.reason.clone()).or_default() += 1;
+    for finding in all {
+        *counts.entry(finding.reason.clone()).or_default() += 1;
     }
     counts
 }

@@ -12,7 +12,7 @@ use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
 use berth_domain::row::{Allocation, ClaimState};
 use berthd_allocator::request::{AddressRequest, Pod};
-use berthd_facts::annotations::{socket_services, unknown};
+use berthd_facts::annotations::{socket_services, unknown_annotation_warnings};
 use berthd_facts::{Facts, INSTANCE, NamedPod, PodFact};
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
@@ -45,7 +45,7 @@ impl Mismatch {
 
 /// Returns the mismatches of all pods, or only of `pod`, with the oldest allocation first. Uses a
 /// stale read. Returns an empty list on a follower, which does not have the operator's reports.
-pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismatch>, Failure> {
+pub async fn find(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismatch>, Failure> {
     if !backend.reads.role().leads() {
         return Ok(Vec::new());
     }
@@ -56,19 +56,25 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
     // Search on a blocking thread. There may be a hundred thousand pods, and the current thread
     // serves all requests.
     let found = tokio::task::spawn_blocking(move || {
-        let mut pods = asking(&ledger, &facts);
+        let mut pods = pods_with_requests(&ledger, &facts);
         let slots = FreeSlots::of(&ledger, &facts, &pods);
         let mut found = definitions::find(&ledger, &defined);
         if let Some(pod) = pod {
-            let is_it = (&pod.cluster, &pod.namespace, pod.pod());
+            let wanted_pod = (&pod.cluster, &pod.namespace, pod.pod());
             found.retain(
                 |Mismatch {
                      allocation: row, ..
                  }| {
-                    (&row.key.cluster, &row.pod.namespace, Some(&row.pod.name)) == is_it
+                    (&row.key.cluster, &row.pod.namespace, Some(&row.pod.name)) == wanted_pod
                 },
             );
-            pods.retain(|one| (&one.cluster, &one.namespace, Some(&one.name)) == is_it);
+            pods.retain(|candidate| {
+                (
+                    &candidate.cluster,
+                    &candidate.namespace,
+                    Some(&candidate.name),
+                ) == wanted_pod
+            });
         }
         found.extend(
             pods.iter()
@@ -78,7 +84,7 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
             pods.iter()
                 .filter_map(|pod| bandwidth::find(&ledger, &sessions, pod)),
         );
-        found.sort_by_key(|one| one.allocation.generation);
+        found.sort_by_key(|mismatch| mismatch.allocation.generation);
         found
     });
     found.await.map_err(|_| Failure::Unavailable {
@@ -93,7 +99,7 @@ pub fn count_outside_rule(ledger: &Ledger, facts: &Facts, pods: &[&NamedPod]) ->
     let slots = FreeSlots::of(ledger, facts, &[]);
     let is_outside = |named: &NamedPod| {
         let rows = running::rows(ledger, named);
-        let Some(pod) = running::started(facts, named, &rows) else {
+        let Some(pod) = running::started_pod(facts, named, &rows) else {
             return false;
         };
         rows.iter().any(|row| {
@@ -128,14 +134,14 @@ pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRe
     let definitions = backend.admission.definitions();
     let peer_annotations = definitions
         .get(&place)
-        .is_some_and(|one| one.peer_annotations);
+        .is_some_and(|definition| definition.peer_annotations);
     Running { row, rows: &rows }.request(ledger, pod, peer_annotations)
 }
 
 /// Returns the pods that ask for something specific, because only those can differ from their
 /// request. Such a pod has an annotation or an unused claim, or is selected by a claim template or
 /// a PodNetworking rule.
-fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
+fn pods_with_requests(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
     let has_selectors = ledger.pod_networkings().len() + ledger.claim_templates().len() > 0;
     let unused = ledger
         .claims()
@@ -158,7 +164,7 @@ fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
     };
     let is_of_machine =
         |fact: &PodFact| !fact.ipam_claims.is_empty() || fact.owner.starts_with(INSTANCE);
-    facts.asking_where(
+    facts.pods_needing_address_where(
         |fact| !fact.is_terminating && (has_selectors || asks_itself(fact)),
         |pod| asks_itself(&pod.fact) || is_of_machine(&pod.fact) || is_selected(pod),
     )
@@ -171,7 +177,7 @@ fn of_pod(
     named: &NamedPod,
 ) -> Vec<Mismatch> {
     let rows = running::rows(ledger, named);
-    let Some(pod) = running::started(facts, named, &rows) else {
+    let Some(pod) = running::started_pod(facts, named, &rows) else {
         return Vec::new();
     };
     let annotations = &named.fact.annotations;
@@ -190,7 +196,8 @@ fn of_pod(
         let mut ignored = Vec::from_iter(ignored::never_asked_for(ledger, row));
         // Report problems that concern the whole pod only once, with its first interface.
         if running.is_first() {
-            let strange = unknown(annotations).chain(socket_services(annotations).err());
+            let strange =
+                unknown_annotation_warnings(annotations).chain(socket_services(annotations).err());
             found.extend(strange.map(|text| (Reason::UnknownAnnotation, text)));
             ignored.extend(ignored::of_pod(ledger, &named.fact, &rows));
         }

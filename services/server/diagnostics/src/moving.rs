@@ -62,7 +62,7 @@ fn is_foreign(ledger: &Ledger, pod: &NamedPod) -> bool {
 /// by others, which is rare.
 pub(crate) fn may_be_foreign(ledger: &Ledger) -> impl Fn(&PodFact) -> bool {
     let mut counts = ledger.vswitches().filter_map(|row| ledger.counts(row.id));
-    let withholds = counts.any(|all| all.families().any(|(_, one)| one.foreign > 0));
+    let withholds = counts.any(|all| all.families().any(|(_, family)| family.foreign > 0));
     move |fact| {
         fact.addresses.first().is_some_and(|address| {
             is_outside(ledger, *address) || withholds && ledger.holder(*address).is_none()
@@ -93,7 +93,7 @@ pub(crate) fn finding(
 ) -> Option<Finding> {
     // Skip pods on Berth's network, and also Terway's pods. Those are in the same VPC as Berth's,
     // and are reported separately.
-    if !is_foreign(ledger, pod) || pod.fact.is_terways {
+    if !is_foreign(ledger, pod) || pod.fact.is_from_terway {
         return None;
     }
     let (reason, rest) = match beside {
@@ -101,7 +101,7 @@ pub(crate) fn finding(
         None => {
             // Report nothing if the pod's node is not registered with Berth, because re-creating
             // the pod there would not help.
-            ledger.node_named(&NodeName::said(&pod.fact.node).ok()?)?;
+            ledger.node_named(&NodeName::parse_lenient(&pod.fact.node).ok()?)?;
             let rest = format!(
                 "so Berth's pods may not reach it; {}. To run both networks, name the other's range in the Helm value network.beside.cidrs",
                 how_to_move(pod, blocked)
@@ -137,12 +137,12 @@ fn misplaced(
     let subnets = || ledger.vswitches().flat_map(|row| row.subnets());
     let unnamed = pod.fact.addresses.iter().find(|address| {
         !ranges().any(|range| range.contains(*address))
-            && subnets().any(|one| one.cidr.addr().is_ipv4() == address.is_ipv4())
+            && subnets().any(|subnet| subnet.cidr.addr().is_ipv4() == address.is_ipv4())
     });
     if let Some(address) = unnamed {
         let rest = format!(
             "and Berth's pods may not reach it, because the Helm value network.beside.cidrs lacks {address}; add its range there, or {}",
-            re_create(pod)
+            re_create_advice(pod)
         );
         return Some((Reason::PodOnOtherNetwork, rest));
     }
@@ -166,7 +166,7 @@ fn misplaced(
         "set the Helm value network.beside.serve to chosen or all".to_owned()
     } else if opts_in(&pod.fact.annotations) {
         format!("add {namespace} to the Helm value network.beside.optInNamespaces")
-    } else if beside.goes_by_annotations(namespace.as_str()) {
+    } else if beside.depends_on_annotations(namespace.as_str()) {
         format!(
             "give the pod the annotation berth.io/vswitch with its subnet's name, or add {namespace} to the Helm value network.beside.namespaces,"
         )
@@ -175,7 +175,7 @@ fn misplaced(
     };
     let rest = format!(
         "because it is not chosen for Berth's network, so {request} has no effect; {remedy} and then {}",
-        re_create(pod)
+        re_create_advice(pod)
     );
     Some((Reason::PodNotChosen, rest))
 }
@@ -212,11 +212,11 @@ fn how_to_move(pod: &NamedPod, blocked: &BTreeSet<String>) -> String {
             "first mend node {node} as `berthctl check` says, because no new pod there reaches Berth"
         )
     } else {
-        re_create(pod)
+        re_create_advice(pod)
     }
 }
 
-fn re_create(pod: &NamedPod) -> String {
+fn re_create_advice(pod: &NamedPod) -> String {
     let object = format!("pod {} --namespace {}", pod.name, pod.namespace);
     match pod.fact.owner.split_once('/') {
         None => format!(
@@ -241,7 +241,7 @@ pub fn explain(ledger: &Ledger, backend: &Backend, pod: &NamedPod) -> Option<Vec
     let network = facts
         .pod_networks()
         .into_iter()
-        .find(|one| one.cluster == pod.cluster);
+        .find(|candidate| candidate.cluster == pod.cluster);
     if let Some(beside) = network.as_ref().and_then(setting) {
         let blocked = blocked_nodes(ledger, backend);
         sentences.push(match finding(ledger, facts, Some(&beside), pod, &blocked) {
@@ -264,11 +264,11 @@ pub fn explain(ledger: &Ledger, backend: &Backend, pod: &NamedPod) -> Option<Vec
 /// network.
 pub fn statuses(ledger: &Ledger, facts: &Facts) -> Vec<BesideStatus> {
     let mut networks = facts.pod_networks();
-    networks.sort_by(|one, other| one.cluster.cmp(&other.cluster));
-    let of = |network: &ClusterNetwork| {
+    networks.sort_by(|first, second| first.cluster.cmp(&second.cluster));
+    let status_of = |network: &ClusterNetwork| {
         Some(status(ledger, facts, &network.cluster, &setting(network)?))
     };
-    networks.iter().filter_map(of).collect()
+    networks.iter().filter_map(status_of).collect()
 }
 
 fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside) -> BesideStatus {

@@ -1,7 +1,7 @@
 //! Collects the findings about pods, nodes and NetworkPolicies, for which only the leader has the
 //! data. They are published as Kubernetes events.
 
-use crate::departures::excuse;
+use crate::departures::hide_if_node_left;
 use crate::finding::{Finding, Subject};
 use crate::mismatches::Mismatch;
 use crate::outside::OutsideView;
@@ -45,9 +45,13 @@ pub(crate) async fn list(
         for waiting in facts.waiting() {
             found.extend(of_waiting(&ledger, &facts, &waiting));
         }
-        found.extend(unschedulable.into_iter().map(|one| {
-            let subject = Subject::pod(&one.pod.cluster, &one.pod.namespace, &one.pod.name);
-            Finding::new(Reason::NoNodeCanServe, subject, one.message)
+        found.extend(unschedulable.into_iter().map(|unserved| {
+            let subject = Subject::pod(
+                &unserved.pod.cluster,
+                &unserved.pod.namespace,
+                &unserved.pod.name,
+            );
+            Finding::new(Reason::NoNodeCanServe, subject, unserved.message)
         }));
         found.extend(crate::declared::findings(&facts));
         found.extend(crate::egress::findings(&ledger, &backend));
@@ -59,11 +63,15 @@ pub(crate) async fn list(
         found.extend(ipam_claims(&ledger, &facts));
         found.extend(claims::with_pod(&ledger, &facts));
         found.extend(Workloads::new(&ledger, &facts, now_wall_ms()).findings());
-        found.extend(mismatches.iter().map(|one| of_mismatch(&facts, one)));
+        found.extend(
+            mismatches
+                .iter()
+                .map(|mismatch| of_mismatch(&facts, mismatch)),
+        );
         found.extend(of_policies.into_iter().map(Finding::from));
         let shown = found
             .into_iter()
-            .filter_map(|one| excuse(&ledger, &facts, one));
+            .filter_map(|finding| hide_if_node_left(&ledger, &facts, finding));
         shown.collect()
     });
     found.await.map_err(|_| Failure::Unavailable {
@@ -84,7 +92,7 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let current =
         harms.filter(|harm| ledger.allocation(&harm.allocation.key) == Some(&harm.allocation));
     // Skip nodes that are being removed, because their ENIs disappear together with the machine.
-    let stays = |node: &Arc<Node>| {
+    let is_staying = |node: &Arc<Node>| {
         backend
             .reads
             .facts()
@@ -92,7 +100,7 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             .is_none()
     };
     current
-        .filter(|harm| ledger.node(harm.allocation.node).is_some_and(stays))
+        .filter(|harm| ledger.node(harm.allocation.node).is_some_and(is_staying))
         .map(|harm| {
             Finding::new(
                 Reason::ChangedInCloud,
@@ -110,7 +118,7 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     // Report a node as unknown only if the operator has sent a report since the node was refused.
     // Until then, a new machine's Node object may simply not have been reported yet.
     let refused = facts.refused_nodes().into_iter().filter(|(_, wait)| {
-        wait.reason != Some(Reason::UnknownNode) || !facts.any_predate(wait.since_ms)
+        wait.reason != Some(Reason::UnknownNode) || !facts.any_may_predate(wait.since_ms)
     });
     let refused =
         refused.filter_map(|(name, wait)| Some(of_node(name.as_str(), wait.reason?, wait.why)));
@@ -125,12 +133,12 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             .into_iter();
         let counted_on = missing.filter(|(eni, _)| ledger.eni_named(node.id, eni).is_some());
         counted_on.map(|(eni, message)| {
-            of_node(node.name.as_str(), Reason::EniMissing, message).about(eni)
+            of_node(node.name.as_str(), Reason::EniMissing, message).with_detail(eni)
         })
     });
     // Don't report unresponsive agents until the operator has reported to this leader. Without that
     // report, we don't know which nodes are being removed on purpose.
-    let silent = carrying_nodes(ledger).filter(|node| {
+    let silent = nodes_that_need_agent(ledger).filter(|node| {
         backend.sessions.is_agent_silent(ledger, node.id) && !backend.sessions.awaits_operator()
     });
     let silent = silent.map(|node| {
@@ -140,7 +148,7 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             silent_agent(node.name.as_str()),
         )
     });
-    let terway = backend.terway.remains(ledger, facts).into_iter();
+    let terway = backend.terway.leftover_warnings(ledger, facts).into_iter();
     let terway = terway.map(|(node, message)| of_node(&node, Reason::TerwayRemains, message));
     refused
         .chain(moved)
@@ -152,7 +160,7 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
 
 /// Returns the nodes whose pods depend on routes and rules that Berth's agent maintains. Returns
 /// none during a recovery, because no agent can have a session then.
-fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
+fn nodes_that_need_agent(ledger: &Ledger) -> impl Iterator<Item = &Node> {
     ledger.nodes().map(|node| &**node).filter(|node| {
         node.endpoint.is_some()
             && !ledger.is_recovering()
@@ -165,7 +173,7 @@ fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
 /// It makes `berthctl check` wait, instead of passing on incomplete data.
 pub(crate) fn reports_pending(ledger: &Ledger, backend: &Backend) -> Option<Finding> {
     let awaits_operator = backend.sessions.awaits_operator();
-    let is_pending = carrying_nodes(ledger).any(|node| {
+    let is_pending = nodes_that_need_agent(ledger).any(|node| {
         awaits_operator
             || backend.sessions.awaits_agent(ledger, node.id)
             || backend.sessions.awaits_peer(ledger, node.id)
@@ -211,7 +219,7 @@ fn ipam_claims(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> 
 fn of_waiting(ledger: &Ledger, facts: &Facts, waiting: &Waiting) -> Option<Finding> {
     let (pod, wait) = (&waiting.pod, &waiting.wait);
     let uid = wait.uid.as_ref().map_or("", |uid| uid.as_str());
-    let fact = match facts.of_claim(pod) {
+    let fact = match facts.pod_of_claim(pod) {
         Some(Lookup::Known(fact, _)) => Some(fact),
         Some(Lookup::Gone(_)) => return None,
         _ => None,
@@ -242,7 +250,7 @@ fn of_mismatch(facts: &Facts, mismatch: &Mismatch) -> Finding {
         identity.namespace.clone(),
         identity.name.clone(),
     );
-    let fact = match facts.of_claim(&pod) {
+    let fact = match facts.pod_of_claim(&pod) {
         Some(Lookup::Known(fact, _)) if mismatch.is_dynamic => Some(fact),
         _ => None,
     };

@@ -25,7 +25,7 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
             ));
         }
     }
-    found.retain(|one| !matches!(one.reason, Reason::Unknown(_)));
+    found.retain(|finding| !matches!(finding.reason, Reason::Unknown(_)));
     found.sort_by_key(Finding::id);
     found
 }

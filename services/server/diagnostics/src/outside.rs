@@ -72,7 +72,7 @@ impl<'a> OutsideView<'a> {
                 .map(move |node| self.bgp_session(node, peer))
         });
         let mut all = Vec::from_iter(all);
-        all.sort_by(|one, other| (&one.node, &one.peer).cmp(&(&other.node, &other.peer)));
+        all.sort_by(|first, second| (&first.node, &first.peer).cmp(&(&second.node, &second.peer)));
         all
     }
 
@@ -138,7 +138,8 @@ impl<'a> OutsideView<'a> {
 fn listed(all: impl IntoIterator<Item = impl ToString>) -> String {
     const NAMED_MAX: usize = 5;
     let mut all = all.into_iter();
-    let named = Vec::from_iter(all.by_ref().take(NAMED_MAX).map(|one| one.to_string())).join(", ");
+    let named =
+        Vec::from_iter(all.by_ref().take(NAMED_MAX).map(|item| item.to_string())).join(", ");
     match all.count() {
         0 => named,
         more => format!("{named} and {more} more"),

@@ -89,7 +89,7 @@ impl Surroundings {
         if !is_for_pod_network(row) {
             return found;
         }
-        let may_be_secondary = has_predecessor(ledger, row);
+        let may_be_secondary = has_older_vswitch(ledger, row);
         for subnet in row.subnets().map(|subnet| subnet.cidr) {
             let overlaps = |other: &&IpNet| other.contains(&subnet) || subnet.contains(*other);
             let mut add = |with: IpNet, what: String, or: &str| {
@@ -171,7 +171,7 @@ fn is_for_pod_network(row: &VSwitch) -> bool {
 
 /// Returns true if an older vSwitch already serves the pods of this vSwitch's zone, so that this
 /// one may be meant for a secondary network.
-fn has_predecessor(ledger: &Ledger, row: &VSwitch) -> bool {
+fn has_older_vswitch(ledger: &Ledger, row: &VSwitch) -> bool {
     ledger.vswitches().any(|other| {
         other.id < row.id
             && !other.is_managed()

@@ -47,14 +47,14 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String
                     message.clone(),
                 ));
                 if surroundings.is_lan(overlap.with)
-                    && counts.families().all(|(_, one)| one.bound == 0)
+                    && counts.families().all(|(_, family)| family.bound == 0)
                 {
                     causes.push(message);
                     continue;
                 }
             }
-            if counts.families().all(|(_, one)| {
-                one.free + one.idle + one.cooling + one.reserved + one.releasing > 0
+            if counts.families().all(|(_, family)| {
+                family.free + family.idle + family.cooling + family.reserved + family.releasing > 0
             }) {
                 usable.push(&**row);
             } else {
@@ -83,7 +83,7 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String
                 Subject::cluster(ledger),
                 format!("no pod can start{scope}: {cause}"),
             );
-            found.push(finding.about(&network.cluster));
+            found.push(finding.with_detail(&network.cluster));
         }
         let mut failing = BTreeMap::new();
         for pod in pods.iter().filter(|pod| !pod.fact.is_terminating) {
@@ -126,15 +126,18 @@ fn obstacle(
         {
             return None;
         }
-        let zone = facts.place(&node.name).and_then(|place| place.zone);
+        let zone = facts
+            .node_registration_details(&node.name)
+            .and_then(|place| place.zone);
         is_served |= zone.is_some_and(|zone| zones.contains(zone.as_str()));
     }
     let mut refused = facts.unsettled(cluster);
-    refused.retain(|one| one.kind == VSWITCH && one.fact.state() == DeclaredState::Refused);
+    refused
+        .retain(|object| object.kind == VSWITCH && object.fact.state() == DeclaredState::Refused);
     causes.extend(
         refused
             .iter()
-            .map(|one| format!("{one} is refused: {}", one.fact.problem)),
+            .map(|object| format!("{object} is refused: {}", object.fact.problem)),
     );
     Some(if is_served {
         "no node is both Ready and served by a berth-agent; see `kubectl describe nodes`, and the logs of the agents' pods".into()
@@ -165,7 +168,7 @@ fn setup_failed(
     let failure = facts.sandbox_failure(pod, FAILS_FOR_MS, must_repeat)?;
     let place = ClaimName::of_pod(pod.cluster.clone(), pod.namespace.clone(), pod.name.clone());
     let is_refused = facts
-        .waits(&place)
+        .wait_reason(&place)
         .is_some_and(|(_, ago_ms)| ago_ms < EXPLAINS_FOR_MS);
     // If the pod has an allocation, a later attempt has succeeded, even if its status shows no
     // address while it pulls its image. The exception is when a later plugin in the CNI chain is

@@ -21,9 +21,14 @@ const PEERS_MAX: usize = 64;
 pub fn ready_nodes(facts: &Facts, node: &NodeName) -> Option<BTreeSet<NodeName>> {
     facts.pod_networks().iter().find_map(|network| {
         let mut nodes = facts.scheduling_nodes(&network.cluster);
-        let is_member = nodes.iter().any(|one| one.name == *node);
-        nodes.retain(|one| one.is_ready && one.is_supported);
-        is_member.then(|| nodes.into_iter().map(|one| one.name).collect())
+        let is_member = nodes.iter().any(|candidate| candidate.name == *node);
+        nodes.retain(|candidate| candidate.is_ready && candidate.is_supported);
+        is_member.then(|| {
+            nodes
+                .into_iter()
+                .map(|ready_node| ready_node.name)
+                .collect()
+        })
     })
 }
 
@@ -49,7 +54,9 @@ pub fn overlap_elsewhere(
         let subnets = vswitches.iter().flat_map(|row| row.subnets());
         let cidr = subnets.map(|subnet| subnet.cidr).find(|cidr| {
             let words = format!("subnet {cidr} overlaps that plugin");
-            problems.iter().any(|one| one.message.contains(&words))
+            problems
+                .iter()
+                .any(|problem| problem.message.contains(&words))
         })?;
         Some(format!(
             "another plugin uses {cidr} on node {}; run `berthctl check` for the values to set",
@@ -66,7 +73,7 @@ pub fn checks(
     vswitches: &[&Arc<VSwitch>],
     ready: Option<&BTreeSet<NodeName>>,
 ) -> Option<Preflight> {
-    let own = ledger.node_named(node)?;
+    let this_node = ledger.node_named(node)?;
     let routed = vswitches
         .iter()
         .filter(|row| row.kind == NetworkKind::Routed && !row.is_managed());
@@ -75,14 +82,14 @@ pub fn checks(
             .flat_map(|row| row.subnets())
             .map(|subnet| subnet.cidr.to_string()),
     );
-    if subnets.is_empty() || own.pool.is_some() {
+    if subnets.is_empty() || this_node.pool.is_some() {
         return None;
     }
     let has_agent = |row: &Node| row.endpoint.is_some() && ledger.open_session(row.id).is_some();
     // Only probe nodes that are in the same zone or have a VXLAN tunnel. Any other node is behind a
     // router, which a probe cannot cross.
     let can_be_probed = |row: &Node| {
-        row.zone == own.zone
+        row.zone == this_node.zone
             || row
                 .endpoint
                 .as_ref()
@@ -90,7 +97,7 @@ pub fn checks(
     };
     let peers = ledger
         .nodes()
-        .filter(|row| row.id != own.id && has_agent(row) && can_be_probed(row));
+        .filter(|row| row.id != this_node.id && has_agent(row) && can_be_probed(row));
     let mut peers = Vec::from_iter(peers.map(|row| &row.name));
     peers.retain(|name| ready.is_none_or(|ready| ready.contains(*name)));
     peers.sort_by_key(|name| (*name < node, *name));

@@ -55,7 +55,8 @@ fn rebuilt(ledger: &Ledger) -> Option<Finding> {
     );
     let is_recent = now_wall_ms().saturating_sub(recovery.began_wall_ms) < REBUILD_SHOWN_MS;
     is_recent.then(|| {
-        Finding::new(Reason::LedgerRebuilt, Subject::cluster(ledger), message).about(recovery.began)
+        Finding::new(Reason::LedgerRebuilt, Subject::cluster(ledger), message)
+            .with_detail(recovery.began)
     })
 }
 
@@ -79,6 +80,6 @@ fn rolled_back(ledger: &Ledger, recovery: &Recovery) -> Option<Finding> {
     );
     (recovery.kind == RecoveryKind::RolledBack && is_recent).then(|| {
         Finding::new(Reason::LedgerRolledBack, Subject::cluster(ledger), message)
-            .about(recovery.began)
+            .with_detail(recovery.began)
     })
 }

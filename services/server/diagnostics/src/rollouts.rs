@@ -21,13 +21,19 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
             continue;
         }
         let mut awaited = BTreeMap::from_iter(old.iter().map(|pod| (workload(pod), pod)));
-        for pod in facts.asking(|fact| !fact.is_terminating) {
+        for pod in facts.pods_needing_address(|fact| !fact.is_terminating) {
             if pod.cluster == cluster {
                 awaited.remove(&workload(&pod));
             }
         }
-        for one in facts.workloads(&cluster, |one| one.recreates && one.replicas > 0) {
-            found.extend(awaited.remove(&(one.namespace, one.name)).map(stuck));
+        for candidate in facts.workloads(&cluster, |candidate| {
+            candidate.recreates && candidate.replicas > 0
+        }) {
+            found.extend(
+                awaited
+                    .remove(&(candidate.namespace, candidate.name))
+                    .map(stuck),
+            );
         }
     }
     found

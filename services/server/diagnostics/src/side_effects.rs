@@ -21,7 +21,9 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
             let subject = Subject::named("Cluster", &network.cluster);
             found.extend(of_network(&subject, beside, &lans.copied().collect()));
             let mut endpoints = ledger.nodes().filter_map(|node| node.endpoint.as_ref());
-            found.extend(endpoints.find_map(|one| of_port(&subject, beside, one.vxlan_port)));
+            found.extend(
+                endpoints.find_map(|endpoint| of_port(&subject, beside, endpoint.vxlan_port)),
+            );
         }
     }
     found
@@ -35,7 +37,7 @@ fn of_network(subject: &Subject, beside: &BesideFact, lans: &BTreeSet<IpNet>) ->
             "the cluster has {kind}, which are not enforced for pods on Berth's network; list them with \
              `kubectl get {kind} --all-namespaces`, write NetworkPolicies for those pods, and acknowledge this finding"
         );
-        found.push(finding(Reason::OtherPoliciesNotEnforced, message).about(kind));
+        found.push(finding(Reason::OtherPoliciesNotEnforced, message).with_detail(kind));
     }
     if !beside.encryption.is_empty() {
         let message = format!(

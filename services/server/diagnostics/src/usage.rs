@@ -26,7 +26,7 @@ const WARNING_PERCENT: u32 = 80;
 
 /// The usage of one subnet, or of a range within it to which some networks are limited.
 #[derive(Clone, Debug)]
-pub struct Fill {
+pub struct SubnetUsage {
     /// The vSwitch that the subnet belongs to.
     pub vswitch: Arc<VSwitch>,
     /// The vSwitch's subnet for one IP family.
@@ -41,16 +41,19 @@ pub struct Fill {
     pub used: f64,
 }
 
-impl Fill {
+impl SubnetUsage {
     /// Returns the usage of every subnet, and of every range within a subnet to which some network
     /// is limited.
     pub fn all(ledger: &Ledger) -> Vec<Self> {
-        let one = |row: &Arc<VSwitch>, subnet: &Subnet| {
+        let fills_of = |row: &Arc<VSwitch>, subnet: &Subnet| {
             Some(networks::SubnetUse::of(ledger, row, subnet)?.fills(row))
         };
         ledger
             .vswitches()
-            .flat_map(|row| row.subnets().filter_map(move |subnet| one(row, subnet)))
+            .flat_map(|row| {
+                row.subnets()
+                    .filter_map(move |subnet| fills_of(row, subnet))
+            })
             .flatten()
             .collect()
     }

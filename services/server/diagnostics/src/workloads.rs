@@ -54,10 +54,14 @@ impl<'a> Workloads<'a> {
         let templates = self.ledger.claim_templates();
         let mut found: Vec<_> = templates.filter_map(|row| self.unmatched(row)).collect();
         for cluster in self.facts.clusters_with_source() {
-            let annotated = self
-                .facts
-                .workloads(&cluster, |one| !one.misplaced_annotations.is_empty());
-            found.extend(annotated.iter().filter_map(|one| misplaced(&cluster, one)));
+            let annotated = self.facts.workloads(&cluster, |workload| {
+                !workload.misplaced_annotations.is_empty()
+            });
+            found.extend(
+                annotated
+                    .iter()
+                    .filter_map(|workload| misplaced(&cluster, workload)),
+            );
         }
         found
     }
@@ -81,7 +85,7 @@ impl<'a> Workloads<'a> {
             for cluster in self.facts.clusters_with_source() {
                 let found = self
                     .facts
-                    .workloads(&cluster, |one| !one.pod_annotations.is_empty());
+                    .workloads(&cluster, |workload| !workload.pod_annotations.is_empty());
                 all.insert(cluster, found);
             }
             all
@@ -96,8 +100,9 @@ impl<'a> Workloads<'a> {
     fn workload_of(&self, row: &ClaimTemplate) -> String {
         let named = canonical(row.workload.as_str());
         let mut last_owners = self.slots(row).filter_map(Claim::owners);
-        let custom = last_owners.find(|one| one.has_group() && is_same(one.workload(), &named));
-        custom.map_or(named, |one| one.workload().to_owned())
+        let custom =
+            last_owners.find(|owners| owners.has_group() && is_same(owners.workload(), &named));
+        custom.map_or(named, |owners| owners.workload().to_owned())
     }
 
     /// Returns true if we can be sure that no pod uses the claim. For that, the operator must have

@@ -61,7 +61,7 @@ const KNOWN: [&str; 7] = [
 
 /// A pod annotation that was found to apply to one of the pod's interfaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct InterfaceAnnotation {
     /// The annotation's name, as it is written on the pod.
     pub name: String,
     /// The annotation's value. If the annotation belongs to another IP address manager, the value
@@ -87,14 +87,14 @@ impl<'a> Link<'a> {
         network: "",
     };
 
-    pub fn of(key: &'a AttachmentKey) -> Self {
+    pub fn from_attachment(key: &'a AttachmentKey) -> Self {
         Self {
             interface: key.interface.as_str(),
             network: key.network.as_str(),
         }
     }
 
-    fn is_of_cluster_network(self) -> bool {
+    fn is_primary(self) -> bool {
         self.interface == Self::ETH0.interface
     }
 }
@@ -104,10 +104,14 @@ impl<'a> Link<'a> {
 /// 2. the key with the network's name as a suffix
 /// 3. for the vSwitch annotation only, an entry in `berth.io/interfaces`
 /// 4. the key without a suffix
-pub fn of_interface(all: &BTreeMap<String, String>, known: &str, link: Link<'_>) -> Option<Said> {
+pub fn find_for_interface(
+    all: &BTreeMap<String, String>,
+    known: &str,
+    link: Link<'_>,
+) -> Option<InterfaceAnnotation> {
     let get = |name: String, is_exact| {
         let value = all.get(&name)?.clone();
-        Some(Said {
+        Some(InterfaceAnnotation {
             name,
             value,
             is_exact,
@@ -122,12 +126,12 @@ pub fn of_interface(all: &BTreeMap<String, String>, known: &str, link: Link<'_>)
 
 /// Returns the vSwitch that the pod's `berth.io/interfaces` annotation specifies for this
 /// interface, if any.
-fn listed_vswitch(all: &BTreeMap<String, String>, link: Link<'_>) -> Option<Said> {
+fn listed_vswitch(all: &BTreeMap<String, String>, link: Link<'_>) -> Option<InterfaceAnnotation> {
     all.get(INTERFACES_ANNOTATION)?
         .split(',')
         .find_map(|entry| {
             let (interface, vswitch) = entry.split_once('@')?.1.split_once('=')?;
-            (interface.trim() == link.interface).then(|| Said {
+            (interface.trim() == link.interface).then(|| InterfaceAnnotation {
                 name: INTERFACES_ANNOTATION.to_owned(),
                 value: vswitch.trim().to_owned(),
                 is_exact: true,
@@ -153,7 +157,10 @@ pub fn secondary_networks(all: &BTreeMap<String, String>) -> usize {
     let text = all.get(NETWORKS).map_or("", String::as_str);
     match serde_json::from_str::<Vec<serde_json::Value>>(text) {
         Ok(list) => list.len(),
-        Err(_) => text.split(',').filter(|one| !one.trim().is_empty()).count(),
+        Err(_) => text
+            .split(',')
+            .filter(|entry| !entry.trim().is_empty())
+            .count(),
     }
 }
 
@@ -175,7 +182,7 @@ pub fn network_names(all: &BTreeMap<String, String>) -> Vec<String> {
     match serde_json::from_str::<Vec<serde_json::Value>>(text) {
         Ok(list) => list
             .iter()
-            .filter_map(|one| name(one["name"].as_str()?))
+            .filter_map(|network| name(network["name"].as_str()?))
             .collect(),
         Err(_) => text.split(',').filter_map(name).collect(),
     }
@@ -183,12 +190,14 @@ pub fn network_names(all: &BTreeMap<String, String>) -> Vec<String> {
 
 /// Normalizes a pod's annotations. Corrects the letter case and separators in the names of Berth's
 /// annotations, and trims their values.
-pub fn read(said: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String, String> {
+pub fn normalize(raw: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String, String> {
     let (exact, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        { said.into_iter() }.partition(|(name, _)| KNOWN.contains(&name.as_str()));
+        { raw.into_iter() }.partition(|(name, _)| KNOWN.contains(&name.as_str()));
     let mut read = exact;
     for (name, value) in others {
-        let known = KNOWN.iter().find(|known| plain(known) == plain(&name));
+        let known = KNOWN
+            .iter()
+            .find(|known| canonical_spelling(known) == canonical_spelling(&name));
         let name = known.map_or(name, |known| (*known).to_owned());
         read.entry(name).or_insert(value);
     }
@@ -197,10 +206,10 @@ pub fn read(said: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String
         *value = match name.as_str() {
             OTHER_ZONE_ANNOTATION => {
                 let mut words = ["wait", "new-address"].into_iter();
-                let word = words.find(|word| plain(word) == plain(value));
+                let word = words.find(|word| canonical_spelling(word) == canonical_spelling(value));
                 word.unwrap_or(value.trim()).to_owned()
             }
-            INTERFACES_ANNOTATION => with_usual_interfaces(value.trim(), &networks),
+            INTERFACES_ANNOTATION => normalize_interface_names(value.trim(), &networks),
             _ => value.trim().to_owned(),
         };
     }
@@ -212,7 +221,7 @@ pub fn read(said: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String
 /// `networks` is the pod's Multus annotation. If it uses exactly the same spelling, the name is
 /// left unchanged. The interface then really has that name, and the kernel's interface names are
 /// case-sensitive.
-fn with_usual_interfaces(list: &str, networks: &str) -> String {
+fn normalize_interface_names(list: &str, networks: &str) -> String {
     let part = |part: &str| {
         let interface = part.split([',', '=']).next().unwrap_or_default().trim();
         let lower = interface.to_ascii_lowercase();
@@ -227,7 +236,7 @@ fn with_usual_interfaces(list: &str, networks: &str) -> String {
 
 /// Looks for `value` in `names`, ignoring letter case. If exactly one name matches, returns that
 /// name. Otherwise returns `value` unchanged.
-pub fn meant<'a>(value: &'a str, names: impl Iterator<Item = &'a str>) -> &'a str {
+pub fn resolve_name<'a>(value: &'a str, names: impl Iterator<Item = &'a str>) -> &'a str {
     let mut alike = names.filter(|name| name.eq_ignore_ascii_case(value));
     match (alike.next(), alike.next()) {
         (Some(only), None) => only,
@@ -250,8 +259,10 @@ pub fn is_known(name: &str) -> bool {
 }
 
 /// Returns a warning for each annotation that starts with `berth.io/` but is not recognized.
-pub fn unknown(said: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
-    let own = said.keys().filter(|name| name.starts_with(OWN));
+pub fn unknown_annotation_warnings(
+    annotations: &BTreeMap<String, String>,
+) -> impl Iterator<Item = String> {
+    let own = annotations.keys().filter(|name| name.starts_with(OWN));
     let unknown = own.filter(|name| !is_known(name));
     unknown.map(|name| {
         format!(
@@ -263,8 +274,8 @@ pub fn unknown(said: &BTreeMap<String, String>) -> impl Iterator<Item = String> 
 
 /// Parses the pod's [`SOCKET_SERVICES_ANNOTATION`] as a boolean. Returns `Ok(None)` if it is
 /// absent. The error message is worded to follow the pod's name ("has the annotation …").
-pub fn socket_services(said: &BTreeMap<String, String>) -> Result<Option<bool>, String> {
-    let Some(value) = said.get(SOCKET_SERVICES_ANNOTATION) else {
+pub fn socket_services(annotations: &BTreeMap<String, String>) -> Result<Option<bool>, String> {
+    let Some(value) = annotations.get(SOCKET_SERVICES_ANNOTATION) else {
         return Ok(None);
     };
     match value.trim().to_ascii_lowercase().as_str() {
@@ -278,7 +289,7 @@ pub fn socket_services(said: &BTreeMap<String, String>) -> Result<Option<bool>, 
 
 /// Converts `name` to lowercase and removes whitespace and separators, so that different spellings
 /// compare equal.
-pub fn plain(name: &str) -> String {
+pub fn canonical_spelling(name: &str) -> String {
     let letters = name
         .chars()
         .filter(|c| !matches!(c, '-' | '_' | '.') && !c.is_whitespace());
@@ -293,16 +304,16 @@ mod tests {
     #[test]
     fn names_are_read_as_people_type_them() {
         let own = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-        let said = read([("berth.io/Static_Address", "never"), ("other.io/x", "y")].map(own));
+        let said = normalize([("berth.io/Static_Address", "never"), ("other.io/x", "y")].map(own));
         assert_eq!(said[STATIC_ANNOTATION], "never");
-        assert_eq!(unknown(&said).count(), 0);
+        assert_eq!(unknown_annotation_warnings(&said).count(), 0);
         let twice = [
             (STATIC_ANNOTATION, "delete"),
             ("berth.io/staticAddress", "never"),
         ];
-        assert_eq!(read(twice.map(own))[STATIC_ANNOTATION], "delete");
-        let strange = read([("berth.io/static-ip", "never")].map(own));
-        let named: Vec<String> = unknown(&strange).collect();
+        assert_eq!(normalize(twice.map(own))[STATIC_ANNOTATION], "delete");
+        let strange = normalize([("berth.io/static-ip", "never")].map(own));
+        let named: Vec<String> = unknown_annotation_warnings(&strange).collect();
         assert!(
             named.len() == 1 && named[0].contains("berth.io/static-ip"),
             "{named:?}"

@@ -14,7 +14,7 @@ mod witnesses;
 pub use findings::{Finding, Object};
 pub use reports::{Kind, PodKey, PodReport, Sighting, has_own_kernel};
 pub use services::ExternalAddresses;
-pub use witnesses::{Gap, Kubernetes};
+pub use witnesses::{Gap, ReporterStatus};
 
 use berth_domain::Ledger;
 use berth_domain::command::Command;
@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use withheld::{User, Withheld};
-use witnesses::Witnesses;
+use witnesses::Reporters;
 
 /// The state of the audit, which repeatedly compares the addresses reported as in use with the
 /// ledger. An address that is in use without an allocation is "withheld", so that no pod can get
@@ -36,7 +36,7 @@ use witnesses::Witnesses;
 pub struct Audit {
     index: Index,
     services: Services,
-    witnesses: Witnesses,
+    witnesses: Reporters,
     withheld: Withheld,
     /// A copy of each vSwitch, taken when all of its addresses were last scheduled for comparison.
     /// If a vSwitch differs from its copy, its addresses are compared again.
@@ -47,7 +47,7 @@ pub struct Audit {
 
 /// The result of one round of comparing reported addresses with the ledger.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct RoundOutcome {
     /// The commands that the leader should propose to the ledger. If a command does not take
     /// effect, the next round returns it again.
     pub commands: Vec<Command>,
@@ -60,7 +60,8 @@ pub struct Verdict {
 impl Audit {
     /// Records a node's complete scan of the addresses in use on it, replacing its previous report.
     pub fn report_node(&mut self, node: NodeName, sightings: Vec<Sighting>, now_ms: u64) {
-        self.witnesses.hear(&node, String::new(), now_ms);
+        self.witnesses
+            .record_agent_report(&node, String::new(), now_ms);
         self.index.set_node(node, sightings, |_| false);
     }
 
@@ -69,14 +70,14 @@ impl Audit {
     ///
     /// The node's earlier report may have listed addresses that Berth did not assign. Those entries
     /// are kept, because the addresses may still be in use.
-    pub fn report_part(
+    pub fn report_partial_scan(
         &mut self,
         node: NodeName,
         sightings: Vec<Sighting>,
         why: String,
         now_ms: u64,
     ) {
-        self.witnesses.hear(&node, why, now_ms);
+        self.witnesses.record_agent_report(&node, why, now_ms);
         self.index
             .set_node(node, sightings, |earlier| earlier.kind == Kind::Foreign);
     }
@@ -91,7 +92,7 @@ impl Audit {
             kind: Kind::Lease,
             user: user.clone(),
         };
-        self.witnesses.hear_plugin(&node);
+        self.witnesses.record_plugin_report(&node);
         self.index
             .set_node(node, addresses.iter().map(lease).collect(), |earlier| {
                 earlier.user != user
@@ -118,7 +119,7 @@ impl Audit {
 
     /// Records how up to date each Kubernetes cluster's reports are. The pods of a cluster that is
     /// not in `sources` are treated as up to date.
-    pub fn report_sources(&mut self, sources: BTreeMap<ClusterName, Kubernetes>) {
+    pub fn report_sources(&mut self, sources: BTreeMap<ClusterName, ReporterStatus>) {
         self.witnesses.clusters = sources;
     }
 
@@ -142,7 +143,7 @@ impl Audit {
     /// that address because it is in use. Returns false if the address is not blocked, or is in use
     /// on another node.
     pub fn allow_import(&mut self, address: IpAddr, node: &NodeName, now_ms: u64) -> bool {
-        let is_local = self.index.users(address).all(|one| one.node() == node);
+        let is_local = self.index.users(address).all(|user| user.node() == node);
         is_local && self.withheld.pause(address, now_ms)
     }
 
@@ -150,8 +151,8 @@ impl Audit {
     /// because it is in use. Kubernetes must show that the address is used by the pod that the
     /// claim is for. Returns true if the claim may take it.
     pub fn allow_claim(&mut self, address: IpAddr, claim: &ClaimName, now_ms: u64) -> bool {
-        let own = self.index.users(address).find(|one| one.is_pod_of(claim));
-        if let Some(node) = own.map(|one| one.node().clone()) {
+        let own = self.index.users(address).find(|user| user.is_pod_of(claim));
+        if let Some(node) = own.map(|user| user.node().clone()) {
             return self.allow_import(address, &node, now_ms);
         }
         claim.pod().is_some_and(|name| {
@@ -181,7 +182,7 @@ impl Audit {
         now_ms: u64,
     ) -> bool {
         let is_own = |user: &Source| {
-            user.pod().is_some_and(|its| its.key == *pod)
+            user.pod().is_some_and(|reported| reported.key == *pod)
                 && (user.is_annotation() || Some(user.node()) == starts_on)
         };
         let is_only_user = self.index.users(address).all(is_own)
@@ -198,28 +199,29 @@ impl Audit {
     /// - addresses whose reports or subnets have changed,
     /// - addresses that still differed in the previous round, and
     /// - a share of all other addresses, since their state in the ledger may have changed.
-    pub fn compare(&mut self, ledger: &Ledger, now_ms: u64) -> Verdict {
+    pub fn compare(&mut self, ledger: &Ledger, now_ms: u64) -> RoundOutcome {
         if self.witnesses.began_ms.is_none() {
             self.witnesses.began_ms = Some(now_ms);
             self.withheld.inherit(ledger);
         }
         self.last_round_ms = now_ms;
-        self.follow(ledger, now_ms);
+        self.track_ledger_changes(ledger, now_ms);
         let mut round = withheld::Round::new(ledger, now_ms);
         for address in self.index.take_due() {
-            let judged = judge::address(ledger, &self.witnesses, address, &mut self.index, now_ms);
+            let judged =
+                judge::compare_address(ledger, &self.witnesses, address, &mut self.index, now_ms);
             let mut users = Vec::from_iter(judged.users.into_iter().map(User::Reported));
             users.extend(self.services.user(address).map(User::Service));
             let is_pending = self.withheld.decide(&mut round, address, users);
             if is_pending || judged.is_undecided {
-                self.index.mark(address);
+                self.index.schedule_comparison(address);
             }
             match judged.findings.is_empty() {
                 true => self.findings.remove(&address),
                 false => self.findings.insert(address, judged.findings),
             };
         }
-        round.verdict()
+        round.into_outcome()
     }
 
     /// Returns the problems found as of the last round, with the most severe first.
@@ -227,7 +229,7 @@ impl Audit {
         let mut all: Vec<Finding> = self.findings.values().flatten().cloned().collect();
         all.extend(self.services.findings(ledger));
         all.extend(self.withheld.findings(ledger));
-        if let Some(address) = self.withheld.awaiting_witness(ledger)
+        if let Some(address) = self.withheld.address_awaiting_reports(ledger)
             && let Some(node) = self.witnesses.overdue_node(ledger, self.last_round_ms)
         {
             all.push(findings::awaits_node(address, node));
@@ -244,11 +246,11 @@ impl Audit {
         self.witnesses.gaps(ledger, now_ms)
     }
 
-    fn follow(&mut self, ledger: &Ledger, now_ms: u64) {
+    fn track_ledger_changes(&mut self, ledger: &Ledger, now_ms: u64) {
         self.vswitches.retain(|id, _| ledger.vswitch(*id).is_some());
         for row in ledger.vswitches() {
             if self.vswitches.insert(row.id, Arc::clone(row)).as_ref() != Some(row) {
-                self.index.mark_vswitch(row);
+                self.index.schedule_vswitch_comparison(row);
             }
         }
         if ledger.is_recovering() {
@@ -257,20 +259,20 @@ impl Audit {
             self.vswitches.clear();
             return;
         }
-        for address in self.services.follow(ledger) {
-            self.index.mark(address);
+        for address in self.services.refresh(ledger) {
+            self.index.schedule_comparison(address);
         }
         for node in self.witnesses.take_removed(ledger) {
             self.index.set_node(node, Vec::new(), |_| false);
         }
         if self.withheld.has_inherited()
-            && (self.witnesses.have_all_spoken(ledger, now_ms)
+            && (self.witnesses.have_all_reported(ledger, now_ms)
                 || planted::has(Planted::WithheldForgotten))
         {
             self.withheld
                 .take_inherited()
                 .into_iter()
-                .for_each(|address| self.index.mark(address));
+                .for_each(|address| self.index.schedule_comparison(address));
         }
     }
 }

@@ -57,7 +57,7 @@ const FRESH_MS: u64 = 30_000;
 /// reporter of Kubernetes state from an older one. An operator's epoch contains the fencing token
 /// of its Lease. Other reporters use milliseconds since 1970 or small numbers, which are always
 /// lower.
-pub const FENCED: u64 = 1 << 42;
+pub const OPERATOR_EPOCH_MIN: u64 = 1 << 42;
 
 /// The state of one pod, as reported from Kubernetes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,7 +95,7 @@ pub struct PodFact {
     /// The IP addresses in the pod's status.
     pub addresses: Box<[std::net::IpAddr]>,
     /// True if Terway assigned the pod's addresses.
-    pub is_terways: bool,
+    pub is_from_terway: bool,
     /// True if the pod is terminating. Its status may then still show addresses that it has already
     /// released.
     pub is_terminating: bool,
@@ -132,9 +132,9 @@ pub enum NodeGone {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kubelet {
     /// There is no recent information about the node.
-    Unsaid,
+    Unknown,
     /// The node exists in Kubernetes.
-    There {
+    Present {
         /// True if the Node is Ready, which means that its kubelet is reporting to Kubernetes.
         is_ready: bool,
         /// The node's current boot ID. Empty if it was not reported.
@@ -174,7 +174,7 @@ struct FactsState {
     /// Notifies the streams that are waiting for their node to appear or change in the reported
     /// Kubernetes state.
     nodes_changed: watch::Sender<()>,
-    heard: Observed,
+    observed: Observed,
     /// Called when a cluster's reported state becomes usable, after it was missing or stale.
     on_usable: Option<OnUsable>,
     /// Called with the node's name when a pod is scheduled to that node.
@@ -197,12 +197,12 @@ struct Cluster {
     /// The highest epoch with which an operator has opened a stream. An operator's epoch contains
     /// the fencing token of its Lease. The value can decrease if that operator stopped responding
     /// and one with a lower epoch took over.
-    fenced: u64,
+    highest_operator_epoch: u64,
     /// The last complete list of the cluster's objects, which answers all queries. `None` until the
     /// first list is complete.
     current: Option<List>,
     /// The list that is still being received. It replaces `current` once it is complete.
-    coming: Option<List>,
+    incoming: Option<List>,
     services: Services,
     age: Age,
     /// Set if the cluster had a reporter under the previous leader. This leader waits for it to
@@ -212,7 +212,7 @@ struct Cluster {
     /// treated as having no reporter.
     ended: bool,
     /// True while the reporter's stream is open.
-    speaks: bool,
+    is_connected: bool,
 }
 
 /// One open stream on which a reporter (usually the operator) sends the state of a Kubernetes
@@ -288,17 +288,17 @@ impl Facts {
         known.check_begin(begin.epoch, now_ms)?;
         known.session = number;
         known.epoch = begin.epoch;
-        if begin.epoch >= FENCED {
-            known.fenced = begin.epoch;
+        if begin.epoch >= OPERATOR_EPOCH_MIN {
+            known.highest_operator_epoch = begin.epoch;
         }
         known.ended = false;
-        known.speaks = true;
+        known.is_connected = true;
         known.age.begin(begin.age_ms, now_ms);
         known.services.begin(begin.reports_services);
-        known.coming = Some(List {
+        known.incoming = Some(List {
             epoch: begin.epoch,
             source: begin.source.clone(),
-            heard_at_ms: now_ms,
+            last_report_ms: now_ms,
             reports_policies: begin.reports_network_policies,
             policy_mode: begin.network_policy_mode(),
             ..List::default()
@@ -347,12 +347,12 @@ impl Facts {
     /// Returns the last reported state of the pod with exactly this UID, even if that state is
     /// stale. Stale data is still useful for reading the pod's annotations, because they were set
     /// before its sandbox was created.
-    pub fn last_of(&self, cluster: &ClusterName, pod: &PodIdentity) -> Option<Arc<PodFact>> {
+    pub fn last_known_pod(&self, cluster: &ClusterName, pod: &PodIdentity) -> Option<Arc<PodFact>> {
         let state = self.state();
         let list = state.clusters.get(cluster)?.current.as_ref()?;
         let fact = list.pods.get(&(pod.namespace.clone(), pod.name.clone()))?;
-        let is_it = !fact.uid.is_empty() && fact.uid == pod.uid.as_str();
-        is_it.then(|| Arc::clone(fact))
+        let is_same_pod = !fact.uid.is_empty() && fact.uid == pod.uid.as_str();
+        is_same_pod.then(|| Arc::clone(fact))
     }
 
     /// Returns true if the list of pods is up to date for an ADD that arrived at `since_ms`. A pod
@@ -365,17 +365,19 @@ impl Facts {
         let known = state.clusters.get(cluster);
         known.is_some_and(|known| {
             let list = known.current.as_ref();
-            let is_heard = list.is_some_and(|list| list.heard_at_ms >= since_ms);
-            known.speaks && known.coming.is_none() && (is_heard || known.epoch < FENCED)
+            let has_reported = list.is_some_and(|list| list.last_report_ms >= since_ms);
+            known.is_connected
+                && known.incoming.is_none()
+                && (has_reported || known.epoch < OPERATOR_EPOCH_MIN)
         })
     }
 
     /// Returns true if a report for `cluster` has arrived at or after `since_ms`.
-    pub fn is_heard_since(&self, cluster: &ClusterName, since_ms: u64) -> bool {
+    pub fn has_reported_since(&self, cluster: &ClusterName, since_ms: u64) -> bool {
         let state = self.state();
         let known = state.clusters.get(cluster);
         let list = known.and_then(|known| known.current.as_ref());
-        list.is_some_and(|list| list.heard_at_ms >= since_ms)
+        list.is_some_and(|list| list.last_report_ms >= since_ms)
     }
 
     /// Returns the version of the last report for `cluster`, even if that report is stale. Returns
@@ -411,7 +413,7 @@ impl Facts {
 
     /// Looks up the pod that a claim (a static address reservation) belongs to. Returns `None` if
     /// the claim is not tied to one pod name, because different pods can use it in turn.
-    pub fn of_claim(&self, name: &ClaimName) -> Option<Lookup> {
+    pub fn pod_of_claim(&self, name: &ClaimName) -> Option<Lookup> {
         Some(self.pod(&name.cluster, &name.namespace, name.pod()?))
     }
 
@@ -430,14 +432,16 @@ impl Facts {
     }
 
     /// Records the pod annotations that the container runtime sent with an ADD.
-    pub fn hear(
+    pub fn record_annotations(
         &self,
         cluster: &ClusterName,
         pod: &PodIdentity,
         annotations: &BTreeMap<String, String>,
     ) {
         if !cluster.is_load_test() {
-            self.state().heard.say(cluster, pod, annotations);
+            self.state()
+                .observed
+                .record_annotations(cluster, pod, annotations);
         }
     }
 
@@ -445,7 +449,7 @@ impl Facts {
     ///
     /// `is_ours` must return true for the names of nodes that are registered with Berth.
     /// [`Kubelet::Gone`] explains how it is used.
-    pub fn node(
+    pub fn node_gone_evidence(
         &self,
         cluster: &ClusterName,
         name: &str,
@@ -465,7 +469,7 @@ impl Facts {
         }
     }
 
-    /// Returns the state of a node in Kubernetes, or `Unsaid` if no report has arrived in the last
+    /// Returns the state of a node in Kubernetes, or `Unknown` if no report has arrived in the last
     /// 30 s. `is_ours` must return true for nodes that are registered with Berth.
     pub fn kubelet(
         &self,
@@ -477,18 +481,18 @@ impl Facts {
         let state = self.state();
         let list = state.clusters.get(cluster);
         let list = list.and_then(|known| known.usable(now_ms).ok().flatten());
-        let is_fresh = |list: &&List| now_ms <= list.heard_at_ms + FRESH_MS;
+        let is_fresh = |list: &&List| now_ms <= list.last_report_ms + FRESH_MS;
         let Some(list) = list.filter(is_fresh) else {
-            return Kubelet::Unsaid;
+            return Kubelet::Unknown;
         };
         match list.nodes.get(name) {
             Some(node) if node.out_of_service => Kubelet::Gone,
-            Some(node) => Kubelet::There {
+            Some(node) => Kubelet::Present {
                 is_ready: node.ready,
                 boot: node.boot_id.clone(),
             },
             None if list.has_lost_node(name, is_ours) => Kubelet::Gone,
-            None => Kubelet::Unsaid,
+            None => Kubelet::Unknown,
         }
     }
 
@@ -500,7 +504,7 @@ impl Facts {
         let lists = state.real_clusters().map(|(_, known)| known);
         let lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
         let mut lists = lists
-            .filter(|list| now_ms <= list.heard_at_ms + FRESH_MS)
+            .filter(|list| now_ms <= list.last_report_ms + FRESH_MS)
             .peekable();
         lists.peek().is_some() && lists.all(|list| list.has_lost_node(name, is_ours))
     }
@@ -532,7 +536,7 @@ impl Facts {
             .iter()
             .map(|(name, known)| known.observe(name, now_ms))
             .collect();
-        seen.sort_by(|one, other| one.cluster.cmp(&other.cluster));
+        seen.sort_by(|left, right| left.cluster.cmp(&right.cluster));
         seen
     }
 
@@ -553,7 +557,7 @@ impl Facts {
             (name, cluster)
         });
         state.clusters = expected.collect();
-        state.heard = Observed::default();
+        state.observed = Observed::default();
     }
 
     /// Clears the store when this server loses the leadership. All streams are refused from then
@@ -633,17 +637,17 @@ impl Session {
             Some(Report::Pod(pod)) if !pod.gone && !pod.no_address => pod.node.clone(),
             _ => String::new(),
         };
-        let is_node_word = matches!(
+        let reports_node_gone = matches!(
             &message.report,
             Some(Report::Node(node)) if node.gone || node.out_of_service
-        ) || message.report.as_ref().is_some_and(vms::moves_a_guest);
+        ) || message.report.as_ref().is_some_and(vms::ends_a_migration);
         if let Some((journal, report)) = state.policy_journal.as_mut().zip(message.report.as_ref())
         {
-            journal.note(&self.cluster, report, known);
+            journal.record(&self.cluster, report, known);
         }
         let names_nodes = matches!(message.report, Some(Report::Node(_) | Report::Synced(_)));
-        known.take(message, now_ms)?;
-        if known.coming.is_none() && (names_nodes || !was_usable) {
+        known.apply_report(message, now_ms)?;
+        if known.incoming.is_none() && (names_nodes || !was_usable) {
             state.nodes_changed.send_replace(());
         }
         if !was_usable
@@ -658,7 +662,7 @@ impl Session {
             call(&node);
         }
         if let Some(call) = &state.on_node_gone
-            && is_node_word
+            && reports_node_gone
         {
             call();
         }
@@ -685,7 +689,7 @@ impl Drop for Session {
         if let Some(known) = state.clusters.get_mut(&self.cluster)
             && known.session == self.number
         {
-            known.speaks = false;
+            known.is_connected = false;
             known.services.wake();
             if self.cluster.is_load_test() {
                 state.end_load_test(&self.cluster, self.facts.now_ms());
@@ -706,17 +710,17 @@ impl Cluster {
 
     /// Checks whether a new stream with this `epoch` may replace the cluster's current stream.
     fn check_begin(&self, epoch: u64, now_ms: u64) -> Result<(), Failure> {
-        let lists = self.current.iter().chain(&self.coming);
-        let last = lists.max_by_key(|list| list.heard_at_ms);
-        let silent_ms = last.map_or(0, |list| now_ms.saturating_sub(list.heard_at_ms));
+        let lists = self.current.iter().chain(&self.incoming);
+        let last = lists.max_by_key(|list| list.last_report_ms);
+        let silent_ms = last.map_or(0, |list| now_ms.saturating_sub(list.last_report_ms));
         let is_over = self.ended || silent_ms > self.stale_after_ms;
-        let newest = match epoch >= FENCED {
+        let newest = match epoch >= OPERATOR_EPOCH_MIN {
             // If the previous operator has stopped reporting, accept any epoch. An epoch contains
             // the Lease's fencing token, and a restore of etcd can lower that token. Accepting it
             // is safe, because a deposed operator exits before its Lease expires. An operator that
             // still connects must therefore hold the Lease.
             true if silent_ms > self.stale_after_ms => 0,
-            true => self.fenced,
+            true => self.highest_operator_epoch,
             false if is_over => 0,
             false => self.epoch,
         };
@@ -738,7 +742,7 @@ impl Cluster {
     /// that explains why.
     fn usable(&self, now_ms: u64) -> Result<Option<&List>, String> {
         if let Some(list) = &self.current {
-            let age_ms = now_ms.saturating_sub(list.heard_at_ms);
+            let age_ms = now_ms.saturating_sub(list.last_report_ms);
             return match age_ms <= self.stale_after_ms {
                 true => Ok(Some(list)),
                 false if self.ended => Ok(None),
@@ -746,7 +750,7 @@ impl Cluster {
             };
         }
         match self.expected_until_ms {
-            _ if self.coming.is_some() && !self.ended => Err("are still loading".into()),
+            _ if self.incoming.is_some() && !self.ended => Err("are still loading".into()),
             Some(until_ms) if now_ms < until_ms => {
                 Err("have not resumed since the leader change".into())
             }
@@ -754,14 +758,14 @@ impl Cluster {
         }
     }
 
-    fn take(&mut self, message: v1::FactsReport, now_ms: u64) -> Result<(), Failure> {
+    fn apply_report(&mut self, message: v1::FactsReport, now_ms: u64) -> Result<(), Failure> {
         let Some(report) = message.report else {
             // A report type added in a newer operator decodes as `None`. Skip it, so that new
             // report types can be added without breaking older servers.
             return Ok(());
         };
-        let is_complete = self.coming.is_none() || matches!(report, Report::Synced(_));
-        let list = match (&mut self.coming, &mut self.current) {
+        let is_complete = self.incoming.is_none() || matches!(report, Report::Synced(_));
+        let list = match (&mut self.incoming, &mut self.current) {
             (Some(list), _) | (None, Some(list)) => list,
             (None, None) => {
                 return Err(invalid(
@@ -778,15 +782,15 @@ impl Cluster {
             return Err(invalid("version", reason));
         }
         list.version = message.version;
-        list.heard_at_ms = now_ms;
-        self.services.take(&report)?;
+        list.last_report_ms = now_ms;
+        self.services.apply_report(&report)?;
         if is_complete {
-            self.age.take(&report, now_ms);
+            self.age.apply_report(&report, now_ms);
         }
         if matches!(report, Report::Synced(_)) {
-            if let Some(mut list) = self.coming.take() {
+            if let Some(mut list) = self.incoming.take() {
                 if let Some(before) = self.current.take() {
-                    list.follow(before);
+                    list.inherit_from(before);
                 }
                 list.synced_at_ms = now_ms;
                 list.is_synced = true;
@@ -794,12 +798,12 @@ impl Cluster {
             }
             return Ok(());
         }
-        list.take(report)
+        list.apply_report(report)
     }
 
     fn observe(&self, name: &ClusterName, now_ms: u64) -> Observation {
         let list = self.current.as_ref();
-        let count = |of: fn(&List) -> usize| list.map_or(0, of);
+        let count = |counter: fn(&List) -> usize| list.map_or(0, counter);
         Observation {
             cluster: name.clone(),
             pods: count(|list| list.pods.len()),
@@ -811,7 +815,7 @@ impl Cluster {
                     .filter(|(namespace, _)| !namespace.is_empty())
                     .count()
             }),
-            age_ms: self.age.ms(now_ms),
+            age_ms: self.age.age_ms(now_ms),
         }
     }
 }

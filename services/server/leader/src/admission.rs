@@ -24,13 +24,13 @@ mod take_back;
 mod unconfirmed;
 
 pub use clearance::Clearance;
+pub use definitions::DefinitionKey;
 pub(crate) use definitions::Definitions;
-pub use definitions::Place;
 pub use in_use::in_use;
 pub(crate) use limits::{DEADLINE_MS_MIN, Limiter, REQUESTS_MAX};
 pub(crate) use moves::{Move, Moves, pod_names};
 pub use own_address::Requester;
-pub use recall::return_of;
+pub use recall::return_command;
 
 use crate::auditor::Auditor;
 use crate::disk::Disk;
@@ -78,7 +78,7 @@ impl AdmissionGate {
     async fn allocate_shared(&self, mut request: Arc<Allocate>) -> Result<Allocated, Failure> {
         let _admitted = self.admit(Effort::Allocate, request.deadline_ms)?;
         self.check_move(&request).await?;
-        if self.auditor.delays(&request) {
+        if self.auditor.must_delay(&request) {
             Box::pin(self.auditor.wait_for_round(Arc::make_mut(&mut request))).await;
         }
         if let Some(plugin) = &request.plugin {
@@ -89,7 +89,7 @@ impl AdmissionGate {
             // and its future is large, so box it to keep the future of every other ADD small.
             Some(definition) => Box::pin(self.allocate_and_store_ranges(&request, definition))
                 .await
-                .map(|one| one.with_links_of(&request)),
+                .map(|allocated| allocated.with_links_of(&request)),
             None if !request.requested.is_empty() => {
                 Box::pin(self.allocate_requested(&request)).await
             }
@@ -97,18 +97,20 @@ impl AdmissionGate {
                 // The first attempt failed for a reason that may be fixable. Either the pod asks
                 // for an address that is taken (in its annotation or in an IPAMClaim's status), or
                 // the pod's claim does not exist yet.
-                Err(failure) if failure.taken().is_some() || failure.needed_claim().is_some() => {
+                Err(failure)
+                    if failure.taken_address().is_some() || failure.needed_claim().is_some() =>
+                {
                     Box::pin(self.allocate_requested(&request)).await
                 }
                 allocated => allocated,
             },
         };
         match &allocated {
-            Ok(_) => self.definitions.note(&request),
+            Ok(_) => self.definitions.record(&request),
             Err(failure) => {
                 let facts = self.reads.facts();
-                facts.note_ipam_claim(&request.key, &request.pod, failure);
-                facts.note_refusal(&request.key.cluster, &request.pod, failure);
+                facts.record_ipam_claim_refusal(&request.key, &request.pod, failure);
+                facts.record_refusal(&request.key.cluster, &request.pod, failure);
             }
         }
         allocated
@@ -121,7 +123,7 @@ impl AdmissionGate {
                 ..request.clone()
             }))
         };
-        self.taking_back(std::slice::from_ref(request), request.deadline_ms, ask)
+        self.allocate_with_reclaim(std::slice::from_ref(request), request.deadline_ms, ask)
             .await
     }
 
@@ -145,7 +147,7 @@ impl AdmissionGate {
     ) -> Result<Vec<Allocated>, Failure> {
         for request in requests
             .iter_mut()
-            .filter(|request| self.auditor.delays(request))
+            .filter(|request| self.auditor.must_delay(request))
         {
             self.auditor.wait_for_round(request).await;
         }
@@ -160,22 +162,24 @@ impl AdmissionGate {
         if let Some(first) = requests.first() {
             self.check_move(first).await?;
         }
-        let ask = |deadline_ms| {
+        let send_requests = |deadline_ms| {
             let mut requests = requests.clone();
             requests
                 .iter_mut()
-                .for_each(|one| one.deadline_ms = deadline_ms);
+                .for_each(|request| request.deadline_ms = deadline_ms);
             self.dispatcher
                 .send(deadline_ms, |caller| Request::AddAll { requests, caller })
         };
-        let allocated = self.taking_back(&requests, deadline_ms, ask).await;
+        let allocated = self
+            .allocate_with_reclaim(&requests, deadline_ms, send_requests)
+            .await;
         if let (Err(failure), Some(first)) = (&allocated, requests.first()) {
             let facts = self.reads.facts();
-            facts.note_refusal(&first.key.cluster, &first.pod, failure);
+            facts.record_refusal(&first.key.cluster, &first.pod, failure);
         }
         let answers = allocated?.into_iter().zip(&requests);
         Ok(answers
-            .map(|(one, request)| one.with_links_of(request))
+            .map(|(allocation, request)| allocation.with_links_of(request))
             .collect())
     }
 

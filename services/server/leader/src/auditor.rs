@@ -10,7 +10,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, Withhold};
 use berth_domain::id::{NetworkName, NodeId, NodeName, Principal, Revision};
 use berth_domain::row::{AddressState, NO_NODE};
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use berthd_facts::audit::{Audit, Finding, Gap, Kind, PodKey, Sighting};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, proposal};
@@ -75,7 +75,7 @@ pub(crate) struct Shared {
     leases: BTreeMap<(NodeName, NetworkName), Vec<IpAddr>>,
     changed_leases: BTreeSet<(NodeName, NetworkName)>,
     /// Addresses that are lent to an agent for new pods, but that something outside the ledger
-    /// already uses. Copied from [`berthd_facts::audit::Verdict::lent`].
+    /// already uses. Copied from [`berthd_facts::audit::RoundOutcome::lent`].
     lent: BTreeSet<IpAddr>,
 }
 
@@ -90,7 +90,7 @@ impl Shared {
 
     /// Returns true if any of `addresses` is lent to an agent but must not be given to a pod. That
     /// is the case when the audit has found that something else already uses the address.
-    pub(crate) fn bars(&self, addresses: &[IpAddr]) -> bool {
+    pub(crate) fn blocks_any(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().any(|address| self.lent.contains(address))
     }
 }
@@ -268,7 +268,7 @@ impl Auditor {
         if addresses.is_empty()
             || self
                 .reads
-                .read_stale(|ledger, _| ledger.version() < AUDIT)
+                .read_stale(|ledger, _| ledger.version() < V7)
                 .await?
         {
             return Ok(());
@@ -325,11 +325,11 @@ impl Auditor {
             .ok()
             .filter(|()| term.number == self.reads.role().term)?;
         let auditor = Arc::clone(self);
-        let told = spawn_blocking(move || {
+        let loading = spawn_blocking(move || {
             auditor.load_reports(&mut term.audit);
             term
         });
-        let mut term = told.await.ok()?;
+        let mut term = loading.await.ok()?;
         if term.audit.is_idle() {
             return Some(term);
         }
@@ -370,13 +370,13 @@ impl Auditor {
         for (node, (scan, at_ms)) in scans {
             match scan.incomplete.is_empty() {
                 true => audit.report_node(node, scan.sightings, at_ms),
-                false => audit.report_part(node, scan.sightings, scan.incomplete, at_ms),
+                false => audit.report_partial_scan(node, scan.sightings, scan.incomplete, at_ms),
             }
         }
         for (addresses, (node, network)) in leases {
             audit.report_leases(node, network.as_str(), &addresses);
         }
-        self.reads.facts().tell(audit);
+        self.reads.facts().update_audit(audit);
     }
 
     async fn propose(&self, command: Command) -> Result<(), Failure> {

@@ -2,8 +2,8 @@
 
 /// Returns true if a user agent, such as "berth/0.4.0", names this server's version or a later one.
 pub fn is_upgraded(user_agent: &str) -> bool {
-    let theirs = user_agent.strip_prefix("berth/");
-    theirs.is_some_and(|theirs| numbers(theirs).ge(numbers(env!("CARGO_PKG_VERSION"))))
+    let version = user_agent.strip_prefix("berth/");
+    version.is_some_and(|version| numbers(version).ge(numbers(env!("CARGO_PKG_VERSION"))))
 }
 
 /// Returns true if an agent of this release, such as "0.8.1", supports egress claims.

@@ -5,7 +5,7 @@ mod checks;
 mod lookup;
 
 pub use lookup::NoAnswer;
-pub(crate) use lookup::{Lookups, Patience};
+pub(crate) use lookup::{LookupLimits, Lookups};
 
 use crate::reads::{Reads, stopping};
 use berth_actors::Address;
@@ -54,16 +54,16 @@ impl CloudQueries {
     }
 
     /// Fetches an instance type's ENI limits from the cloud, unless they are already known. If
-    /// `whole` is true, also fetches them when they are only partly known. Does nothing if no cloud
+    /// `require_complete` is true, also fetches them when they are only partly known. Does nothing if no cloud
     /// is configured.
     pub async fn load_instance_type(
         &self,
         instance_type: &InstanceType,
-        whole: bool,
+        require_complete: bool,
     ) -> Result<(), Failure> {
         let types = self.instance_types();
-        let is_known =
-            types.find(instance_type).is_some() && !(whole && types.lacks(instance_type));
+        let is_known = types.find(instance_type).is_some()
+            && !(require_complete && types.lacks_limits(instance_type));
         let name = InstanceTypeName::new(instance_type.as_str());
         let Some(name) = name.filter(|_| !is_known) else {
             return Ok(());

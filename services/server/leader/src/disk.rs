@@ -15,7 +15,7 @@ pub struct Disk {
 // === impl Disk ===
 
 impl Disk {
-    pub fn note(&self, free_bytes: u64, is_low: bool) {
+    pub fn record(&self, free_bytes: u64, is_low: bool) {
         let low = if is_low {
             free_bytes.saturating_add(1)
         } else {

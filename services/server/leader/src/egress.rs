@@ -43,7 +43,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_PER_NODE: Duration = Duration::from_micros(100);
 /// The longest time that a `SyncEgress` call waits for a change before it returns. It is documented
 /// in sessions.proto.
-const SYNC_HELD: Duration = Duration::from_secs(5);
+const SYNC_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a status query waits for the nodes to confirm a change. After this time, the query
 /// reports the change as unfinished. Nodes normally confirm within milliseconds.
 const SETTLES_WITHIN: Duration = Duration::from_secs(3);
@@ -51,7 +51,7 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 pub struct EgressController {
     admission: Arc<AdmissionGate>,
     reports: Mutex<Reports>,
-    has_news: Notify,
+    round_requested: Notify,
     published: watch::Sender<Arc<Published>>,
 }
 
@@ -79,7 +79,7 @@ impl EgressController {
         Self {
             admission,
             reports: Mutex::default(),
-            has_news: Notify::new(),
+            round_requested: Notify::new(),
             published: watch::Sender::default(),
         }
     }
@@ -87,7 +87,7 @@ impl EgressController {
     /// Runs planning rounds while this replica is the leader. Never returns.
     pub async fn run(self: Arc<Self>) {
         loop {
-            drop(timeout(ROUND_EVERY, self.has_news.notified()).await);
+            drop(timeout(ROUND_EVERY, self.round_requested.notified()).await);
             if self.admission.reads.require_leader().is_ok()
                 && let Err(reason) = self.round().await
             {
@@ -112,7 +112,7 @@ impl EgressController {
             let now_ms = reads.facts().now_ms();
             self.reports()
                 .nodes
-                .retain(|node, report| plan.needs(*node, report, now_ms));
+                .retain(|node, report| plan.needs_report(*node, report, now_ms));
         }
         let commands = std::mem::take(&mut plan.commands);
         self.published.send_replace(Arc::new(Published {
@@ -126,35 +126,39 @@ impl EgressController {
             let proposal = server_proposal(reason, Command::SetEgress(command));
             let answer = self.admission.propose(proposal).await?;
             if answer.result.is_ok() && answer.revision > before {
-                self.has_news.notify_one();
+                self.round_requested.notify_one();
             }
         }
         Ok(())
     }
 
     /// Records a node's egress report, and returns the egress configuration that the node should
-    /// apply. Waits up to `SYNC_HELD` for a configuration that differs from the one the node
+    /// apply. Waits up to `SYNC_WAIT_MAX` for a configuration that differs from the one the node
     /// already has.
     pub async fn sync(
         &self,
         name: NodeName,
-        said: SyncEgressRequest,
+        request: SyncEgressRequest,
     ) -> Result<NodeEgress, Failure> {
         let reads = &self.admission.reads;
-        let epoch = SessionEpoch(said.epoch);
+        let epoch = SessionEpoch(request.epoch);
         let node = reads
-            .read(move |ledger| speaker(ledger, name, epoch))
+            .read(move |ledger| node_of_open_session(ledger, name, epoch))
             .await??;
-        let applied = said.applied.clone().unwrap_or_default();
-        let (term, changes) = self.note(node, said);
+        let applied = request.applied.clone().unwrap_or_default();
+        let (term, changes) = self.record_report(node, request);
         let has_report = |now: &Published| now.term == term && now.changes >= changes;
-        let orders = |now: &Published| has_report(now).then(|| now.plan.orders(node)).flatten();
+        let orders = |now: &Published| {
+            has_report(now)
+                .then(|| now.plan.node_config(node))
+                .flatten()
+        };
         let mut published = self.published.subscribe();
         let differs =
             published.wait_for(|now| orders(now).is_some_and(|new| new.claims != applied.claims));
         tokio::select! {
-            _ = timeout(SYNC_HELD, differs) => {}
-            failure = reads.deposed() => return Err(failure),
+            _ = timeout(SYNC_WAIT_MAX, differs) => {}
+            failure = reads.wait_until_not_leader() => return Err(failure),
         }
         let latest = orders(&self.published.borrow());
         Ok(latest.unwrap_or(applied))
@@ -165,16 +169,16 @@ impl EgressController {
     ///
     /// Returns the raft term and the current count of changed reports. A plan includes this report
     /// once its `changes` has reached that count.
-    fn note(&self, node: NodeId, said: SyncEgressRequest) -> (u64, u64) {
+    fn record_report(&self, node: NodeId, request: SyncEgressRequest) -> (u64, u64) {
         let report = Report {
-            said: Arc::new(said),
-            heard_at_ms: self.admission.reads.facts().now_ms(),
+            request: Arc::new(request),
+            received_at_ms: self.admission.reads.facts().now_ms(),
         };
         let mut reports = self.reports();
         let earlier = reports.nodes.insert(node, report.clone());
-        if earlier.is_none_or(|earlier| !earlier.says_the_same(&report)) {
+        if earlier.is_none_or(|earlier| !earlier.has_same_content(&report)) {
             reports.changes += 1;
-            self.has_news.notify_one();
+            self.round_requested.notify_one();
         }
         (reports.term, reports.changes)
     }
@@ -182,23 +186,24 @@ impl EgressController {
     /// Returns true if the namespace has an egress claim, so that its pods may need an egress
     /// address. Normally checks the latest plan. A new leader has no plan yet, so it checks the
     /// ledger instead.
-    pub async fn covers(
+    pub async fn has_claim_in_namespace(
         &self,
         cluster: &ClusterName,
         namespace: &Namespace,
     ) -> Result<bool, Failure> {
-        let is_of = |name: &ClaimName| name.cluster == *cluster && name.namespace == *namespace;
+        let is_in_namespace =
+            |name: &ClaimName| name.cluster == *cluster && name.namespace == *namespace;
         let reads = &self.admission.reads;
         {
             let published = self.published.borrow();
             if published.term == reads.role().term {
-                return Ok(published.plan.claims.keys().any(is_of));
+                return Ok(published.plan.claims.keys().any(is_in_namespace));
             }
         }
         let names = reads.read_stale(|ledger, _| {
             Vec::from_iter(ledger.egress_claims().map(|(row, _)| row.name.clone()))
         });
-        Ok(names.await?.iter().any(is_of))
+        Ok(names.await?.iter().any(is_in_namespace))
     }
 
     /// Delays the reply to an ADD until the pod's outgoing connections will have the right source
@@ -209,7 +214,10 @@ impl EgressController {
     /// Fails if the deadline passes first.
     pub async fn admit(&self, allocated: &Allocated, deadline: Instant) -> Result<(), Failure> {
         let row: &Allocation = &allocated.allocation;
-        if !self.covers(&row.key.cluster, &row.pod.namespace).await? {
+        if !self
+            .has_claim_in_namespace(&row.key.cluster, &row.pod.namespace)
+            .await?
+        {
             return Ok(());
         }
         let term = self.admission.reads.role().term;
@@ -221,7 +229,7 @@ impl EgressController {
         let is_decided =
             |now: &Arc<Published>| !matches!(verdict(now), None | Some(Verdict::Wait(_)));
         while Instant::now() < deadline && !is_decided(&published.borrow_and_update()) {
-            self.has_news.notify_one();
+            self.round_requested.notify_one();
             let until = deadline.min(Instant::now() + ROUND_FOR_ADD_EVERY);
             drop(timeout_at(until, published.wait_for(is_decided)).await);
         }
@@ -238,10 +246,10 @@ impl EgressController {
     /// Waits until all nodes have applied an egress claim's current spec, and returns the claim's
     /// status. After `SETTLES_WITHIN`, returns the status without waiting further. Returns `None`
     /// on a follower.
-    pub async fn settled(&self, claim: &Claim) -> Option<ClaimStatus> {
+    pub async fn wait_for_status(&self, claim: &Claim) -> Option<ClaimStatus> {
         self.admission.reads.require_leader().ok()?;
         let spec = &claim.egress.as_ref()?.spec;
-        self.has_news.notify_one();
+        self.round_requested.notify_one();
         let mut published = self.published.subscribe();
         let is_settled = |now: &Arc<Published>| {
             let status = now.plan.claims.get(&claim.name);
@@ -254,8 +262,8 @@ impl EgressController {
 
     /// Waits up to `SETTLES_WITHIN` for a deleted egress claim to be removed. Returns the nodes
     /// that have yet to confirm, or `None` if the claim is gone.
-    pub async fn ended(&self, name: &ClaimName) -> Option<Vec<NodeName>> {
-        self.has_news.notify_one();
+    pub async fn wait_for_deletion(&self, name: &ClaimName) -> Option<Vec<NodeName>> {
+        self.round_requested.notify_one();
         let mut published = self.published.subscribe();
         let is_over = published.wait_for(|now| !now.plan.claims.contains_key(name));
         drop(timeout(SETTLES_WITHIN, is_over).await);
@@ -323,7 +331,7 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Pl
     let is_off = |node: &Node| {
         let mut clusters = facts.clusters_with_source().into_iter();
         clusters.any(|cluster| {
-            let gone = facts.node(&cluster, node.name.as_str(), |_| false);
+            let gone = facts.node_gone_evidence(&cluster, node.name.as_str(), |_| false);
             matches!(gone, Some(NodeGone::OutOfService(..)))
         })
     };
@@ -337,13 +345,17 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Pl
         began_ms: reports.began_ms,
         now_ms: facts.now_ms(),
         pod: &|row| facts.pod(&row.key.cluster, &row.pod.namespace, &row.pod.name),
-        is_off: &is_off,
+        is_out_of_service: &is_off,
         is_outdated: &is_outdated,
     })
 }
 
 /// Returns the ID of the named node, after checking that `epoch` identifies its open session.
-fn speaker(ledger: &Ledger, name: NodeName, epoch: SessionEpoch) -> Result<NodeId, Refusal> {
+fn node_of_open_session(
+    ledger: &Ledger,
+    name: NodeName,
+    epoch: SessionEpoch,
+) -> Result<NodeId, Refusal> {
     let node = ledger.node_named(&name).ok_or_else(|| Refusal::NotFound {
         what: "node",
         name: name.to_string(),
@@ -367,7 +379,7 @@ pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -
         let text = claim.name.to_string();
         let assignment = applied.claims.iter().find(|known| known.claim == text)?;
         let mut blocks = assignment.blocks.iter();
-        let block = blocks.find(|block| node.name.is_said(&block.node))?;
+        let block = blocks.find(|block| node.name.matches_lenient(&block.node))?;
         let ports = PortRange {
             first: block.first_port.try_into().ok()?,
             last: block.last_port.try_into().ok()?,

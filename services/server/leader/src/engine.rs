@@ -42,7 +42,7 @@ use uuid::Uuid;
 /// A snapshot transfer counts as lost if the receiving member reads no chunk for this many raft
 /// ticks. The snapshot is then offered again. With the default tick this is 5 s, which is also how
 /// long a connection gets to recover.
-const SNAPSHOT_PATIENCE_TICKS: u64 = 100;
+const SNAPSHOT_TIMEOUT_TICKS: u64 = 100;
 
 /// How often the wall clock is sampled. Frequent samples are needed to tell a brief jump of the
 /// clock from a lasting change.
@@ -153,7 +153,7 @@ impl Engine {
             boot: boot.into_bytes(),
             wall: wall_clock(Arc::clone(&clock)),
             spawner: Spawner::new(clock),
-            aside: aside(),
+            aside: blocking_spawner(),
             raft: Arc::clone(&raft),
             feeder,
             progress: Arc::clone(&progress),
@@ -171,7 +171,7 @@ impl Engine {
                 tick: options.tick,
                 snapshot_every_entries: options.snapshot_every_entries,
                 keep_entries: options.snapshot_keep_entries,
-                snapshot_patience_ticks: SNAPSHOT_PATIENCE_TICKS,
+                snapshot_patience_ticks: SNAPSHOT_TIMEOUT_TICKS,
                 ..Options::new(identity.member_id, boot.into_bytes(), boot.as_u64_pair().0)
             },
             start: options.start,
@@ -283,7 +283,7 @@ fn reports(raft: &Raft, faults: mpsc::UnboundedSender<Stopped>) -> history::Repo
 }
 
 /// Returns a function that runs slow work on the tokio runtime's blocking threads.
-fn aside() -> SpawnBlocking {
+fn blocking_spawner() -> SpawnBlocking {
     let runtime = tokio::runtime::Handle::current();
     // The join handle is not needed, because the work delivers its own result.
     Arc::new(move |work| drop(runtime.spawn_blocking(work)))
@@ -299,15 +299,15 @@ fn wall_clock(monotonic: Arc<dyn Clock>) -> WallClock {
         let wall_ms = since_1970.unwrap_or_default().as_millis();
         let wall_ms = u64::try_from(wall_ms).unwrap_or(u64::MAX);
         let mut steady = steady.lock().unwrap_or_else(PoisonError::into_inner);
-        steady.at(monotonic.now_ms(), wall_ms)
+        steady.timestamp_ms(monotonic.now_ms(), wall_ms)
     });
     let watched = Arc::downgrade(&clock);
     tokio::task::spawn_local(async move {
-        let mut look = berthd_replica::ticker::every(WALL_CLOCK_EVERY);
+        let mut ticks = berthd_replica::ticker::every(WALL_CLOCK_EVERY);
         while let Some(clock) = watched.upgrade() {
             clock();
             drop(clock);
-            look.tick().await;
+            ticks.tick().await;
         }
     });
     clock

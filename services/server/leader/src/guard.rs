@@ -12,7 +12,7 @@ use berth_domain::event::Chain;
 use berth_domain::id::{ClusterId, NodeName, Revision, SessionEpoch};
 use berth_domain::ledger::Position;
 use berth_domain::row::{RecoveryKind, UNKNOWN_NODES};
-use berth_domain::version::LIFE_CYCLE;
+use berth_domain::version::V8;
 use berth_proto::v1::LedgerPosition;
 use berthd_replica::failure::Failure;
 use berthd_replica::journal::WallClock;
@@ -34,7 +34,7 @@ const NODES_MAX: usize = 10_000;
 
 /// How the ledger position that a node remembers compares with this ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum PositionStatus {
     /// The ledger contains every change that the node has seen.
     Current,
     /// The node has seen changes that the ledger lacks, so it may run pods that are not recorded.
@@ -52,8 +52,8 @@ pub enum Denial {
     )]
     Replaced { own: ClusterId, by: ClusterId },
     #[error(
-        "the servers have lost data that this node has seen, and can recover by themselves only from cluster version {LIFE_CYCLE} on; run \
-         `berthctl version raise --to {LIFE_CYCLE}`"
+        "the servers have lost data that this node has seen, and can recover by themselves only from cluster version {V8} on; run \
+         `berthctl version raise --to {V8}`"
     )]
     VersionTooLow,
 }
@@ -76,11 +76,11 @@ pub struct LedgerGuard {
     process: Process,
     /// The time at which this process first sent a successful reply to an agent.
     serves_since: OnceLock<Instant>,
-    votes: Mutex<Votes>,
+    votes: Mutex<Evidence>,
 }
 
 #[derive(Default)]
-struct Votes {
+struct Evidence {
     /// The nodes that have reported a position ahead of the ledger.
     ahead: BTreeSet<NodeName>,
     /// The number of nodes in the cluster, as remembered by the nodes in `ahead`. If they disagree,
@@ -138,12 +138,12 @@ impl LedgerGuard {
     /// If the node was ahead of the ledger, it has reported its pods by now. In that case the
     /// position's `switches` counter is incremented, which tells the agent to replace its own
     /// position with this one.
-    pub fn answer(&self, seen: &LedgerPosition, standing: Standing) -> LedgerPosition {
+    pub fn answer(&self, seen: &LedgerPosition, standing: PositionStatus) -> LedgerPosition {
         self.serves_since.get_or_init(Instant::now);
         LedgerPosition {
             switches: seen
                 .switches
-                .saturating_add(u64::from(standing == Standing::Ahead)),
+                .saturating_add(u64::from(standing == PositionStatus::Ahead)),
             server: self.server(),
             ..encode(&self.position())
         }
@@ -158,9 +158,9 @@ impl LedgerGuard {
             return false;
         }
         if history.through() < revision {
-            drop(timeout(HISTORY_WITHIN, history.whole_from(revision)).await);
+            drop(timeout(HISTORY_WITHIN, history.wait_for_whole_history(revision)).await);
         }
-        let whole_through = history.whole_through();
+        let whole_through = history.complete_through();
         match history.chain_at(revision).await {
             Ok(Some(chain)) => seen.chain != short_hash(chain),
             // The history has no entry for this revision. If the revision lies within the stored
@@ -184,9 +184,9 @@ impl LedgerGuard {
         node: NodeName,
         seen: LedgerPosition,
         has_forked: impl Future<Output = bool>,
-    ) -> Result<Result<Standing, Denial>, Failure> {
+    ) -> Result<Result<PositionStatus, Denial>, Failure> {
         let reads = &self.admission.reads;
-        let witness = Witness {
+        let witness = PositionReport {
             guard: Arc::clone(self),
             node,
             seen,
@@ -223,7 +223,7 @@ impl LedgerGuard {
             .propose(server_proposal(&reason, recover))
             .await?
             .result?;
-        Ok(Ok(Standing::Ahead))
+        Ok(Ok(PositionStatus::Ahead))
     }
 
     /// Returns the recovery command that makes agents accept this cluster again. It is needed after
@@ -233,7 +233,7 @@ impl LedgerGuard {
         // Assume that the restored cluster's revisions are at least `JUMP_MIN` ahead of this
         // ledger, even if no agent has reported that yet.
         let seen = self
-            .votes()
+            .evidence()
             .newest
             .max(Revision(own.0.saturating_add(JUMP_MIN)));
         Command::Recover(Recover {
@@ -249,7 +249,7 @@ impl LedgerGuard {
     /// Such a recovery also waits for any nodes that the ledger has lost. It can end once it waits
     /// for nothing else, and the agents' reports show that no node is missing from the ledger.
     pub(crate) fn has_all_reports(&self, ledger: &Ledger) -> bool {
-        let votes = self.votes();
+        let votes = self.evidence();
         let is_last = ledger
             .recovery()
             .is_some_and(|row| row.kind.is_in_place() && row.waiting.iter().eq([&UNKNOWN_NODES]));
@@ -265,20 +265,20 @@ impl LedgerGuard {
     /// reason.
     pub fn denials(&self, ledger: &Ledger) -> Vec<(NodeName, Denial)> {
         let recovered = ledger.position().recovered;
-        let denied = &mut self.votes().denied;
-        denied.retain(|node, one| {
-            one.recovered == recovered && one.session == last_session(ledger, node)
+        let denied = &mut self.evidence().denied;
+        denied.retain(|node, entry| {
+            entry.recovered == recovered && entry.session == last_session(ledger, node)
         });
         denied
             .iter()
-            .map(|(node, one)| (node.clone(), one.denial.clone()))
+            .map(|(node, entry)| (node.clone(), entry.denial.clone()))
             .collect()
     }
 
     /// Removes the record that a node was refused. Called when the node has opened or resumed its
     /// session.
     pub(crate) fn forget_denial(&self, node: &NodeName) {
-        self.votes().denied.remove(node);
+        self.evidence().denied.remove(node);
     }
 
     fn position(&self) -> Position {
@@ -294,7 +294,7 @@ impl LedgerGuard {
         (boot >> 64) as u64 ^ boot as u64
     }
 
-    fn votes(&self) -> MutexGuard<'_, Votes> {
+    fn evidence(&self) -> MutexGuard<'_, Evidence> {
         // A poisoned lock is safe to use, because each field is valid on its own.
         self.votes.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -302,28 +302,28 @@ impl LedgerGuard {
 
 /// The ledger position that one node has reported, together with the guard that evaluates it.
 #[derive(Clone)]
-struct Witness {
+struct PositionReport {
     guard: Arc<LedgerGuard>,
     node: NodeName,
     seen: LedgerPosition,
 }
 
 enum Step {
-    Answer(Result<Standing, Denial>),
+    Answer(Result<PositionStatus, Denial>),
     Recover(Box<Command>),
 }
 
-impl Witness {
+impl PositionReport {
     fn replaced(&self, ledger: &Ledger) -> Option<Denial> {
         let denial = Denial::Replaced {
             own: ledger.cluster().clone(),
             by: ClusterId::new(&self.seen.cluster_id).ok()?,
         };
         verdict::is_replaced(ledger, &self.node, &self.seen)
-            .then(|| self.deny(ledger, &mut self.guard.votes(), denial))
+            .then(|| self.deny(ledger, &mut self.guard.evidence(), denial))
     }
 
-    fn deny(&self, ledger: &Ledger, votes: &mut Votes, denial: Denial) -> Denial {
+    fn deny(&self, ledger: &Ledger, votes: &mut Evidence, denial: Denial) -> Denial {
         votes.newest = votes.newest.max(newest(&self.seen));
         if votes.denied.len() < NODES_MAX {
             let denied = Denied {
@@ -345,21 +345,21 @@ impl Witness {
             return Step::Answer(Err(denial));
         }
         let verdict = verdict::compare(ledger, &self.seen, has_forked);
-        let mut votes = self.guard.votes();
+        let mut votes = self.guard.evidence();
         // This node comes from another Berth installation and has no pods. The ledger cannot be
         // missing any of its allocations, so the node must not start a recovery.
         if self.seen.is_empty && !verdict::is_same_installation(ledger, &self.seen) {
             if ledger.allocations_len() == 0 && votes.predecessors.len() < NODES_MAX {
                 votes.predecessors.insert(self.seen.founded_wall_ms);
             }
-            return Step::Answer(Ok(Standing::Ahead));
+            return Step::Answer(Ok(PositionStatus::Ahead));
         }
-        let is_too_old = verdict == Verdict::NewLoss && ledger.version() < LIFE_CYCLE;
+        let is_too_old = verdict == Verdict::NewLoss && ledger.version() < V8;
         if !is_too_old {
             votes.denied.remove(&self.node);
         }
         if verdict == Verdict::Current {
-            return Step::Answer(Ok(Standing::Current));
+            return Step::Answer(Ok(PositionStatus::Current));
         }
         votes.nodes = votes.nodes.max(self.seen.nodes as usize);
         votes.newest = votes.newest.max(newest(&self.seen));
@@ -379,11 +379,11 @@ impl Witness {
                 .admission
                 .reads
                 .versions()
-                .hear_agent(&self.node, true);
+                .record_agent(&self.node, true);
             return Step::Answer(Err(self.deny(ledger, &mut votes, Denial::VersionTooLow)));
         }
-        if verdict == Verdict::KnownLoss || self.is_outvoted(ledger, &votes) {
-            return Step::Answer(Ok(Standing::Ahead));
+        if verdict == Verdict::KnownLoss || self.must_not_start_recovery(ledger, &votes) {
+            return Step::Answer(Ok(PositionStatus::Ahead));
         }
         votes.proposed_at = Some(ledger.revision());
         Step::Recover(Box::new(Command::Recover(Recover {
@@ -404,7 +404,7 @@ impl Witness {
     /// - Only this node is ahead of the ledger, while other nodes have open sessions and agree with
     ///   it. If the node belongs to this installation, the process must also have been serving
     ///   agents for a whole session lifetime.
-    fn is_outvoted(&self, ledger: &Ledger, votes: &Votes) -> bool {
+    fn must_not_start_recovery(&self, ledger: &Ledger, votes: &Evidence) -> bool {
         if votes
             .proposed_at
             .is_some_and(|at| at < ledger.position().recovered)

@@ -32,7 +32,7 @@ mod dispatch;
 mod reads;
 mod stale_backups;
 
-pub use admission::{Clearance, Place, Requester, in_use, return_of};
+pub use admission::{Clearance, DefinitionKey, Requester, in_use, return_command};
 pub use backend::Backend;
 pub use cloud::NoAnswer;
 pub use disk::Disk;

@@ -4,7 +4,7 @@
 
 use crate::backend::Backend;
 use berth_domain::id::{ClaimId, Revision};
-use berth_domain::version::LIFE_CYCLE;
+use berth_domain::version::V8;
 use berthd_allocator::claims::note_from_history;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::{Query, Subject};
@@ -13,16 +13,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// How often the leader checks for old claims that still need this lookup.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Periodically migrates old claims while this replica is the leader. Never returns, because an old
 /// claim can be given the policy `delete` at any time.
 pub async fn supervise(backend: Backend) {
     let mut pruned = BTreeSet::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         if backend.reads.role().leads()
-            && let Err(reason) = once(&backend, &mut pruned).await
+            && let Err(reason) = resolve_old_claims(&backend, &mut pruned).await
         {
             tracing::debug!(%reason, "cannot read the history of old claims; trying again");
         }
@@ -31,11 +31,14 @@ pub async fn supervise(backend: Backend) {
 
 /// Looks up every old claim whose past use is unknown, and stores the results. `pruned` collects
 /// the claims that are no longer in this server's history, so that they are not looked up again.
-async fn once(backend: &Backend, pruned: &mut BTreeSet<ClaimId>) -> Result<(), Failure> {
+async fn resolve_old_claims(
+    backend: &Backend,
+    pruned: &mut BTreeSet<ClaimId>,
+) -> Result<(), Failure> {
     let read = backend.reads.read_frozen(|ledger, _| {
         let doubtful = ledger
             .claims()
-            .filter(|claim| claim.is_in_doubt() && ledger.version() >= LIFE_CYCLE);
+            .filter(|claim| claim.has_unknown_use() && ledger.version() >= V8);
         (doubtful.cloned().collect::<Vec<_>>(), ledger.revision())
     });
     let (mut doubtful, revision) = read.await?;

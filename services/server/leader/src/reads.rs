@@ -98,7 +98,7 @@ impl Reads {
                 with_facts: machine.with_facts().clone(),
                 member: status.member,
                 history,
-                is_compact: machine.ledger().version() >= berth_domain::version::LOSSES,
+                is_compact: machine.ledger().version() >= berth_domain::version::V11,
             })
         });
         typed(self.query_stale(query).await)
@@ -179,7 +179,7 @@ impl Reads {
 
     /// Waits until this replica is no longer the leader, and returns the error that pending calls
     /// should fail with.
-    pub async fn deposed(&self) -> Failure {
+    pub async fn wait_until_not_leader(&self) -> Failure {
         let mut role = self.0.role.clone();
         match role.wait_for(|role| !role.leads()).await {
             Ok(_) => self.not_leader(),
@@ -191,7 +191,7 @@ impl Reads {
     /// is `None`. Returns the new leader.
     pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<MemberId, Failure> {
         let (done, answer) = oneshot::channel();
-        let told = Box::new(move |result| {
+        let on_result = Box::new(move |result| {
             if done.send(result).is_err() {
                 tracing::debug!("whoever asked for the hand-over has gone away");
             }
@@ -199,7 +199,7 @@ impl Reads {
         let asked = self
             .0
             .handle
-            .transfer_leadership(to.map(|member| member.0), told);
+            .transfer_leadership(to.map(|member| member.0), on_result);
         asked.map_err(|_| inbox_full())?;
         match answer.await {
             Ok(Ok(leader)) => Ok(MemberId(leader)),

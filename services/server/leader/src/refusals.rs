@@ -90,15 +90,15 @@ impl Refusals {
 
     /// Returns the recorded refusals that match the request's namespace, pod and node filters,
     /// newest first.
-    pub fn list(&self, asked: &v1::ListRefusedPodsRequest) -> v1::ListRefusedPodsResponse {
-        let is = |wanted: &str, name: &str| {
+    pub fn list(&self, request: &v1::ListRefusedPodsRequest) -> v1::ListRefusedPodsResponse {
+        let matches_filter = |wanted: &str, name: &str| {
             wanted.trim().is_empty() || wanted.trim().eq_ignore_ascii_case(name)
         };
         let saved = self.state().saved();
         let found = saved.entries.into_iter().filter(|(key, _)| {
-            is(&asked.namespace, &key.namespace)
-                && is(&asked.pod, &key.pod)
-                && is(&asked.node, &key.node)
+            matches_filter(&request.namespace, &key.namespace)
+                && matches_filter(&request.pod, &key.pod)
+                && matches_filter(&request.node, &key.node)
         });
         let mut pods: Vec<_> = found.map(refused_pod).collect();
         pods.sort_by_key(|pod| std::cmp::Reverse(pod.last_wall_ms));
@@ -174,9 +174,13 @@ impl State {
     /// Removes the oldest tenth of the entries. Removing many at once avoids searching the list for
     /// every new entry during a flood of refusals.
     fn drop_oldest(&mut self) {
-        let mut times: Vec<u64> = self.entries.values().map(|one| one.last_wall_ms).collect();
+        let mut times: Vec<u64> = self
+            .entries
+            .values()
+            .map(|tries| tries.last_wall_ms)
+            .collect();
         let until = *times.select_nth_unstable(ENTRIES_MAX / 10).1;
-        self.entries.retain(|_, one| one.last_wall_ms > until);
+        self.entries.retain(|_, tries| tries.last_wall_ms > until);
         self.dropped_until_wall_ms = until;
     }
 

@@ -21,7 +21,7 @@ use berth_domain::command::RegisterNode;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Certificate, Node, Session};
-use berth_domain::version::MACHINES;
+use berth_domain::version::V5;
 use berthd_allocator::hand_over::has_leases;
 use berthd_allocator::machine::{Machine, Relation, Sighting};
 use berthd_allocator::sessions::{Claimant, Contested, Former, Sessions};
@@ -59,16 +59,16 @@ pub struct Opening {
     /// not sent that report since its last session.
     pub can_report: bool,
     /// True if the node has seen changes that are missing from the ledger, because the servers have
-    /// lost data. See [`crate::guard::Standing::Ahead`].
+    /// lost data. See [`crate::guard::PositionStatus::Ahead`].
     pub is_ahead: bool,
     /// The node's registration as its agent remembers it. It is used to register the node again if
     /// the ledger has lost it.
-    pub remembered: Option<RegisterNode>,
+    pub saved_registration: Option<RegisterNode>,
 }
 
 /// The ledger's data about a node whose agent wants to open a session.
 #[derive(Clone, Debug)]
-pub(crate) struct Known {
+pub(crate) struct KnownNode {
     pub node: Arc<Node>,
     pub last: Option<Arc<Session>>,
     /// True if the node's most recent session is still open.
@@ -81,7 +81,7 @@ pub(crate) struct Known {
     has_leases: bool,
     /// True if the node is so far identified only by its name, and the calling machine's ID can
     /// become its identity.
-    finds_its_machine: bool,
+    can_record_machine_id: bool,
     /// The details of the node's automatic registration, or `None` if an administrator registered
     /// it.
     pub joined: Option<Joined>,
@@ -105,7 +105,7 @@ impl Opening {
     /// identity.
     pub(crate) fn new_identity(&self) -> Option<&NodeIdentity> {
         match self.former {
-            Former::Unsaid => self.identity.as_ref(),
+            Former::Unreported => self.identity.as_ref(),
             // The machine ID is recorded later, when the node opens its first session. Cloned
             // machines can share a machine ID, so another node may register the same ID before
             // then.
@@ -116,11 +116,11 @@ impl Opening {
     /// Compares the calling machine with the machine that the node is registered to, by their
     /// identities and boot IDs. If the node is identified only by its name, any machine ID is
     /// acceptable.
-    fn relation(&self, known: &Known) -> Relation {
+    fn relation(&self, known: &KnownNode) -> Relation {
         let node = &known.node;
-        let is_comparable = |said: &&NodeIdentity| {
-            let is_its_own =
-                node.name.is_said(said.as_str()) || self.machine.as_ref() == Some(said);
+        let is_comparable = |reported: &&NodeIdentity| {
+            let is_its_own = node.name.matches_lenient(reported.as_str())
+                || self.machine.as_ref() == Some(reported);
             !(node.is_known_by_name() && is_its_own)
         };
         let identity = self.identity.as_ref().filter(is_comparable);
@@ -141,7 +141,7 @@ pub struct Registration {
 impl Registration {
     /// Returns the agent's node, and first registers it if it exists only in Kubernetes. Refuses
     /// the agent if it may be running on a different machine than the registered one.
-    pub(crate) async fn identify(&self, opening: &Opening) -> Result<Known, Failure> {
+    pub(crate) async fn identify(&self, opening: &Opening) -> Result<KnownNode, Failure> {
         let mut known = match self.find_node(opening).await? {
             Some(known) => known,
             None => self.join_unknown(opening).await?,
@@ -168,7 +168,10 @@ impl Registration {
             known = self.with_new_machine_id(known, opening, is_wiped).await?;
         }
         if let Some((last, contested)) = self.contested(&known, opening) {
-            return Err(self.or_locked_out(&known.node, contest(&known.node, last, contested)));
+            return Err(self.or_locked_out(
+                &known.node,
+                name_conflict_error(&known.node, last, contested),
+            ));
         }
         match self.leave_if_relabelled(&known, opening).await? {
             Some(register) => self.join(opening, register).await,
@@ -184,7 +187,7 @@ impl Registration {
     /// caller is refused.
     fn contested<'a>(
         &self,
-        known: &'a Known,
+        known: &'a KnownNode,
         opening: &Opening,
     ) -> Option<(&'a Session, Contested)> {
         let last = known
@@ -194,7 +197,9 @@ impl Registration {
         let asked = (&last.boot, known.is_open.then_some(last.epoch));
         Some((
             last,
-            self.sessions.follow(asked, &opening.claimant()).err()?,
+            self.sessions
+                .check_takeover(asked, &opening.claimant())
+                .err()?,
         ))
     }
 
@@ -226,30 +231,30 @@ impl Registration {
     /// - The node has had no session yet.
     /// - The caller's machine had the node's last session.
     /// - The Kubernetes Node shows the caller's boot ID.
-    fn is_its_instance(&self, known: &Known, opening: &Opening) -> bool {
+    fn is_its_instance(&self, known: &KnownNode, opening: &Opening) -> bool {
         let node = &known.node;
         let remembers = |last: &Arc<Session>| {
             last.boot == opening.boot || opening.former.of(&last.boot).is_some()
         };
-        let is_heard = || {
-            let place = self.reads.facts().place(&node.name);
+        let is_reported_by_kubelet = || {
+            let place = self.reads.facts().node_registration_details(&node.name);
             place.is_some_and(|place| place.boot.as_ref() == Some(&opening.boot))
         };
         let is_instance = node.joined && node.pool.is_some();
-        is_instance && (known.last.as_ref().is_none_or(remembers) || is_heard())
+        is_instance && (known.last.as_ref().is_none_or(remembers) || is_reported_by_kubelet())
     }
 
-    pub(crate) async fn find_node(&self, opening: &Opening) -> Result<Option<Known>, Failure> {
+    pub(crate) async fn find_node(&self, opening: &Opening) -> Result<Option<KnownNode>, Failure> {
         let (name, machine) = (opening.node.clone(), opening.machine.clone());
         let known = self.reads.read(move |ledger| {
             let node = Arc::clone(ledger.node_named(&name)?);
             let is_free = |id: &NodeIdentity| ledger.node_identified(id).is_none();
-            Some(Known {
+            Some(KnownNode {
                 last: ledger.last_session(node.id).cloned(),
                 is_open: ledger.open_session(node.id).is_some(),
                 is_restored: ledger.session(node.id).is_none(),
                 has_leases: has_leases(ledger, node.id),
-                finds_its_machine: ledger.version() >= MACHINES
+                can_record_machine_id: ledger.version() >= V5
                     && node.is_known_by_name()
                     && machine.as_ref().is_some_and(is_free),
                 joined: Joined::of(ledger, node.id),
@@ -261,11 +266,15 @@ impl Registration {
 
     /// Stores the machine ID as the node's identity, if the node is so far identified only by its
     /// name. If that fails, it is tried again when the agent next opens a session.
-    pub(crate) async fn record_machine(&self, known: &Known, opening: &Opening) {
+    pub(crate) async fn record_machine(&self, known: &KnownNode, opening: &Opening) {
         if let Some(last) = known.last.as_ref().filter(|row| row.boot != opening.boot) {
-            self.sessions.settle(&last.boot);
+            self.sessions.forget_rivals(&last.boot);
         }
-        let Some(machine) = opening.machine.clone().filter(|_| known.finds_its_machine) else {
+        let Some(machine) = opening
+            .machine
+            .clone()
+            .filter(|_| known.can_record_machine_id)
+        else {
             return;
         };
         let register = RegisterNode {
@@ -297,7 +306,7 @@ fn registration_of(node: &Node) -> RegisterNode {
 
 /// Returns the error for a caller whose identity differs from the one that the node is registered
 /// with. An agent that has several IDs for its machine then tries the next one.
-fn not_it(node: &Node) -> Failure {
+fn identity_mismatch_error(node: &Node) -> Failure {
     let (identity, advice) = (&node.identity, advice(node));
     Failure::Refused(Refusal::Invalid {
         field: "identity",
@@ -310,7 +319,7 @@ fn not_it(node: &Node) -> Failure {
 
 /// Returns the error for a caller whose node name is in use under another boot ID. The text must
 /// stay the same between retries, because agents log each distinct refusal once.
-fn contest(node: &Node, last: &Session, contested: Contested) -> Failure {
+fn name_conflict_error(node: &Node, last: &Session, contested: Contested) -> Failure {
     let (name, boot) = (&node.name, &last.boot);
     let why = match contested {
         Contested::ForEver => format!(
@@ -331,12 +340,12 @@ fn advice(node: &Node) -> String {
     format!(
         "Give this machine its own node name (BERTH_NODE, by default the host name). If it replaces the other machine, and that one is \
          permanently gone, run: {}",
-        replacement(node)
+        replacement_command(node)
     )
 }
 
 /// Returns the shell command with which a user frees the node's name for a replacement machine.
-fn replacement(node: &Node) -> String {
+fn replacement_command(node: &Node) -> String {
     let (name, zone) = (&node.name, &node.zone);
     let remove = format!("berthctl node remove {name} --confirmed-dead");
     if node.joined {

@@ -8,26 +8,28 @@ use berthd_replica::versions::server_proposal;
 use std::time::Duration;
 
 /// How often the leader checks for expired reservations.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Periodically removes expired reservations while this replica is the leader. Never returns.
 pub async fn supervise(backend: Backend) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         if backend.reads.role().leads()
-            && let Err(reason) = once(&backend).await
+            && let Err(reason) = expire_reservations(&backend).await
         {
             tracing::debug!(%reason, "due reservations did not end; trying again");
         }
     }
 }
 
-async fn once(backend: &Backend) -> Result<(), Failure> {
+async fn expire_reservations(backend: &Backend) -> Result<(), Failure> {
     let now = now_wall_ms();
     let due = backend.reads.read_stale(move |ledger, _| {
-        let due = ledger
-            .vswitches()
-            .filter(|row| row.reservations().iter().any(|one| one.is_due(now)));
+        let due = ledger.vswitches().filter(|row| {
+            row.reservations()
+                .iter()
+                .any(|reservation| reservation.is_due(now))
+        });
         // Do not expire reservations during a recovery. The restore may have lost an extension,
         // which an administrator then has to repeat.
         due.filter(|_| !ledger.is_recovering())

@@ -81,7 +81,7 @@ pub async fn unserved(
 pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> {
     let facts = backend.reads.facts().clone();
     let pods = blocking(move || {
-        let mut pods = facts.asking(|fact| fact.node.is_empty());
+        let mut pods = facts.pods_needing_address(|fact| fact.node.is_empty());
         // Keep only pods that the operator has reported. A pod that is known only from its ADD is
         // already on a node.
         pods.retain(|pod| {
@@ -95,7 +95,7 @@ pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> 
     let mut found = unserved(backend, pods.await?).await?;
     // Leave out pods that may be meant for a virtual node. Such a pod is not restricted to
     // particular zones or pools, and requests none of Berth's extended resources.
-    found.retain(|one| one.is_restricted || !one.pod.fact.requests.is_empty());
+    found.retain(|entry| entry.is_restricted || !entry.pod.fact.requests.is_empty());
     Ok(found)
 }
 
@@ -112,7 +112,7 @@ pub async fn placement(
     let fact = PodFact {
         parent: facts.parent_of(&cluster, &namespace, &pod.owner, &labels),
         labels: Arc::new(labels),
-        annotations: annotations::read(pod.annotations),
+        annotations: annotations::normalize(pod.annotations),
         owner: pod.owner,
         ..PodFact::default()
     };
@@ -147,7 +147,7 @@ pub async fn node_resources(
         if is_switched_off {
             return Some(offers::for_pending_pods(&nodes, &pods));
         }
-        Some(offers::of(&cluster, &nodes, &pods, facts.now_ms()))
+        Some(offers::compute(&cluster, &nodes, &pods, facts.now_ms()))
     });
     computed
         .await

@@ -6,7 +6,7 @@ mod lending;
 mod node_network;
 mod report;
 
-pub use differences::Seen;
+pub use differences::ReportedDifference;
 pub use lending::{GivenBind, Lent};
 pub use report::{Report, Unrecorded};
 
@@ -20,7 +20,7 @@ use berth_domain::command::{Command, FenceChange, OpenSession, RefuseBoot, SetFe
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{Allocation, FencedBind, Node, NodeEndpoint, Stray, VSwitch};
-use berth_domain::version::{LOSSES, OWNERS};
+use berth_domain::version::{V9, V11};
 use berthd_allocator::sessions::{Expected, FenceReport, Missed, Rival, Sessions, TimeLeft, Times};
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
@@ -93,7 +93,7 @@ pub struct Renewed {
     pub lent: Lent,
     /// The node's allocations whose pods no longer exist in Kubernetes. The agent checks whether
     /// their sandboxes are still there.
-    pub doubted: Vec<Arc<Allocation>>,
+    pub allocations_to_check: Vec<Arc<Allocation>>,
     /// Problems with the node for the agent to log, one sentence each.
     pub warnings: Vec<String>,
     /// Commands that store what this renewal reported: the node's endpoint, the UID of its Node
@@ -139,7 +139,9 @@ impl NodeSessions {
     pub async fn open(&self, opening: Opening) -> Result<Opened, Failure> {
         let node = opening.node.clone();
         let opened = self.try_open(opening).await;
-        self.reads.facts().note_node(&node, opened.as_ref().err());
+        self.reads
+            .facts()
+            .record_node_refusal(&node, opened.as_ref().err());
         opened
     }
 
@@ -151,10 +153,10 @@ impl NodeSessions {
             self.ask_for_report(&known.node, opening.is_ahead).await?;
         }
         let last = known.last.as_deref();
-        if let Some(own) = last.filter(|row| known.is_open && row.boot == opening.boot) {
-            self.keep_alive(own.epoch)?;
+        if let Some(resumed) = last.filter(|row| known.is_open && row.boot == opening.boot) {
+            self.keep_alive(resumed.epoch)?;
         }
-        let long_lease = opening.long_lease && self.reads.read(Ledger::version).await? >= LOSSES;
+        let long_lease = opening.long_lease && self.reads.read(Ledger::version).await? >= V11;
         let answer = self.admission.propose(proposal(
             &opening.principal,
             opening.trace_id,
@@ -182,7 +184,7 @@ impl NodeSessions {
         let reserved = Arc::clone(&self.reserved);
         let mut opened = self
             .reads
-            .read(move |ledger| opened(ledger, node, epoch, &reserved))
+            .read(move |ledger| open_reply(ledger, node, epoch, &reserved))
             .await??;
         // Fail if another machine has taken over the node in the meantime. Nodes that run as
         // containers on one host have the same boot ID, so the ledger would give this session to
@@ -207,17 +209,17 @@ impl NodeSessions {
         let epoch = renewal.epoch;
         // Record the renewal before confirming the leadership with a quorum. If the leader decides
         // to end the session after this point, the agent is sure to learn of it.
-        let heard = self.sessions.record_renewal(epoch, renewal.sent_at_ms);
-        let heard = heard.map_err(|failure| self.with_leader_hint(failure));
-        if matches!(heard, Err(Failure::Busy { .. })) {
+        let recorded = self.sessions.record_renewal(epoch, renewal.sent_at_ms);
+        let recorded = recorded.map_err(|failure| self.with_leader_hint(failure));
+        if matches!(recorded, Err(Failure::Busy { .. })) {
             let renewal = renewal.clone();
             let reserved = Arc::clone(&self.reserved);
             let ended = self
                 .reads
-                .read(move |ledger| renewed(ledger, &renewal, &reserved).map(|_| ()));
+                .read(move |ledger| renewal_reply(ledger, &renewal, &reserved).map(|_| ()));
             ended.await??;
         }
-        heard?;
+        recorded?;
         if !renewal.returned.is_empty() {
             let agent = (renewal.node.clone(), epoch);
             let returned = renewal.returned.clone();
@@ -233,11 +235,11 @@ impl NodeSessions {
         let living = renewal.living.clone();
         let fences = Arc::clone(&renewal.fences);
         let node = renewal.node.clone();
-        let place = self.reads.facts().place(&node);
+        let place = self.reads.facts().node_registration_details(&node);
         let reserved = Arc::clone(&self.reserved);
         let silent_nodes = self.sessions.silent_nodes();
-        let look = move |ledger: &Ledger| -> Result<Found, Failure> {
-            let mut found = renewed(ledger, &renewal, &reserved)?;
+        let query = move |ledger: &Ledger| -> Result<Found, Failure> {
+            let mut found = renewal_reply(ledger, &renewal, &reserved)?;
             let changes = &mut found.0.changes;
             let node = registered(ledger, &renewal.node, None)?;
             changes.extend(endpoint_change(
@@ -252,10 +254,10 @@ impl NodeSessions {
         let (mut renewed, missed, joined) = match planted::has(Planted::RenewedAlone) {
             true => {
                 self.reads
-                    .read_stale(move |ledger, _| look(ledger))
+                    .read_stale(move |ledger, _| query(ledger))
                     .await??
             }
-            false => self.reads.read(look).await??,
+            false => self.reads.read(query).await??,
         };
         self.sessions.renewed(&boot, sent_at_ms);
         let clones = self.sessions.known_clones(&boot);
@@ -270,9 +272,9 @@ impl NodeSessions {
             self.follow_labels(&node, joined, &mut renewed)?;
         }
         renewed
-            .doubted
+            .allocations_to_check
             .retain(|row| self.reads.pod_deleted_at(row).is_some());
-        renewed.doubted.truncate(DOUBTED_MAX);
+        renewed.allocations_to_check.truncate(DOUBTED_MAX);
         let missed = missed.into_iter().map(|allocation| Missed {
             without_pod: self.reads.pod_deleted_at(&allocation),
             allocation,
@@ -293,7 +295,7 @@ impl NodeSessions {
     /// opens a new session, which moves the node. If the node has to wait, adds a warning to the
     /// reply.
     ///
-    /// Call this while `renewed.doubted` still lists all of the node's allocations.
+    /// Call this while `renewed.allocations_to_check` still lists all of the node's allocations.
     fn follow_labels(
         &self,
         node: &NodeName,
@@ -301,15 +303,15 @@ impl NodeSessions {
         renewed: &mut Renewed,
     ) -> Result<(), Refusal> {
         if renewed.lent.sets.is_empty()
-            && renewed.doubted.is_empty()
-            && self.registration.is_due(joined)
+            && renewed.allocations_to_check.is_empty()
+            && self.registration.is_ready_to_move(joined)
         {
             return Err(Refusal::SessionOver {
                 node: node.clone(),
                 reason: "was relabelled and has no pods left, so it moves now".into(),
             });
         }
-        let pods = renewed.doubted.iter().cloned();
+        let pods = renewed.allocations_to_check.iter().cloned();
         renewed
             .warnings
             .extend(self.registration.move_warning(joined, pods));
@@ -318,13 +320,13 @@ impl NodeSessions {
 
     /// Returns the time left until the session expires, or `None` on a follower.
     pub fn time_left(&self, epoch: SessionEpoch) -> Option<TimeLeft> {
-        self.sessions.left(epoch)
+        self.sessions.time_left(epoch)
     }
 
     /// Returns the other machines that have tried to use the same node name as the machine with
     /// this boot ID.
-    pub fn rivals(&self, speaks: &BootId) -> Vec<Rival> {
-        self.sessions.rivals(speaks)
+    pub fn rivals(&self, boot: &BootId) -> Vec<Rival> {
+        self.sessions.rivals(boot)
     }
 
     /// Returns a message for `berthctl check` if a second machine has recently used this node's
@@ -348,12 +350,12 @@ impl NodeSessions {
         session: Option<SessionEpoch>,
     ) -> Option<String> {
         let sessions = &self.sessions;
-        if session.is_some_and(|epoch| sessions.sees(epoch, row.generation)) {
+        if session.is_some_and(|epoch| sessions.is_reported_running(epoch, row.generation)) {
             return Some(format!(
                 "the agent of node {node} reports that the pod's sandbox still exists"
             ));
         }
-        if session.is_some_and(|epoch| sessions.misses(epoch, row.generation)) {
+        if session.is_some_and(|epoch| sessions.is_reported_missing(epoch, row.generation)) {
             return None;
         }
         let is_new = |epoch| !sessions.has_reported(epoch, row.generation);
@@ -368,7 +370,9 @@ impl NodeSessions {
             .pod_facts(&row.key.cluster, &pod.namespace, &pod.name)
         {
             Lookup::Known(fact, _)
-                if fact.uid == pod.uid.as_str() && node.is_said(&fact.node) && !fact.no_address =>
+                if fact.uid == pod.uid.as_str()
+                    && node.matches_lenient(&fact.node)
+                    && !fact.no_address =>
             {
                 Some(format!(
                     "its pod still exists in Kubernetes, on node {node}"
@@ -382,8 +386,8 @@ impl NodeSessions {
     }
 
     fn keep_alive(&self, epoch: SessionEpoch) -> Result<(), Failure> {
-        let heard = self.sessions.extend(epoch);
-        heard.map_err(|failure| self.with_leader_hint(failure))
+        let extended = self.sessions.extend(epoch);
+        extended.map_err(|failure| self.with_leader_hint(failure))
     }
 
     fn with_leader_hint(&self, failure: Failure) -> Failure {
@@ -394,7 +398,7 @@ impl NodeSessions {
     }
 }
 
-fn opened(
+fn open_reply(
     ledger: &Ledger,
     node: NodeId,
     epoch: SessionEpoch,
@@ -440,7 +444,7 @@ type Found = (Renewed, Vec<Arc<Allocation>>, Option<Joined>);
 ///
 /// Also returns the allocations whose sandboxes the agent cannot find. Skips any that have since
 /// been released or replaced.
-fn renewed(
+fn renewal_reply(
     ledger: &Ledger,
     renewal: &Renewal,
     reserved: &lending::ReservedCache,
@@ -466,16 +470,16 @@ fn renewed(
     });
     let stored = ledger.node(node).map(|row| &row.fences.tunnelled);
     let mut changes = Vec::new();
-    if stored != Some(&renewal.fences.tunnelled) && ledger.version() >= OWNERS {
+    if stored != Some(&renewal.fences.tunnelled) && ledger.version() >= V9 {
         let change = FenceChange::Tunnelled(renewal.fences.tunnelled.clone());
         changes.push(Command::SetFence(SetFence { node, change }));
     }
     let renewed = Renewed {
         ended: ended(ledger, node, renewal.open.as_deref().unwrap_or_default()),
         revision: ledger.revision(),
-        open_again: ledger.is_told_otherwise(session),
+        open_again: ledger.has_outdated_fences(session),
         lent: Lent::of(ledger, node, reserved),
-        doubted: ledger.node_allocations(node).cloned().collect(),
+        allocations_to_check: ledger.node_allocations(node).cloned().collect(),
         warnings: Vec::new(),
         eni_macs: eni_macs(ledger, node),
         expected_outside: crate::outside::expected(ledger, node),
@@ -492,7 +496,7 @@ fn refusals(ledger: &Ledger, node: &NodeName, mut clones: Vec<BootId>) -> Vec<Co
     let session = ledger
         .node_named(node)
         .and_then(|node| ledger.open_session(node.id));
-    let Some(session) = session.filter(|_| ledger.version() >= LOSSES) else {
+    let Some(session) = session.filter(|_| ledger.version() >= V11) else {
         return Vec::new();
     };
     clones.retain(|boot| !session.refused_boots.contains(boot));
@@ -523,6 +527,6 @@ fn ended(ledger: &Ledger, node: NodeId, open: &[Generation]) -> Vec<Generation> 
     let bound = ledger.node_allocations(node).map(|row| row.generation);
     let strays = ledger.node_strays(node).map(|row| row.generation());
     let bound: BTreeSet<Generation> = bound.chain(strays).collect();
-    let ended = open.iter().filter(|one| !bound.contains(one));
+    let ended = open.iter().filter(|generation| !bound.contains(generation));
     ended.copied().collect()
 }

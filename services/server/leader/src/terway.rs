@@ -50,7 +50,7 @@ fn not_imported(node: &str) -> String {
 
 impl TerwayReports {
     /// Stores a node's report about Terway, replacing its previous one.
-    pub fn note(&self, node: &NodeName, report: TerwayReport) {
+    pub fn record(&self, node: &NodeName, report: TerwayReport) {
         self.lock()
             .insert(node.to_string(), (Instant::now(), Arc::new(report)));
     }
@@ -64,21 +64,23 @@ impl TerwayReports {
 
     /// Returns a message for each node that still runs Terway, or that has pods from Terway which
     /// Berth has not taken over.
-    pub fn remains(&self, ledger: &Ledger, facts: &Facts) -> BTreeMap<String, String> {
+    pub fn leftover_warnings(&self, ledger: &Ledger, facts: &Facts) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
         // Find Terway's pods by their annotations, which also works for nodes without an agent.
         // Skip this if there are no pools. Such a cluster may keep Terway on purpose, and use Berth
         // only for secondary networks.
         if ledger.node_pools().next().is_some() {
-            for pod in facts.asking(|fact| fact.annotations.contains_key(TERWAY_ADDRESSES)) {
+            for pod in
+                facts.pods_needing_address(|fact| fact.annotations.contains_key(TERWAY_ADDRESSES))
+            {
                 let fact = &pod.fact;
                 let is_running =
                     !fact.addresses.is_empty() && !fact.no_address && !fact.is_terminating;
                 // Only trust an up-to-date report from the operator. An older report may list a pod
                 // that Berth took over from Terway and that has since ended. That pod has no
                 // allocation any more, so it would look as if Terway still served it.
-                let is_current =
-                    facts.live_age_ms(&pod.cluster).is_some() || !facts.any_predate(facts.now_ms());
+                let is_current = facts.live_age_ms(&pod.cluster).is_some()
+                    || !facts.any_may_predate(facts.now_ms());
                 if is_running
                     && is_current
                     && ledger
@@ -94,11 +96,11 @@ impl TerwayReports {
         self.lock().retain(|_, (at, _)| at.elapsed() < VALID_FOR);
         let reports = self.lock().clone();
         for (name, (_, report)) in reports {
-            let Ok(node) = NodeName::said(&name) else {
+            let Ok(node) = NodeName::parse_lenient(&name) else {
                 continue;
             };
             let message = obstacle(ledger, &node, report.is_running)
-                .or_else(|| unadopted(ledger, &node, &report));
+                .or_else(|| unadopted_pods_warning(ledger, &node, &report));
             found.extend(message.map(|message| (name, message)));
         }
         found
@@ -109,9 +111,16 @@ impl TerwayReports {
     }
 }
 
-fn unadopted(ledger: &Ledger, node: &NodeName, report: &TerwayReport) -> Option<String> {
+fn unadopted_pods_warning(
+    ledger: &Ledger,
+    node: &NodeName,
+    report: &TerwayReport,
+) -> Option<String> {
     ledger.node_named(node)?.pool?;
-    let pods = report.sandboxes.iter().filter_map(|one| one.pod.as_ref());
+    let pods = report
+        .sandboxes
+        .iter()
+        .filter_map(|sandbox| sandbox.pod.as_ref());
     let names = Vec::from_iter(
         pods.take(PODS_NAMED_MAX)
             .map(|pod| format!("{}/{}", pod.namespace, pod.name)),

@@ -10,11 +10,11 @@ use berth_domain::command::{Command, Proposal};
 use berth_domain::id::{MemberId, NodeName, Revision};
 use berth_domain::outcome::Refusal;
 use berth_domain::planted::{Planted, has};
-use berth_domain::version::{ClusterVersion, applies};
+use berth_domain::version::{ClusterVersion, supported_versions};
 use berth_raft::status::Status;
 use berthd_replica::failure::Failure;
 use berthd_replica::ticker;
-use berthd_replica::versions::{Hold, Seen, Versions, Wait, raise, server_proposal};
+use berthd_replica::versions::{Hold, MemberView, Versions, Wait, raise, server_proposal};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,7 +22,7 @@ use tracing::info;
 
 /// How often the leader checks whether the cluster version can be raised. Each check is one short
 /// query on the raft thread.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raises the cluster version automatically after an upgrade. It runs on every replica, but only
 /// acts on the leader.
@@ -34,9 +34,9 @@ pub struct Raiser {
 }
 
 /// A snapshot of the state that decides whether the cluster version can be raised.
-struct Look {
+struct UpgradeState {
     leads: bool,
-    members: Vec<Seen>,
+    members: Vec<MemberView>,
     /// The nodes that have ever had an agent. Empty if there is no higher version to raise to.
     nodes: BTreeSet<NodeName>,
 }
@@ -56,29 +56,29 @@ impl Raiser {
     /// Checks every second whether the cluster version can be raised, and raises it if so. Never
     /// returns.
     pub async fn supervise(&self) {
-        let mut look = ticker::every(LOOK_EVERY);
-        let mut able = None;
+        let mut ticks = ticker::every(CHECK_INTERVAL);
+        let mut supported_since = None;
         loop {
-            look.tick().await;
-            let waits_for = self.once(&mut able).await;
-            self.versions.wait_for(waits_for);
+            ticks.tick().await;
+            let waits_for = self.try_raise(&mut supported_since).await;
+            self.versions.set_wait_reason(waits_for);
             self.rehearse().await;
         }
     }
 
     /// Checks once whether the cluster version can be raised, and raises it if so. Returns a
     /// description of what the upgrade is still waiting for, or an empty string.
-    async fn once(&self, able: &mut Option<(ClusterVersion, Instant)>) -> String {
-        let _joining = self.versions.joining().await;
-        let Ok(look) = self.backend.reads.read_stale(see).await else {
-            return self.versions.waits_for();
+    async fn try_raise(&self, supported_since: &mut Option<(ClusterVersion, Instant)>) -> String {
+        let _joining = self.versions.lock_membership().await;
+        let Ok(state) = self.backend.reads.read_stale(read_upgrade_state).await else {
+            return self.versions.wait_reason();
         };
-        if !look.leads {
+        if !state.leads {
             self.versions.forget_agents();
-            *able = None;
+            *supported_since = None;
             return String::new();
         }
-        let to = match self.due(&look, able, Instant::now()) {
+        let to = match self.due(&state, supported_since, Instant::now()) {
             Ok(None) => return String::new(),
             Err(wait) => return wait.to_string(),
             Ok(Some(to)) => to,
@@ -95,30 +95,31 @@ impl Raiser {
     /// Returns the cluster version to raise to now, or `None` if there is no higher one. The error
     /// describes what must happen first.
     ///
-    /// `able` is kept between calls. It records when all members began to support that version.
+    /// `supported_since` is kept between calls. It records when all members began to support that version.
     fn due(
         &self,
-        look: &Look,
-        able: &mut Option<(ClusterVersion, Instant)>,
+        state: &UpgradeState,
+        supported_since: &mut Option<(ClusterVersion, Instant)>,
         now: Instant,
     ) -> Result<Option<ClusterVersion>, Wait> {
-        let common = self.versions.common(&look.members);
-        let to = common.inspect_err(|_| *able = None)?;
+        let common = self.versions.highest_common_version(&state.members);
+        let to = common.inspect_err(|_| *supported_since = None)?;
         if to <= self.versions.current() {
-            *able = None;
+            *supported_since = None;
             return Ok(None);
         }
         if let Some(at) = self.hold.at.filter(|at| to > *at) {
             return Err(Wait::Held { at, to });
         }
         if self.hold.waits_for_agents {
-            agents::check(&self.backend.reads, &look.nodes, to).inspect_err(|_| *able = None)?;
+            agents::check(&self.backend.reads, &state.nodes, to)
+                .inspect_err(|_| *supported_since = None)?;
         }
-        let since = match able {
+        let since = match supported_since {
             Some((version, since)) if *version == to => *since,
-            _ => able.insert((to, now)).1,
+            _ => supported_since.insert((to, now)).1,
         };
-        let left = self.hold.off.saturating_sub(now.duration_since(since));
+        let left = self.hold.delay.saturating_sub(now.duration_since(since));
         if left.is_zero() {
             return Ok(Some(to));
         }
@@ -175,15 +176,15 @@ pub async fn raise_now(
     to: ClusterVersion,
 ) -> Result<Revision, Failure> {
     let versions = backend.reads.versions();
-    let _joining = versions.joining().await;
-    let look = backend.reads.read_stale(see).await?;
-    if look.leads && to > versions.current() {
-        let common = versions.common(&look.members);
+    let _joining = versions.lock_membership().await;
+    let state = backend.reads.read_stale(read_upgrade_state).await?;
+    if state.leads && to > versions.current() {
+        let common = versions.highest_common_version(&state.members);
         let cannot = match common {
             Ok(common) if to <= common => None,
-            Ok(common) if to > applies().highest => Some(format!(
+            Ok(common) if to > supported_versions().highest => Some(format!(
                 "this berthd supports cluster versions {}, and the highest that all members support is {common}",
-                applies()
+                supported_versions()
             )),
             Ok(common) => Some(format!(
                 "the highest version that all members support is {common}"
@@ -201,7 +202,7 @@ pub async fn raise_now(
     Ok(answer.revision)
 }
 
-fn see(ledger: &Ledger, status: &Status) -> Look {
+fn read_upgrade_state(ledger: &Ledger, status: &Status) -> UpgradeState {
     let taking = &status.membership;
     let lists = [
         &taking.voters,
@@ -209,7 +210,7 @@ fn see(ledger: &Ledger, status: &Status) -> Look {
         &taking.voters_outgoing,
         &taking.learners_next,
     ];
-    let seen = |id: &u64| Seen {
+    let seen = |id: &u64| MemberView {
         id: MemberId(*id),
         is_me: *id == status.member,
         is_active: status
@@ -217,10 +218,10 @@ fn see(ledger: &Ledger, status: &Status) -> Look {
             .iter()
             .any(|member| member.member == *id && member.recent_active),
     };
-    Look {
+    UpgradeState {
         leads: status.role.leads() && status.role.ready,
         members: lists.into_iter().flatten().map(seen).collect(),
-        nodes: if ledger.version() < applies().highest {
+        nodes: if ledger.version() < supported_versions().highest {
             agents::nodes(ledger)
         } else {
             BTreeSet::new()

@@ -25,11 +25,11 @@ mod summary;
 mod error;
 
 pub(crate) use begin::NewCluster;
-pub use begin::{Recovered, RecoveryRequest, founding, recover_ledger};
+pub use begin::{Recovered, RecoveryRequest, empty_ledger_like, recover_ledger};
 pub use command::Offline;
 pub use error::Error;
 pub(crate) use force::force;
-pub use force::survivor;
+pub use force::inspect_survivor;
 pub(crate) use plan::Plan;
 pub use rebuild::Rebuild;
 pub use summary::summary_of;

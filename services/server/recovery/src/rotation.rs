@@ -15,7 +15,7 @@ use berth_domain::id::Revision;
 use berthd_replica::backup::{self, Source};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::Reader;
-use room::Room;
+use room::DiskSpace;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -54,21 +54,21 @@ pub struct Rotation {
 struct Older {
     /// The newest intact backup, preferably one with a history. It is kept until the new backup has
     /// been stored.
-    sound: Option<Name>,
+    newest_intact: Option<Name>,
     /// All other backups, in the order in which they may be deleted.
-    spare: Vec<Name>,
+    deletable: Vec<Name>,
 }
 
 impl Rotation {
     /// Writes a new backup under `name`. Older backups are deleted, or have their history removed
     /// to save space. `own` lists this server's existing backups, oldest first.
     pub async fn add(&self, own: Vec<Name>, source: Source, name: &Name) -> Result<(), Error> {
-        let mut older = self.sort(own, name.saved_s);
+        let mut older = self.classify_backups(own, name.saved_s);
         // Delete surplus backups before writing, so that lowering `backup_keep` frees space even on
         // a full disk.
-        self.prune(&mut older.spare, self.keep - 1).await;
+        self.prune(&mut older.deletable, self.keep - 1).await;
         if source.is_compact {
-            for name in &older.spare {
+            for name in &older.deletable {
                 if let Err(error) = self.trim(name, &source.history).await {
                     warn!(reason = chain(&error), %name, "cannot take the history out of an older backup; new backups continue");
                 }
@@ -83,16 +83,16 @@ impl Rotation {
         // made in the same second and at the same revision, they have the same name. The new backup
         // has then overwritten the previous one, and must not be deleted.
         older
-            .spare
-            .extend(older.sound.filter(|sound| sound != name));
-        self.prune(&mut older.spare, self.keep - 1).await;
+            .deletable
+            .extend(older.newest_intact.filter(|sound| sound != name));
+        self.prune(&mut older.deletable, self.keep - 1).await;
         Ok(())
     }
 
     /// Finds the newest intact backup, and puts the others in the order in which they may be
     /// deleted. Backups in a local folder are checked for damage. Backups in S3 are assumed to be
     /// intact, because S3 protects its objects itself.
-    fn sort(&self, mut own: Vec<Name>, now_s: u64) -> Older {
+    fn classify_backups(&self, mut own: Vec<Name>, now_s: u64) -> Older {
         // Treat backups dated in the future as the oldest. Otherwise one made with a wrong clock
         // would keep counting as the newest.
         own.sort_by_key(|name| (name.saved_s <= now_s, name.saved_s));
@@ -104,7 +104,7 @@ impl Rotation {
         {
             match self
                 .path(&name)
-                .map_or(Ok(true), |path| backup::check_sums(&path))
+                .map_or(Ok(true), |path| backup::verify_checksums(&path))
             {
                 Ok(true) => sound = Some(name),
                 Ok(false) => without_history.insert(0, name),
@@ -115,8 +115,8 @@ impl Rotation {
             }
         }
         Older {
-            sound: sound.or_else(|| without_history.pop()),
-            spare: [damaged, own, without_history].concat(),
+            newest_intact: sound.or_else(|| without_history.pop()),
+            deletable: [damaged, own, without_history].concat(),
         }
     }
 
@@ -130,9 +130,9 @@ impl Rotation {
         file.map_or(0, |file| file.len())
     }
 
-    fn room(&self) -> Room {
+    fn disk_space(&self) -> DiskSpace {
         let folder = self.partial.parent().unwrap_or(Path::new("."));
-        Room::of(folder, self.reserve_min_bytes)
+        DiskSpace::measure(folder, self.reserve_min_bytes)
     }
 
     fn create_partial(&self) -> Result<File, archive::Error> {
@@ -154,7 +154,7 @@ impl Rotation {
         let Some(bytes) = part.without_history(is_ours)? else {
             return Ok(());
         };
-        let room = self.room();
+        let room = self.disk_space();
         let reserve_bytes = room.reserve_bytes(0);
         if room.free_bytes < reserve_bytes.saturating_add(bytes.len() as u64) {
             return Err(Error::NoRoom(reserve_bytes >> 20));
@@ -167,13 +167,16 @@ impl Rotation {
 
     async fn save(&self, source: Source, name: &Name, older: &mut Older) -> Result<(), Error> {
         let factor = if source.is_compact { 1 } else { PLAIN_FACTOR };
-        let last_bytes = older.sound.as_ref().map_or(0, |last| self.size_bytes(last));
+        let last_bytes = older
+            .newest_intact
+            .as_ref()
+            .map_or(0, |last| self.size_bytes(last));
         // Estimate the size from the last backup, but cap it by the history's current size, because
         // the history may have shrunk since.
         let expected_bytes = last_bytes.min(source.history.store.size_bytes() * factor);
         let failed = || archive::Error::disk("write", &self.partial);
         let mut file = self.create_partial()?;
-        let room = self.room();
+        let room = self.disk_space();
         let mut written_bytes = 0;
         let mut frames = backup::frames(source);
         while let Some(next) = frames.recv().await {
@@ -181,7 +184,7 @@ impl Rotation {
             let total_bytes = expected_bytes.max(written_bytes + bytes.len() as u64);
             let reserve_bytes = room.reserve_bytes(total_bytes);
             let needed_bytes = reserve_bytes.saturating_add(total_bytes - written_bytes);
-            if !self.make_room(needed_bytes, &mut older.spare).await? {
+            if !self.make_room(needed_bytes, &mut older.deletable).await? {
                 return Err(Error::NoRoom(reserve_bytes >> 20));
             }
             file.write_all(&bytes).map_err(failed())?;
@@ -200,7 +203,7 @@ impl Rotation {
     /// Deletes older backups until `needed_bytes` are free, and returns true if that succeeds.
     /// Deletes nothing if even deleting all of them would not be enough.
     async fn make_room(&self, needed_bytes: u64, spare: &mut Vec<Name>) -> Result<bool, Error> {
-        while let missing_bytes @ 1.. = needed_bytes.saturating_sub(self.room().free_bytes) {
+        while let missing_bytes @ 1.. = needed_bytes.saturating_sub(self.disk_space().free_bytes) {
             if spare.iter().map(|name| self.size_bytes(name)).sum::<u64>() < missing_bytes {
                 return Ok(false);
             }

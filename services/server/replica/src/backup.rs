@@ -13,8 +13,8 @@ mod reader;
 mod trim;
 
 pub(crate) use contents::Contents;
-pub use contents::{VSwitchSummary, moment, vswitches};
+pub use contents::{VSwitchSummary, format_timestamp, vswitches};
 pub use error::Error;
-pub use maker::{Frames, Source, frames};
-pub use reader::{Backup, History, check_sums, read, verify};
+pub use maker::{BackupPiece, Source, frames};
+pub use reader::{Backup, History, read, verify, verify_checksums};
 pub use trim::LedgerPart;

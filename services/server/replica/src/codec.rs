@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 /// A snapshot chunk is closed once it reaches this size. Chunks are kept small for two reasons.
 /// sled limits its cache by the number of pages, not by their size. It also rewrites up to sixteen
 /// values at once, and log writes must wait for that.
-const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 4;
+const CHUNK_TARGET_BYTES: usize = CHUNK_BYTES_MAX / 4;
 
 /// The first byte of the snapshot chunk that lists Kubernetes clusters. It is the protobuf tag of
 /// field 2, which is length-delimited. A chunk of ledger records starts with the tag of field 1
@@ -91,7 +91,7 @@ impl Iterator for SnapshotChunks {
 
     fn next(&mut self) -> Option<Vec<u8>> {
         let mut chunk = std::mem::take(&mut self.next);
-        while chunk.len() < CHUNK_BYTES_ABOUT
+        while chunk.len() < CHUNK_TARGET_BYTES
             && let Some(record) = self.records.next()
         {
             let before = chunk.len();

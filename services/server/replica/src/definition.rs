@@ -56,7 +56,7 @@ pub struct DefinedSubnet {
 
 /// Formats address ranges for a message, for example "10.0.0.5-10.0.0.9, 10.0.0.20". Lists at most
 /// `RANGES_NAMED_MAX` of them.
-pub fn described(ranges: &[AddressRange]) -> String {
+pub fn describe_ranges(ranges: &[AddressRange]) -> String {
     let named = ranges.iter().take(RANGES_NAMED_MAX);
     let mut named: Vec<String> = named.map(ToString::to_string).collect();
     if ranges.len() > RANGES_NAMED_MAX {
@@ -77,12 +77,12 @@ impl Definition {
     /// Returns the ranges that the network is restricted to, or `None` if it may use all addresses
     /// of its subnets.
     pub fn limits(&self) -> Option<&Ranges> {
-        let is_whole = |one: &DefinedSubnet| {
+        let is_whole = |defined: &DefinedSubnet| {
             let span = |range: &AddressRange| (number(range.first), number(range.last));
             self.ranges
                 .iter()
                 .map(span)
-                .any(|span| span == one.subnet.span())
+                .any(|span| span == defined.subnet.span())
         };
         (!self.subnets.iter().all(is_whole)).then_some(&self.ranges)
     }
@@ -108,12 +108,12 @@ impl Definition {
         &self,
         mut rows: impl Iterator<Item = &'a Arc<VSwitch>>,
     ) -> Option<&'a Arc<VSwitch>> {
-        let overlaps = |one: &DefinedSubnet, other: &Subnet| {
-            one.subnet.cidr.contains(&other.cidr) || other.cidr.contains(&one.subnet.cidr)
+        let overlaps = |defined: &DefinedSubnet, other: &Subnet| {
+            defined.subnet.cidr.contains(&other.cidr) || other.cidr.contains(&defined.subnet.cidr)
         };
         rows.find(|row| {
             let mut subnets = row.subnets();
-            subnets.any(|other| self.subnets.iter().any(|one| overlaps(one, other)))
+            subnets.any(|other| self.subnets.iter().any(|defined| overlaps(defined, other)))
         })
     }
 
@@ -141,10 +141,10 @@ impl Definition {
 
     /// Returns an error message if the vSwitch's subnets differ from the configured ones, or `None`
     /// if they are the same.
-    pub fn other_subnet(&self, row: &VSwitch) -> Option<String> {
+    pub fn subnet_mismatch(&self, row: &VSwitch) -> Option<String> {
         let name = &row.name;
         Family::ALL.into_iter().find_map(|family| {
-            let own = self.subnets.iter().find(|one| one.subnet.family() == family);
+            let own = self.subnets.iter().find(|defined| defined.subnet.family() == family);
             match (own, row.subnet(family)) {
                 (Some(own), Some(its)) if own.subnet.cidr != its.cidr => Some(format!(
                     "{} is {}, which does not match the subnet of vSwitch {name} ({}); set it to {} and narrow it with \
@@ -166,7 +166,7 @@ impl Definition {
 
     /// Returns an error message if a configured gateway differs from the vSwitch's gateway, or
     /// `None` if they all match.
-    pub fn other_gateway(&self, row: &VSwitch) -> Option<String> {
+    pub fn gateway_mismatch(&self, row: &VSwitch) -> Option<String> {
         self.subnets.iter().find_map(|own| {
             let (wanted, name) = (own.subnet.gateway?, &row.name);
             let its = row.subnet(own.subnet.family())?.gateway(row.kind);

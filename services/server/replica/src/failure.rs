@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// changed in the right place: Helm values override the object, and the operator reverts `berthctl`
 /// changes that contradict the object. The server cannot tell which applies, so the advice lists
 /// all three.
-pub fn widen(vswitch: &VSwitchName) -> String {
+pub fn advice_to_widen(vswitch: &VSwitchName) -> String {
     format!(
         "widen its cidr (in the Helm value `subnets` if it is listed there, else with `kubectl edit vswitch {vswitch}`, or without such \
          an object with `berthctl vswitch set {vswitch} --cidr CIDR`)"
@@ -25,7 +25,7 @@ pub fn widen(vswitch: &VSwitchName) -> String {
 
 /// Returns advice on how to get more addresses when a vSwitch is full. If the vSwitch is used by a
 /// node pool, the advice is to add another vSwitch, because the cloud cannot enlarge one.
-fn more_room(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
+fn advice_for_full_vswitch(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
     match pool {
         Some(pool) => format!(
             "or add a vSwitch to pool {pool} (with `kubectl edit nodepool.berth.io {pool}`, or without such an object with `berthctl pool \
@@ -33,7 +33,7 @@ fn more_room(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
         ),
         None => format!(
             "or {}. To use another vSwitch instead, set ipam.vswitch in the network's CNI configuration",
-            widen(vswitch)
+            advice_to_widen(vswitch)
         ),
     }
 }
@@ -48,7 +48,7 @@ pub enum Failure {
     Refused(Refusal),
     /// The vSwitch has no free address, and none will become free before the request's deadline.
     #[error(
-        "vSwitch {vswitch} has no address left ({counts}): release some, {}", more_room(.vswitch, .pool.as_ref())
+        "vSwitch {vswitch} has no address left ({counts}): release some, {}", advice_for_full_vswitch(.vswitch, .pool.as_ref())
     )]
     Exhausted {
         vswitch: VSwitchName,
@@ -280,7 +280,7 @@ impl Failure {
 
     /// Wraps the failure so that its message names the pod interface `key` that it is about.
     /// Failures that concern the whole server are returned unchanged.
-    pub fn of_interface(self, key: &Arc<AttachmentKey>) -> Self {
+    pub fn for_interface(self, key: &Arc<AttachmentKey>) -> Self {
         match self {
             Self::NotLeader { .. } | Self::Busy { .. } | Self::Unknown { .. } => self,
             why => Self::Interface {
@@ -295,7 +295,7 @@ impl Failure {
     pub fn event_reason(&self) -> Option<Reason> {
         let reason = match self {
             Self::Interface { why, .. } => why.event_reason()?,
-            Self::Refused(refusal) => of_ledger(refusal)?,
+            Self::Refused(refusal) => event_reason_for_refusal(refusal)?,
             Self::Exhausted { .. } | Self::RangeFull { .. } | Self::NoPrimaryAddress { .. } => {
                 Reason::SubnetFull
             }
@@ -323,10 +323,10 @@ impl Failure {
 
     /// Returns the chosen address if the request failed because another allocation took that
     /// address first.
-    pub fn taken(&self) -> Option<IpAddr> {
+    pub fn taken_address(&self) -> Option<IpAddr> {
         match self {
             Self::Refused(Refusal::Taken { address }) => Some(*address),
-            Self::Interface { why, .. } => why.taken(),
+            Self::Interface { why, .. } => why.taken_address(),
             _ => None,
         }
     }
@@ -347,7 +347,7 @@ impl Failure {
     /// changed.
     ///
     /// A refusal by the ledger is returned unchanged, because it describes the current state.
-    pub fn after_it_was_done(self) -> Self {
+    pub fn into_unknown_outcome(self) -> Self {
         match self {
             Self::Refused(_) | Self::Unknown { .. } => self,
             _ => Self::Unknown {
@@ -357,9 +357,9 @@ impl Failure {
     }
 }
 
-fn of_ledger(refusal: &Refusal) -> Option<Reason> {
+fn event_reason_for_refusal(refusal: &Refusal) -> Option<Reason> {
     let reason = match refusal {
-        Refusal::NotAll { why, .. } => of_ledger(why)?,
+        Refusal::NotAll { why, .. } => event_reason_for_refusal(why)?,
         Refusal::NotFound { what: "node", .. } => Reason::UnknownNode,
         Refusal::HeldByLiveHolder { .. } => Reason::WaitingForProof,
         Refusal::AddressInUse { .. } => Reason::AddressInUse,
@@ -399,15 +399,15 @@ mod tests {
             reason: "this server is shutting down; try another one".into(),
         };
         assert!(stopping.is_certain());
-        assert!(!stopping.after_it_was_done().is_certain());
+        assert!(!stopping.into_unknown_outcome().is_certain());
         let not_leader = Failure::NotLeader {
             leader_endpoint: None,
         };
-        assert!(!not_leader.after_it_was_done().is_certain());
+        assert!(!not_leader.into_unknown_outcome().is_certain());
         let gone = Failure::Refused(Refusal::NotFound {
             what: "claim",
             name: "a".into(),
         });
-        assert!(matches!(gone.after_it_was_done(), Failure::Refused(_)));
+        assert!(matches!(gone.into_unknown_outcome(), Failure::Refused(_)));
     }
 }

@@ -26,25 +26,25 @@ pub enum Applied {
 }
 
 /// A change to the ledger, paired with the revision that made it.
-pub type Dated = (Revision, Change);
+pub type RevisionedChange = (Revision, Change);
 
 /// A batch of ledger changes, grouped by the actor that needs them.
 #[derive(Debug, Default)]
 pub struct Batches {
     /// For each vSwitch, the changes to its addresses and to its own row.
-    pub vswitches: BTreeMap<VSwitchId, Vec<Dated>>,
+    pub vswitches: BTreeMap<VSwitchId, Vec<RevisionedChange>>,
     /// For each node, the changes to its allocations, addresses, ENIs and cloud jobs, and to its
     /// own row.
-    pub nodes: BTreeMap<NodeId, Vec<Dated>>,
+    pub nodes: BTreeMap<NodeId, Vec<RevisionedChange>>,
     /// The changes for the shared lookup tables of nodes, vSwitches, claims and other ledger rows.
     /// They include changes to allocations, and to addresses that are reserved for a claim.
-    pub rows: Vec<Dated>,
+    pub rows: Vec<RevisionedChange>,
     /// The changes for the cloud actor: ENIs, cloud jobs, and the rows from which cloud API calls
     /// are built.
-    pub cloud: Vec<Dated>,
+    pub cloud: Vec<RevisionedChange>,
     /// The changes that every vSwitch actor and every node actor needs. They describe the progress
     /// of a disaster recovery.
-    pub everyone: Vec<Dated>,
+    pub everyone: Vec<RevisionedChange>,
     /// The names of the claims that changed. Requests that wait for one of these claims must check
     /// it again.
     pub claims: Vec<ClaimName>,
@@ -58,16 +58,16 @@ pub struct Batches {
 // === impl Batches ===
 
 impl Batches {
-    pub fn take(&mut self, groups: &[EventGroup]) {
+    pub fn add_groups(&mut self, groups: &[EventGroup]) {
         for group in groups {
             self.revision = group.revision;
             for change in &group.changes {
-                self.take_change(group.revision, change);
+                self.add_change(group.revision, change);
             }
         }
     }
 
-    fn take_change(&mut self, revision: Revision, change: &Change) {
+    fn add_change(&mut self, revision: Revision, change: &Change) {
         match change {
             Change::Address {
                 vswitch,
@@ -75,7 +75,7 @@ impl Batches {
                 after,
                 ..
             } => {
-                let held = held_for(before).or(held_for(after));
+                let held = reserving_claim(before).or(reserving_claim(after));
                 if let Some(claim) = held {
                     self.rows.push((revision, change.clone()));
                     self.moved.push(claim);
@@ -84,7 +84,7 @@ impl Batches {
                     .entry(*vswitch)
                     .or_default()
                     .push((revision, change.clone()));
-                for node in nodes(stands_on(before), stands_on(after)) {
+                for node in nodes(tracking_node(before), tracking_node(after)) {
                     self.nodes
                         .entry(node)
                         .or_default()
@@ -141,15 +141,15 @@ impl Batches {
             }
             Change::Eni { before, after, .. } => {
                 let node = |row: &Option<Arc<Eni>>| row.as_ref().map(|row| row.node);
-                self.take_cloud(revision, change, nodes(node(before), node(after)));
+                self.add_cloud_change(revision, change, nodes(node(before), node(after)));
             }
             Change::Job { before, after, .. } => {
                 let rows = before.iter().chain(after);
-                let told: BTreeSet<NodeId> = rows
+                let affected_nodes: BTreeSet<NodeId> = rows
                     .flat_map(|row| [Some(row.node), row.from.as_ref().map(|from| from.node)])
                     .flatten()
                     .collect();
-                self.take_cloud(revision, change, told.into_iter());
+                self.add_cloud_change(revision, change, affected_nodes.into_iter());
             }
             Change::Cluster { .. } | Change::NodePool { .. } | Change::Session { .. } => {
                 self.rows.push((revision, change.clone()));
@@ -166,7 +166,7 @@ impl Batches {
         }
     }
 
-    fn take_cloud(
+    fn add_cloud_change(
         &mut self,
         revision: Revision,
         change: &Change,
@@ -182,12 +182,12 @@ impl Batches {
 }
 
 /// Returns the changes whose revision is later than `seen`, without their revisions.
-pub fn later(changes: Vec<Dated>, seen: Revision) -> Vec<Change> {
+pub fn changes_after(changes: Vec<RevisionedChange>, seen: Revision) -> Vec<Change> {
     let later = changes.into_iter().filter(|(revision, _)| *revision > seen);
     later.map(|(_, change)| change).collect()
 }
 
-fn held_for(state: &Option<AddressState>) -> Option<ClaimId> {
+fn reserving_claim(state: &Option<AddressState>) -> Option<ClaimId> {
     match state {
         Some(AddressState::Held { claim, .. }) => Some(*claim),
         _ => None,
@@ -199,7 +199,7 @@ fn held_for(state: &Option<AddressState>) -> Option<ClaimId> {
 /// - The address is pre-allocated to the node, whose actor may assign it.
 /// - The address was recently released or is reserved for a claim, but still takes up room on the
 ///   node's ENI.
-fn stands_on(state: &Option<AddressState>) -> Option<NodeId> {
+fn tracking_node(state: &Option<AddressState>) -> Option<NodeId> {
     match state {
         Some(AddressState::Idle { node, .. } | AddressState::Lent { node, .. }) => Some(*node),
         Some(AddressState::Cooling {

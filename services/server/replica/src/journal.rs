@@ -52,7 +52,7 @@ pub struct Journal {
     flush_is_due: bool,
     /// The batch that raft could not accept, if any. It is proposed again before any later batch is
     /// proposed.
-    held: Option<u64>,
+    retry_batch: Option<u64>,
 }
 
 /// Notifies the journal that this replica has become the leader and may propose entries.
@@ -70,19 +70,19 @@ pub struct ReadClock;
 
 /// Notifies the journal that the cluster version has risen.
 #[derive(Clone, Copy, Debug)]
-pub struct Raised(pub ClusterVersion);
+pub struct VersionRaised(pub ClusterVersion);
 
 /// Notifies the journal that this replica has lost the leadership.
 #[derive(Clone, Copy, Debug)]
-pub struct Lose;
+pub struct LeadershipLost;
 
 /// Delivers the outcomes of raft entries to the journal, in the order in which raft reported them.
 #[derive(Debug)]
-pub struct Settle(pub Vec<Settled>);
+pub struct EntryOutcomes(pub Vec<EntryOutcome>);
 
 /// The outcome of one raft entry: it was applied, or raft dropped it.
 #[derive(Debug)]
-pub enum Settled {
+pub enum EntryOutcome {
     Applied {
         /// Identifies the leader process that proposed the entry. It is a UUID that the process
         /// generated when it started.
@@ -123,7 +123,7 @@ impl Journal {
             offer,
             wall,
             flush_is_due: false,
-            held: None,
+            retry_batch: None,
         }
     }
 
@@ -133,7 +133,7 @@ impl Journal {
     }
 
     fn flush(&mut self, context: &mut Context<Self>) {
-        while self.held.is_none()
+        while self.retry_batch.is_none()
             && let Some((batch, data)) = self.state.pack(context.now_ms(), (self.wall)())
         {
             self.offer(batch, data, context);
@@ -147,12 +147,12 @@ impl Journal {
     }
 
     fn offer_later(&mut self, batch: u64, context: &mut Context<Self>) {
-        self.held = Some(batch);
+        self.retry_batch = Some(batch);
         context.run_later(OFFER_AGAIN_AFTER_MS, move |journal, context| {
-            if journal.held == Some(batch) {
-                journal.held = None;
+            if journal.retry_batch == Some(batch) {
+                journal.retry_batch = None;
             }
-            if let Some(data) = journal.state.refused(batch) {
+            if let Some(data) = journal.state.next_retry(batch) {
                 journal.offer(batch, data, context);
             }
             journal.flush_soon(context);
@@ -181,7 +181,7 @@ impl Journal {
             DropReason::NotReady | DropReason::Busy if self.state.is_last(entry.batch) => {
                 return self.offer_later(entry.batch, context);
             }
-            DropReason::NotReady | DropReason::Busy => state::passed(),
+            DropReason::NotReady | DropReason::Busy => state::raft_busy(),
             DropReason::NotLeader | DropReason::Stopping => state::not_leader(),
             DropReason::TransferUnderWay => Failure::Unavailable {
                 reason: "leadership is being transferred to another server; try again".into(),
@@ -219,17 +219,17 @@ impl Handler<Flush> for Journal {
     }
 }
 
-impl Handler<Settle> for Journal {
-    fn handle(&mut self, Settle(settled): Settle, context: &mut Context<Self>) {
+impl Handler<EntryOutcomes> for Journal {
+    fn handle(&mut self, EntryOutcomes(settled): EntryOutcomes, context: &mut Context<Self>) {
         for settled in settled {
             match settled {
-                Settled::Applied {
+                EntryOutcome::Applied {
                     leader_boot,
                     batch,
                     index,
                     answers,
                 } => self.state.applied(leader_boot, batch, index, answers),
-                Settled::Dropped { data, reason } => self.dropped(&data, reason, context),
+                EntryOutcome::Dropped { data, reason } => self.dropped(&data, reason, context),
             }
         }
         self.flush_soon(context);
@@ -249,15 +249,15 @@ impl Handler<ReadClock> for Journal {
     }
 }
 
-impl Handler<Raised> for Journal {
-    fn handle(&mut self, Raised(version): Raised, _: &mut Context<Self>) {
-        self.state.raised(version);
+impl Handler<VersionRaised> for Journal {
+    fn handle(&mut self, VersionRaised(version): VersionRaised, _: &mut Context<Self>) {
+        self.state.raise_version(version);
     }
 }
 
-impl Handler<Lose> for Journal {
-    fn handle(&mut self, _: Lose, _: &mut Context<Self>) {
-        self.state.lose();
+impl Handler<LeadershipLost> for Journal {
+    fn handle(&mut self, _: LeadershipLost, _: &mut Context<Self>) {
+        self.state.fail_all_pending();
     }
 }
 

@@ -5,7 +5,7 @@ mod apply;
 mod decoding;
 
 pub(crate) use apply::RestoreError;
-pub(crate) use apply::restored;
+pub(crate) use apply::ledger_from_chunks;
 pub use apply::{Effect, LedgerMachine, Restored};
 pub use berth_raft::status::Status as ReplicaStatus;
 

@@ -99,9 +99,9 @@ mod named;
 mod set;
 
 #[cfg(feature = "planted")]
-use named::named;
+pub use named::enable_from_env;
 #[cfg(feature = "planted")]
-pub use named::take_out;
+use named::enabled_for_process;
 #[cfg(feature = "planted")]
 pub(crate) use named::wall_jump_ms;
 #[cfg(feature = "planted")]
@@ -112,7 +112,7 @@ pub use set::plant;
 /// Returns true if the given deliberate bug is enabled for this thread or for the whole process.
 #[cfg(feature = "planted")]
 pub fn has(planted: Planted) -> bool {
-    set::has(planted) || named().contains(&planted)
+    set::has(planted) || enabled_for_process().contains(&planted)
 }
 
 #[cfg(not(feature = "planted"))]

@@ -124,6 +124,6 @@ pub fn failure<T: std::fmt::Debug>(answer: Result<T, Failure>) -> Failure {
 }
 
 /// Returns a clock that always reads 0.
-pub fn still_clock() -> std::sync::Arc<dyn berth_actors::Clock> {
+pub fn stopped_clock() -> std::sync::Arc<dyn berth_actors::Clock> {
     std::sync::Arc::new(berth_actors::ManualClock::default())
 }

@@ -25,7 +25,7 @@ pub fn call(method: &'static str, principal: &Principal) -> Span {
 /// Creates the span for the time that an ADD spends in the actor that manages its node's addresses,
 /// including any waiting.
 pub fn add(parent: &Span, node: &NodeName) -> Span {
-    below(
+    child_span(
         parent,
         || tracing::debug_span!(parent: parent, "node.add", %node, found = Empty, failure = Empty),
     )
@@ -37,12 +37,12 @@ pub fn add(parent: &Span, node: &NodeName) -> Span {
 /// - "promised": they were free addresses of the vSwitch
 /// - "warm": they were pre-allocated to the node
 /// - "lent": the node's agent proposed them
-pub fn found(add: &Span, word: &'static str) {
-    add.record("found", word);
+pub fn record_address_origin(add: &Span, origin: &'static str) {
+    add.record("found", origin);
 }
 
 /// Records on an ADD's span why the ADD failed.
-pub fn failed(add: &Span, failure: &Failure) {
+pub fn record_failure(add: &Span, failure: &Failure) {
     if !add.is_disabled() {
         add.record("failure", failure.to_string());
     }
@@ -50,7 +50,7 @@ pub fn failed(add: &Span, failure: &Failure) {
 
 /// Creates the span for the time that an ADD waits for addresses from the vSwitch's IP allocator.
 pub fn grant(parent: &Span, vswitch: &VSwitchName) -> Span {
-    below(
+    child_span(
         parent,
         || tracing::debug_span!(parent: parent, "vswitch.grant", %vswitch),
     )
@@ -59,7 +59,7 @@ pub fn grant(parent: &Span, vswitch: &VSwitchName) -> Span {
 /// Creates the span for a command, from entering the journal's queue until it is committed and
 /// applied on this replica.
 pub fn commit(parent: &Span) -> Span {
-    below(parent, || {
+    child_span(parent, || {
         tracing::debug_span!(
             parent: parent,
             "journal.commit",
@@ -72,7 +72,7 @@ pub fn commit(parent: &Span) -> Span {
 
 /// Records on a command's span which batch it was packed into, and how many commands that batch
 /// has.
-pub(crate) fn packed(commit: &Span, batch: u64, commands: usize) {
+pub(crate) fn record_batch(commit: &Span, batch: u64, commands: usize) {
     if !commit.is_disabled() {
         commit.record("batch", signed(batch));
         commit.record("commands", signed(commands as u64)); // a length
@@ -80,13 +80,13 @@ pub(crate) fn packed(commit: &Span, batch: u64, commands: usize) {
 }
 
 /// Records on a command's span the raft log index of its entry.
-pub(crate) fn applied(commit: &Span, index: u64) {
+pub(crate) fn record_log_index(commit: &Span, index: u64) {
     if !commit.is_disabled() {
         commit.record("index", signed(index));
     }
 }
 
-fn below(parent: &Span, make: impl FnOnce() -> Span) -> Span {
+fn child_span(parent: &Span, make: impl FnOnce() -> Span) -> Span {
     match parent.is_disabled() {
         true => Span::none(),
         false => make(),

@@ -10,7 +10,7 @@ use crate::request::proposal;
 use berth_actors::{Address, Reply};
 use berth_domain::command::{Command, Proposal, SetClusterVersion};
 use berth_domain::id::{MemberId, NodeName, Principal, Reason};
-use berth_domain::version::{BASE, ClusterVersion, VersionRange, applies};
+use berth_domain::version::{ClusterVersion, V1, VersionRange, supported_versions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,7 +28,7 @@ pub struct Versions {
 struct Shared {
     /// The cluster version of this replica's ledger. The raft thread writes it.
     current: AtomicU32,
-    heard: Mutex<BTreeMap<MemberId, VersionRange>>,
+    member_ranges: Mutex<BTreeMap<MemberId, VersionRange>>,
     /// The nodes whose agents are upgraded, by lower-case name. An agent counts as upgraded if, on
     /// its last call to this leader, it ran the leader's release or a later one.
     upgraded_agents: Mutex<BTreeSet<NodeName>>,
@@ -43,12 +43,12 @@ struct Shared {
 /// The error for a member whose program does not support the current cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "its berthd supports cluster version {theirs}, but the cluster is at {current} and cannot be downgraded; run the same release as the \
+    "its berthd supports cluster version {supported}, but the cluster is at {current} and cannot be downgraded; run the same release as the \
      other servers (see `berthctl version show`)"
 )]
 pub struct CannotApply {
     /// The range of cluster versions that the member's program supports.
-    pub theirs: VersionRange,
+    pub supported: VersionRange,
     /// The current cluster version.
     pub current: ClusterVersion,
 }
@@ -58,7 +58,7 @@ pub struct CannotApply {
 pub struct Hold {
     /// The delay before the cluster version is raised, counted from when all members support the
     /// new version. It leaves time for a rollback.
-    pub off: Duration,
+    pub delay: Duration,
     /// If true, the delay before raising the version only starts once the agents of all ready nodes
     /// are upgraded too.
     pub waits_for_agents: bool,
@@ -73,7 +73,7 @@ pub enum Wait {
     #[error(
         "member {member} has not reported which cluster versions it supports; check that it is running and reachable"
     )]
-    Unheard {
+    NotReported {
         /// The member that has not reported.
         member: MemberId,
     },
@@ -82,7 +82,7 @@ pub enum Wait {
     #[error(
         "member {member} has not responded recently; start it, or remove it with `berthctl member remove {member}`"
     )]
-    Silent {
+    Unresponsive {
         /// The member that has not responded.
         member: MemberId,
     },
@@ -149,8 +149,8 @@ impl Hold {
     /// Returns the version at which a new cluster starts: the highest that this program supports,
     /// unless the administrator has set a lower limit.
     pub fn first(&self) -> ClusterVersion {
-        let at = self.at.unwrap_or(applies().highest);
-        at.clamp(applies().lowest, applies().highest)
+        let at = self.at.unwrap_or(supported_versions().highest);
+        at.clamp(supported_versions().lowest, supported_versions().highest)
     }
 }
 
@@ -160,8 +160,8 @@ impl Versions {
     pub fn new() -> Self {
         Self {
             shared: Arc::new(Shared {
-                current: AtomicU32::new(BASE.0),
-                heard: Mutex::default(),
+                current: AtomicU32::new(V1.0),
+                member_ranges: Mutex::default(),
                 upgraded_agents: Mutex::default(),
                 waits_for: Mutex::default(),
                 joining: tokio::sync::Mutex::default(),
@@ -175,42 +175,42 @@ impl Versions {
     }
 
     /// Records the cluster version that this replica has applied.
-    pub fn reach(&self, version: ClusterVersion) {
+    pub fn set_current(&self, version: ClusterVersion) {
         self.shared.current.store(version.0, Ordering::Release);
     }
 
     /// Records the versions that a member supports. Returns an error if they do not include the
     /// current cluster version.
-    pub fn admit(&self, member: MemberId, theirs: VersionRange) -> Result<(), CannotApply> {
-        self.heard().insert(member, theirs);
+    pub fn admit(&self, member: MemberId, supported: VersionRange) -> Result<(), CannotApply> {
+        self.member_ranges().insert(member, supported);
         let current = self.current();
-        match theirs.contains(current) {
+        match supported.contains(current) {
             true => Ok(()),
-            false => Err(CannotApply { theirs, current }),
+            false => Err(CannotApply { supported, current }),
         }
     }
 
     /// Returns the versions that `member` has reported to this process, or `None` if it has not
     /// reported any.
-    pub fn of(&self, member: MemberId) -> Option<VersionRange> {
-        self.heard().get(&member).copied()
+    pub fn supported_by(&self, member: MemberId) -> Option<VersionRange> {
+        self.member_ranges().get(&member).copied()
     }
 
     /// Records whether a node's agent has been upgraded. Does nothing if the cluster version is
     /// already the highest that this program supports.
-    pub fn hear_agent(&self, node: &NodeName, is_upgraded: bool) {
-        if self.current() >= applies().highest {
+    pub fn record_agent(&self, node: &NodeName, is_upgraded: bool) {
+        if self.current() >= supported_versions().highest {
             return;
         }
         if is_upgraded {
-            self.upgraded_agents().insert(node.small());
+            self.upgraded_agents().insert(node.to_lowercase());
         } else {
-            self.upgraded_agents().remove(&node.small());
+            self.upgraded_agents().remove(&node.to_lowercase());
         }
     }
 
     pub fn is_agent_upgraded(&self, node: &NodeName) -> bool {
-        self.upgraded_agents().contains(&node.small())
+        self.upgraded_agents().contains(&node.to_lowercase())
     }
 
     /// Forgets which agents are upgraded. Only the leader hears from agents. A follower's list
@@ -226,8 +226,8 @@ impl Versions {
 
     /// Returns a sentence that explains why the cluster version is not being raised yet. It is
     /// empty if there is nothing to wait for.
-    pub fn waits_for(&self) -> String {
-        if self.current() >= applies().highest {
+    pub fn wait_reason(&self) -> String {
+        if self.current() >= supported_versions().highest {
             return String::new(); // the reason is as old as the last look
         }
         let waits = self.shared.waits_for.lock();
@@ -236,7 +236,7 @@ impl Versions {
 
     /// Stores the reason why the cluster version is not being raised, and logs it if it has
     /// changed.
-    pub fn wait_for(&self, what: String) {
+    pub fn set_wait_reason(&self, what: String) {
         let mut waits = self
             .shared
             .waits_for
@@ -252,44 +252,46 @@ impl Versions {
 
     /// Acquires the lock that keeps a new member from joining while the cluster version is being
     /// raised.
-    pub async fn joining(&self) -> tokio::sync::MutexGuard<'_, ()> {
+    pub async fn lock_membership(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.shared.joining.lock().await
     }
 
-    fn heard(&self) -> MutexGuard<'_, BTreeMap<MemberId, VersionRange>> {
+    fn member_ranges(&self) -> MutexGuard<'_, BTreeMap<MemberId, VersionRange>> {
         self.shared
-            .heard
+            .member_ranges
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the highest cluster version that this program and all `members` support, or the
     /// reason why the version cannot be raised.
-    pub fn common(&self, members: &[Seen]) -> Result<ClusterVersion, Wait> {
+    pub fn highest_common_version(&self, members: &[MemberView]) -> Result<ClusterVersion, Wait> {
         let current = self.current();
-        let mut common = applies().highest;
+        let mut common = supported_versions().highest;
         for member in members.iter().filter(|member| !member.is_me) {
             let id = member.id;
-            let theirs = self.of(id).ok_or(Wait::Unheard { member: id })?;
+            let supported = self
+                .supported_by(id)
+                .ok_or(Wait::NotReported { member: id })?;
             if !member.is_active && current < common {
-                return Err(Wait::Silent { member: id });
+                return Err(Wait::Unresponsive { member: id });
             }
-            if theirs.highest < common {
-                common = theirs.highest;
+            if supported.highest < common {
+                common = supported.highest;
             }
         }
         let behind = || {
-            let behind = |member: &&Seen| {
-                let theirs = self.of(member.id);
-                !member.is_me && theirs.is_some_and(|theirs| theirs.highest == common)
+            let behind = |member: &&MemberView| {
+                let supported = self.supported_by(member.id);
+                !member.is_me && supported.is_some_and(|supported| supported.highest == common)
             };
             members.iter().find(behind).map(|member| member.id)
         };
-        match (common > current, common < applies().highest) {
+        match (common > current, common < supported_versions().highest) {
             (false, true) => Err(Wait::Behind {
                 member: behind().unwrap_or_default(),
                 applies: common,
-                wanted: applies().highest,
+                wanted: supported_versions().highest,
             }),
             _ => Ok(common),
         }
@@ -305,7 +307,7 @@ impl Default for Versions {
 /// What the leader knows about one cluster member. It is used to decide whether the cluster version
 /// can be raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct MemberView {
     /// The member's id. The member may be a voter or a learner, or be about to become one.
     pub id: MemberId,
     /// True if the member is this replica.
@@ -320,7 +322,11 @@ pub struct Seen {
 /// Unlike an upgrade, this does not wait for the other members, because a new cluster has nothing
 /// to roll back to. If a member's program is too old for this version, that member stops before
 /// applying the entry, and reports why.
-pub fn begin(at: ClusterVersion, journal: &Address<Journal>, then: impl FnOnce() + Send + 'static) {
+pub fn propose_initial_version(
+    at: ClusterVersion,
+    journal: &Address<Journal>,
+    then: impl FnOnce() + Send + 'static,
+) {
     journal.deliver(Propose {
         proposal: raise(at, "the cluster is new"),
         span: Span::none(),

@@ -9,7 +9,10 @@ use clap::Parser;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    note(&format!("berthd: planted: {:?}", planted::take_out()));
+    note(&format!(
+        "berthd: planted: {:?}",
+        planted::enable_from_env()
+    ));
     match serve::run(&Flags::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -86,12 +86,12 @@ impl Flags {
             Some(path) => Options::from_file(path)?,
             None => Options::default(),
         };
-        Ok(self.options.clone().over(file))
+        Ok(self.options.clone().merged_over(file))
     }
 
     /// Returns the effective configuration as options: all values that were given, and the defaults
     /// for the rest.
-    pub fn holding(&self) -> Result<Options, Error> {
+    pub fn effective_options(&self) -> Result<Options, Error> {
         Ok(self.load()?.fill(self.merged()?))
     }
 

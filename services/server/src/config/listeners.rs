@@ -28,7 +28,7 @@ const PEER_PORT: u16 = 7401;
 const METRICS_PORT: u16 = 7402;
 
 /// The options for one listener, before validation.
-struct Said<'a> {
+struct ListenerOptions<'a> {
     key: &'static str,
     address: SocketAddr,
     secure: bool,
@@ -45,21 +45,21 @@ pub(super) fn listeners(
     client_secure: bool,
     peer_secure: bool,
 ) -> Result<Listeners, Error> {
-    let client = Said {
+    let client = ListenerOptions {
         key: "listen_client",
         address: or_loopback(options.listen_client, CLIENT_PORT),
         secure: client_secure,
         advertise_key: "advertise_client",
         advertise: &options.advertise_client,
-        listed: listed.map(|one| &one.client),
+        listed: listed.map(|member| &member.client),
     };
-    let peer = Said {
+    let peer = ListenerOptions {
         key: "listen_peer",
         address: or_loopback(options.listen_peer, PEER_PORT),
         secure: peer_secure,
         advertise_key: "advertise_peer",
         advertise: &options.advertise_peer,
-        listed: listed.map(|one| &one.peer),
+        listed: listed.map(|member| &member.peer),
     };
     let metrics = or_loopback(options.listen_metrics, METRICS_PORT);
     let insecure_allowed = options.insecure_listen.unwrap_or(false);
@@ -93,7 +93,7 @@ fn check_clear_text(key: &'static str, address: SocketAddr, allowed: bool) -> Re
 
 // === impl Said ===
 
-impl Said<'_> {
+impl ListenerOptions<'_> {
     fn check(&self, insecure_allowed: bool) -> Result<Option<Endpoint>, Error> {
         check_clear_text(self.key, self.address, insecure_allowed || self.secure)?;
         let scheme = if self.secure { "https" } else { "http" };
@@ -134,6 +134,6 @@ pub(super) fn endpoint(key: &'static str, text: &str, scheme: &str) -> Result<En
     }
 }
 
-fn or_loopback(said: Option<SocketAddr>, port: u16) -> SocketAddr {
-    said.unwrap_or(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
+fn or_loopback(given: Option<SocketAddr>, port: u16) -> SocketAddr {
+    given.unwrap_or(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
 }

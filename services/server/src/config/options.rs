@@ -3,7 +3,7 @@
 
 use super::number::whole_numbers;
 use super::{Error, MemberOption};
-use berth_conventions::input::{text_file, unseen};
+use berth_conventions::input::{invisible_character_hint, text_file};
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -234,7 +234,7 @@ impl Options {
         toml::from_str(&text).map_err(|error| {
             let start = error.span().map_or(0, |span| span.start);
             let line = text.get(..start).unwrap_or_default().matches('\n').count();
-            let unseen = unseen(text.lines().nth(line).unwrap_or_default());
+            let unseen = invisible_character_hint(text.lines().nth(line).unwrap_or_default());
             Error::File {
                 path: path.into(),
                 reason: format!("{}{unseen}", error.to_string().trim_end()),
@@ -244,7 +244,7 @@ impl Options {
 
     /// Merges two sets of options. A value in `self` takes precedence, and `below` supplies the
     /// options that `self` does not set.
-    pub fn over(self, below: Self) -> Self {
+    pub fn merged_over(self, below: Self) -> Self {
         let mut merged = table(&below);
         merged.extend(table(&self));
         // The conversion cannot fail, because both tables were serialized from this type.

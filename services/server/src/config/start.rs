@@ -139,8 +139,8 @@ pub(super) fn start(options: &Options, flags: &Flags) -> Result<Start, Error> {
 /// `--initial-cluster-state`. That flag is for servers that always restart with the same arguments.
 /// Returns `None` if the normal start mode applies.
 pub(super) fn if_empty(options: &Options, flags: &Flags) -> Result<Option<Start>, Error> {
-    let is_said = flags.dev || flags.bootstrap || flags.join.is_some() || flags.rejoin;
-    let state = flags.initial_cluster_state.filter(|_| !is_said);
+    let has_explicit_mode = flags.dev || flags.bootstrap || flags.join.is_some() || flags.rejoin;
+    let state = flags.initial_cluster_state.filter(|_| !has_explicit_mode);
     match (state, members(options)?) {
         (None, _) => Ok(None),
         (Some(ClusterState::New), members) => bootstrap(options, flags, members).map(Some),
@@ -203,13 +203,13 @@ fn members(options: &Options) -> Result<Vec<Member>, Error> {
     }
     let (mut ids, mut names, mut peers) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     let mut members = Vec::new();
-    for (place, said) in (1..).zip(&options.members) {
+    for (place, listed) in (1..).zip(&options.members) {
         let member = Member {
-            id: MemberId(said.id.unwrap_or(place)),
-            name: NodeName::new(&said.name)
+            id: MemberId(listed.id.unwrap_or(place)),
+            name: NodeName::new(&listed.name)
                 .map_err(|error| refuse("members", error.to_string()))?,
-            client: listeners::endpoint("members", &said.client, scheme(&said.client))?,
-            peer: listeners::endpoint("members", &said.peer, scheme(&said.peer))?,
+            client: listeners::endpoint("members", &listed.client, scheme(&listed.client))?,
+            peer: listeners::endpoint("members", &listed.peer, scheme(&listed.peer))?,
         };
         if member.id.0 == 0 {
             return Err(refuse("members", "a member's id must be at least 1"));
@@ -240,17 +240,17 @@ fn scheme(text: &str) -> &'static str {
 /// Returns the configured cluster id. If there is none, returns a hash of the member list. Members
 /// that are started independently thus arrive at the same id.
 fn cluster_id(options: &Options, members: &[Member]) -> Result<String, Error> {
-    if let Some(said) = &options.cluster_id {
-        let plain = said
+    if let Some(given) = &options.cluster_id {
+        let plain = given
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-        if said.is_empty() || said.len() > CLUSTER_ID_BYTES_MAX || !plain {
+        if given.is_empty() || given.len() > CLUSTER_ID_BYTES_MAX || !plain {
             let reason = format!(
-                "{said:?} is invalid; use 1 to {CLUSTER_ID_BYTES_MAX} letters, digits, '-', '_' or '.'"
+                "{given:?} is invalid; use 1 to {CLUSTER_ID_BYTES_MAX} letters, digits, '-', '_' or '.'"
             );
             return Err(refuse("cluster_id", reason));
         }
-        return Ok(said.clone());
+        return Ok(given.clone());
     }
     let mut digest = blake3::Hasher::new();
     for member in members {

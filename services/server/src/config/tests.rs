@@ -303,7 +303,7 @@ fn printed_options_can_be_read_back() {
 #[test]
 fn printed_config_is_what_holds() {
     let flags = |arguments: &[&str]| Flags::try_parse_from(arguments).expect("known");
-    let shown = flags(&["berthd", "--dev", "--tick-ms", "50"]).holding();
+    let shown = flags(&["berthd", "--dev", "--tick-ms", "50"]).effective_options();
     let shown = shown.expect("fine").to_toml();
     for line in [
         "tick_ms = 50",
@@ -317,6 +317,6 @@ fn printed_config_is_what_holds() {
     }
     let file = file(&shown);
     let path = file.path().to_str().expect("a plain path");
-    let again = flags(&["berthd", "--config", path]).holding();
+    let again = flags(&["berthd", "--config", path]).effective_options();
     assert_eq!(again.expect("fine").to_toml(), shown);
 }

@@ -59,8 +59,8 @@ pub(super) fn peer(options: &Options) -> Result<Option<TlsFiles>, Error> {
     )
 }
 
-fn files(keys: [&'static str; 3], said: [&Option<PathBuf>; 3]) -> Result<Option<TlsFiles>, Error> {
-    match said {
+fn files(keys: [&'static str; 3], paths: [&Option<PathBuf>; 3]) -> Result<Option<TlsFiles>, Error> {
+    match paths {
         [None, None, None] => Ok(None),
         [Some(ca), Some(certificate), Some(key)] => Ok(Some(TlsFiles {
             ca: ca.clone(),

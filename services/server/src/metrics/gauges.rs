@@ -39,7 +39,7 @@ pub struct Gauges {
 }
 
 /// The values for the gauges, all read from the same frozen copy of the ledger.
-struct Seen {
+struct LedgerReadings {
     vswitches: Vec<(String, &'static str, FamilyCounts)>,
     rows: Sizes,
     /// The number of allocations on nodes whose agent's session has expired.
@@ -55,13 +55,13 @@ impl Gauges {
     pub fn register(registry: &Registry, links: Links, health: Health) -> Self {
         let plain = |name, help| registry.gauge(name, Unit::None, help);
         let family = |name, help, labels| registry.gauge_family(name, Unit::None, help, labels);
-        let one = registry.gauge_family(
+        let build = registry.gauge_family(
             "build",
             Unit::None,
             "Always 1; the label is the version of berthd",
             &["version"],
         );
-        one.with(&[env!("CARGO_PKG_VERSION")]).set(1.0);
+        build.with(&[env!("CARGO_PKG_VERSION")]).set(1.0);
         Self {
             addresses: family(
                 "addresses",
@@ -138,7 +138,7 @@ impl Gauges {
         let asked = backend.clone();
         let seen = backend
             .reads
-            .read_frozen(move |ledger, status| look(ledger, status, &asked));
+            .read_frozen(move |ledger, status| take_readings(ledger, status, &asked));
         let seen = seen.await?;
         self.show_addresses(&seen);
         self.show_raft(&seen.status);
@@ -174,11 +174,11 @@ impl Gauges {
     }
 
     /// Sets the gauge that shows whether the other gauges could not be updated for this scrape.
-    pub fn stale(&self, stale: bool) {
+    pub fn set_stale(&self, stale: bool) {
         self.stale.set(f64::from(u8::from(stale)));
     }
 
-    fn show_addresses(&self, seen: &Seen) {
+    fn show_addresses(&self, seen: &LedgerReadings) {
         // Clear the old series first, so that a deleted vSwitch disappears from the metrics.
         self.addresses.clear();
         self.sizes.clear();
@@ -190,7 +190,7 @@ impl Gauges {
                     .with(&[vswitch, family, state])
                     .set(count as f64);
             }
-            broken += u32::from(!counts.conserved());
+            broken += u32::from(!counts.sums_to_size());
         }
         self.violations.with(&["A9"]).set(f64::from(broken));
     }
@@ -231,7 +231,7 @@ impl Gauges {
     }
 }
 
-fn look(ledger: &Ledger, status: &Status, backend: &Backend) -> Seen {
+fn take_readings(ledger: &Ledger, status: &Status, backend: &Backend) -> LedgerReadings {
     let mut vswitches = Vec::new();
     for vswitch in ledger.vswitches() {
         let counts = ledger.counts(vswitch.id);
@@ -252,9 +252,9 @@ fn look(ledger: &Ledger, status: &Status, backend: &Backend) -> Seen {
         let problems = backend.sessions.network_problems(ledger, node.id);
         problems
             .iter()
-            .any(|one| Reason::named(&one.reason).severity("Node") == Severity::Error)
+            .any(|problem| Reason::named(&problem.reason).severity("Node") == Severity::Error)
     };
-    Seen {
+    LedgerReadings {
         vswitches,
         with_network_problems: ledger.nodes().filter(has_problems).count(),
         silent: silent

@@ -7,7 +7,7 @@ use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
 use berthd_diagnostics::finding::Finding;
 use berthd_diagnostics::leader::{Freshness, LeaderFindings};
 use berthd_diagnostics::lists;
-use berthd_diagnostics::usage::Fill;
+use berthd_diagnostics::usage::SubnetUsage;
 use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_diagnostics::usage::quotas::Limit;
 use berthd_diagnostics::usage::warnings::{self, OwnCertificates};
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// How long a scrape waits for fresh forecasts of when subnets will be full. It must be short,
 /// because the whole scrape has only two seconds. If the forecasts take longer, the scrape uses the
 /// ones that were computed for the previous scrape.
-const FORECAST_PATIENCE: Duration = Duration::from_millis(200);
+const FORECAST_TIMEOUT: Duration = Duration::from_millis(200);
 const DAY_SECONDS: f64 = 86_400.0;
 
 /// The gauges that alert rules use, such as subnet usage and open problems. There is one set per
@@ -150,9 +150,9 @@ impl Health {
         let (fills, limits, names, status) = backend
             .reads
             .read_frozen(|ledger, status| {
-                let ids = status.members.iter().map(|one| one.member);
+                let ids = status.members.iter().map(|member| member.member);
                 (
-                    (!ledger.is_recovering()).then(|| Fill::all(ledger)),
+                    (!ledger.is_recovering()).then(|| SubnetUsage::all(ledger)),
                     Limit::all(ledger),
                     Vec::from_iter(ids.map(|id| (id, warnings::member_name(ledger, id)))),
                     status.clone(),
@@ -176,7 +176,7 @@ impl Health {
         // A subnet can have several ranges but has only one gauge. Sort by usage, so that the
         // fullest range sets the gauge last.
         let mut fills = fills.unwrap_or_default();
-        fills.sort_by(|one, other| one.percent().total_cmp(&other.percent()));
+        fills.sort_by(|fill, other| fill.percent().total_cmp(&other.percent()));
         for fill in fills {
             let labels = [
                 fill.vswitch.name.as_str(),
@@ -187,16 +187,16 @@ impl Health {
                 .with(&labels)
                 .set(f64::from(fill.warning_percent()) / 100.0);
         }
-        for one in &status.members {
-            let is_active = one.recent_active || one.member == status.member;
+        for member in &status.members {
+            let is_active = member.recent_active || member.member == status.member;
             self.active
-                .with(&[&one.member.to_string()])
+                .with(&[&member.member.to_string()])
                 .set(f64::from(is_active));
         }
         self.show_names(&names);
         let (found, forecasts) = tokio::join!(
             self.leader.get(Freshness::Recent),
-            self.forecaster.recent(FORECAST_PATIENCE)
+            self.forecaster.recent(FORECAST_TIMEOUT)
         );
         let forecasts = forecasts.unwrap_or_default();
         self.show_forecasts(forecasts.clone());
@@ -223,16 +223,21 @@ impl Health {
         self.full_in.clear();
         // A subnet can have several ranges but has only one gauge. Sort so that the range that will
         // be full first sets the gauge last.
-        forecasts
-            .sort_by_key(|one| Reverse(one.full_in_days.map(|days| (days * DAY_SECONDS) as u64)));
-        for one in forecasts {
-            let family = match one.family() {
+        forecasts.sort_by_key(|forecast| {
+            Reverse(
+                forecast
+                    .full_in_days
+                    .map(|days| (days * DAY_SECONDS) as u64),
+            )
+        });
+        for forecast in forecasts {
+            let family = match forecast.family() {
                 AddressFamily::Ipv6 => "ipv6",
                 _ => "ipv4",
             };
-            if let Some(days) = one.full_in_days {
+            if let Some(days) = forecast.full_in_days {
                 self.full_in
-                    .with(&[&one.vswitch, family])
+                    .with(&[&forecast.vswitch, family])
                     .set(days * DAY_SECONDS);
             }
         }
@@ -250,19 +255,19 @@ impl Health {
                 self.troubles.with(&[event.reason.name()]).add(1.0);
             }
         }
-        for one in of_objects.iter().chain(others) {
+        for finding in of_objects.iter().chain(others) {
             let labels = [
-                one.reason.name(),
-                one.severity().name(),
-                one.reason.definition().alert,
+                finding.reason.name(),
+                finding.severity().name(),
+                finding.reason.definition().alert,
             ];
             self.open_findings
                 .with(&labels)
-                .add(f64::from(one.acknowledgement.is_none()));
+                .add(f64::from(finding.acknowledgement.is_none()));
         }
         let leaked = others
             .iter()
-            .filter(|one| one.reason == Reason::AddressLeaked);
+            .filter(|finding| finding.reason == Reason::AddressLeaked);
         self.leaked.set(leaked.count() as f64);
     }
 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 /// How long a scrape or a readiness probe waits for the raft thread. After that, a scrape returns
 /// the previous values, and a probe fails.
-const PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a cluster has one voter and two learners, both learners are normally promoted within this
 /// time. A learner that has waited longer assumes that the other learner is lost. It then counts as
 /// ready for `/readyz?settled`.
@@ -60,9 +60,9 @@ async fn readiness(
         );
     }
     let is_ready = match uri.query() {
-        Some("voter") => holds(backend, has_vote).await,
+        Some("voter") => check_raft_status(backend, has_vote).await,
         Some("settled") => {
-            holds(backend, move |status| {
+            check_raft_status(backend, move |status| {
                 has_vote(status) || awaits_third_server(status, uptime)
             })
             .await
@@ -91,18 +91,18 @@ fn awaits_third_server(status: &Status, uptime: Duration) -> bool {
     status.membership.voters.len() == 1 && (is_only_learner || uptime > PROMOTED_WITHIN)
 }
 
-async fn holds(
+async fn check_raft_status(
     backend: &Backend,
     condition: impl FnOnce(&Status) -> bool + Send + 'static,
 ) -> bool {
     let read = backend.reads.read_stale(move |_, status| condition(status));
-    matches!(tokio::time::timeout(PATIENCE, read).await, Ok(Ok(true)))
+    matches!(tokio::time::timeout(READ_TIMEOUT, read).await, Ok(Ok(true)))
 }
 
 async fn scrape(registry: &Registry, gauges: &Gauges, backend: &Backend) -> Response {
-    let refreshed = tokio::time::timeout(PATIENCE, gauges.refresh(backend)).await;
+    let refreshed = tokio::time::timeout(READ_TIMEOUT, gauges.refresh(backend)).await;
     let stale = !matches!(refreshed, Ok(Ok(())));
-    gauges.stale(stale);
+    gauges.set_stale(stale);
     let text = registry.encode();
     (StatusCode::OK, [(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response()
 }

@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 
 /// How often the scheduler checks whether a backup is due. It does not simply sleep until the next
 /// backup, because the due time depends on the wall clock, which may jump.
-const LOOK_EVERY_S: u64 = 10;
+const CHECK_INTERVAL_S: u64 = 10;
 /// How long to wait before retrying a failed backup, unless the backup interval is shorter.
 const RETRY_AFTER_S: u64 = 300;
 /// The amount added to the backup thread's nice value, to lower its priority.
@@ -88,7 +88,7 @@ impl Scheduler {
     async fn run(mut self) {
         let interval_s = self.schedule.interval_s;
         loop {
-            let mut pause_s = LOOK_EVERY_S;
+            let mut pause_s = CHECK_INTERVAL_S;
             if is_due(self.newest_s, now_s(), interval_s) {
                 let failure = self.attempt().await.err();
                 if let Some(error) = &failure {
@@ -115,7 +115,7 @@ impl Scheduler {
         }
         let all = archive.list().await?.into_iter();
         let (own, mut others): (Vec<_>, Vec<_>) =
-            all.partition(|name| name.has_maker_of(&self.own));
+            all.partition(|name| name.is_from_same_server(&self.own));
         let times = own.iter().map(|name| name.saved_s);
         self.set_newest(times.filter(|saved_s| *saved_s <= now_s()).max());
         if !is_due(self.newest_s, now_s(), self.schedule.interval_s) {

@@ -6,7 +6,7 @@ use super::{Error, first_server, rebuild, standby};
 use crate::config::{Config, Member, Start};
 use berth_disks::State;
 use berth_domain::id::{Endpoint, MemberId, NodeName};
-use berth_domain::version::applies;
+use berth_domain::version::supported_versions;
 use berth_proto::peer::v1::{JoinRequest, PeerMember};
 use berth_raft::log_store::LogStore;
 use berth_raft::start::Start as RaftStart;
@@ -21,7 +21,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 /// An opened data directory, with everything that is needed to start the replica on it.
-pub struct Begun {
+pub struct OpenedDirectory {
     /// The data directory, locked by this process.
     pub directory: Directory,
     /// Whether raft creates a new cluster, joins one, or restarts from its log.
@@ -31,7 +31,7 @@ pub struct Begun {
     pub members: Vec<Address>,
     /// The list of members that a leader last sent to this replica, as saved in the data directory
     /// before the restart.
-    pub told: LeaderList,
+    pub leader_list: LeaderList,
     /// The members' endpoints for clients, as far as they are known at startup.
     pub client_endpoints: BTreeMap<MemberId, Endpoint>,
     /// This replica's cluster, member and store ids.
@@ -64,7 +64,7 @@ pub async fn begin(
     advertised: &Advertised,
     dialer: &Dialer,
     disk: &LocalDisk,
-) -> Result<Begun, Error> {
+) -> Result<OpenedDirectory, Error> {
     loop {
         rebuild::follow_order(config).await;
         let attempt = async {
@@ -93,14 +93,14 @@ async fn open(
     advertised: &Advertised,
     dialer: &Dialer,
     disk: &LocalDisk,
-) -> Result<Begun, Error> {
+) -> Result<OpenedDirectory, Error> {
     let path = &config.data_directory;
     let options = options(config);
     if let Some(folder) = disk.successor() {
         return Err(Error::Superseded(folder));
     }
     let start = match &config.start_if_empty {
-        Some(start) if !has_begun(path, options)? => {
+        Some(start) if !has_raft_log(path, options)? => {
             disk.set_state(State::Empty, String::new());
             &first_server::resolve(start, config, dialer).await
         }
@@ -120,13 +120,17 @@ async fn open(
             let directory = Directory::open(path, options)?;
             // Do not check the member id if the operator manages this server. When the StatefulSet
             // must shrink, the operator may deliberately give one member's data to another server.
-            let other =
-                others_id(&directory, members, &config.name).filter(|_| !config.is_managed());
-            directory.expect(cluster_id.as_deref(), other)?;
+            let other = expected_id_if_mismatched(&directory, members, &config.name)
+                .filter(|_| !config.is_managed());
+            directory.check_owner(cluster_id.as_deref(), other)?;
             if !rebuild::is_just_rebuilt(config) {
                 check_cluster(&directory, path, members, config, dialer).await?;
             }
-            Ok(begun(directory, RaftStart::Recover, listed(members)))
+            Ok(opened_directory(
+                directory,
+                RaftStart::Recover,
+                from_member_list(members),
+            ))
         }
         Start::Join {
             endpoints,
@@ -147,7 +151,7 @@ async fn open(
 
 /// Returns true if the data directory has a raft log with content. An empty log means that the
 /// first start was interrupted, and must be repeated.
-fn has_begun(path: &Path, options: Options) -> Result<bool, Error> {
+fn has_raft_log(path: &Path, options: Options) -> Result<bool, Error> {
     match Directory::inspect(path)? {
         Found::Store(_) => Ok(!Directory::open(path, options)?.log()?.load()?.is_empty()),
         Found::Absent | Found::Unfinished => Ok(false),
@@ -170,10 +174,10 @@ fn options(config: &Config) -> Options {
     }
 }
 
-fn dev(path: &Path, options: Options) -> Result<Begun, Error> {
+fn dev(path: &Path, options: Options) -> Result<OpenedDirectory, Error> {
     if let Found::Store(identity) = Directory::inspect(path)? {
         if !identity.cluster_id.starts_with(DEV_CLUSTER) {
-            return Err(Error::Store(berth_store::Error::Stranger {
+            return Err(Error::Store(berth_store::Error::WrongOwner {
                 path: path.into(),
                 what: "cluster",
                 found: identity.cluster_id,
@@ -181,15 +185,19 @@ fn dev(path: &Path, options: Options) -> Result<Begun, Error> {
             }));
         }
         let directory = Directory::open(path, options)?;
-        return Ok(begun(directory, RaftStart::Recover, Others::default()));
+        return Ok(opened_directory(
+            directory,
+            RaftStart::Recover,
+            MemberEndpoints::default(),
+        ));
     }
     let cluster_id = format!("{DEV_CLUSTER}{}", Uuid::new_v4());
     let directory = Directory::create(path, &cluster_id, DEV_MEMBER, options)?;
     let members = vec![DEV_MEMBER];
-    Ok(begun(
+    Ok(opened_directory(
         directory,
         RaftStart::Bootstrap { members },
-        Others::default(),
+        MemberEndpoints::default(),
     ))
 }
 
@@ -199,7 +207,11 @@ fn dev(path: &Path, options: Options) -> Result<Begun, Error> {
 ///
 /// Returns `None` otherwise. A server that has rejoined the cluster also gets `None`, because its
 /// new id is not in the list.
-fn others_id(directory: &Directory, members: &[Member], name: &NodeName) -> Option<u64> {
+fn expected_id_if_mismatched(
+    directory: &Directory,
+    members: &[Member],
+    name: &NodeName,
+) -> Option<u64> {
     let id = MemberId(directory.identity().member_id);
     let owner = members.iter().find(|member| member.id == id)?;
     let own = members.iter().find(|member| member.name == *name)?;
@@ -221,15 +233,21 @@ async fn check_cluster(
     let ours = &directory.identity().cluster_id;
     let others = members.iter().filter(|member| member.name != config.name);
     let endpoints = others.map(|member| member.peer.clone()).collect();
-    let said = join::clusters(endpoints, dialer, config.name.as_str()).await;
-    let is_ours = said.iter().any(|(_, theirs)| theirs == ours);
-    match said.into_iter().next() {
-        Some((endpoint, theirs)) if !is_ours => Err(Error::Store(berth_store::Error::Stranger {
-            path: path.into(),
-            what: "cluster",
-            found: ours.clone(),
-            expected: format!("cluster {theirs}, which the listed member {endpoint} belongs to"),
-        })),
+    let answers = join::clusters(endpoints, dialer, config.name.as_str()).await;
+    let is_ours = answers
+        .iter()
+        .any(|(_, their_cluster)| their_cluster == ours);
+    match answers.into_iter().next() {
+        Some((endpoint, their_cluster)) if !is_ours => {
+            Err(Error::Store(berth_store::Error::WrongOwner {
+                path: path.into(),
+                what: "cluster",
+                found: ours.clone(),
+                expected: format!(
+                    "cluster {their_cluster}, which the listed member {endpoint} belongs to"
+                ),
+            }))
+        }
         _ => Ok(()),
     }
 }
@@ -243,11 +261,11 @@ fn bootstrap(
     cluster_id: &str,
     id: MemberId,
     members: &[Member],
-) -> Result<Begun, Error> {
+) -> Result<OpenedDirectory, Error> {
     let directory = match Directory::inspect(path)? {
         Found::Store(_) => {
             let directory = Directory::open(path, options)?;
-            directory.expect(Some(cluster_id), Some(id.0))?;
+            directory.check_owner(Some(cluster_id), Some(id.0))?;
             directory
         }
         Found::Absent | Found::Unfinished => Directory::create(path, cluster_id, id.0, options)?,
@@ -255,10 +273,18 @@ fn bootstrap(
     let start = RaftStart::Bootstrap {
         members: members.iter().map(|member| member.id.0).collect(),
     };
-    Ok(begun(directory, start, listed(members)))
+    Ok(opened_directory(
+        directory,
+        start,
+        from_member_list(members),
+    ))
 }
 
-fn begun(directory: Directory, start: RaftStart, others: Others) -> Begun {
+fn opened_directory(
+    directory: Directory,
+    start: RaftStart,
+    others: MemberEndpoints,
+) -> OpenedDirectory {
     let identity = directory.identity();
     let local_member = LocalMember {
         cluster_id: identity.cluster_id.clone(),
@@ -266,16 +292,19 @@ fn begun(directory: Directory, start: RaftStart, others: Others) -> Begun {
         store: identity.store.into_bytes(),
     };
     let note = directory.note().read().unwrap_or_default();
-    let SavedMembers { listed, told } = SavedMembers::read(&note, &local_member.cluster_id);
+    let SavedMembers {
+        listed,
+        registered: leader_list,
+    } = SavedMembers::read(&note, &local_member.cluster_id);
     let members = match others.members.is_empty() {
         true => listed,
         false => others.members,
     };
-    Begun {
+    OpenedDirectory {
         directory,
         start,
         members,
-        told,
+        leader_list,
         client_endpoints: others.client_endpoints,
         local_member,
     }
@@ -284,20 +313,20 @@ fn begun(directory: Directory, start: RaftStart, others: Others) -> Begun {
 /// The members' endpoints for replicas and for clients, from the configuration or from the
 /// cluster's answer to a join.
 #[derive(Default)]
-struct Others {
+struct MemberEndpoints {
     members: Vec<Address>,
     client_endpoints: BTreeMap<MemberId, Endpoint>,
 }
 
-fn listed(members: &[Member]) -> Others {
-    let one = |member: &Member| Address {
+fn from_member_list(members: &[Member]) -> MemberEndpoints {
+    let to_address = |member: &Member| Address {
         member: member.id,
         name: member.name.to_string(),
         endpoint: member.peer.clone(),
     };
     let client = |member: &Member| (member.id, member.client.clone());
-    Others {
-        members: members.iter().map(one).collect(),
+    MemberEndpoints {
+        members: members.iter().map(to_address).collect(),
         client_endpoints: members.iter().map(client).collect(),
     }
 }
@@ -317,7 +346,7 @@ impl Joining<'_> {
     /// Joins the cluster as a learner. Creates the data directory first, and only then asks the
     /// cluster to add the member. If the server crashes in between, it can therefore repeat the
     /// request with the same member id and directory id.
-    async fn join(&self, options: Options, set_aside: bool) -> Result<Begun, Error> {
+    async fn join(&self, options: Options, set_aside: bool) -> Result<OpenedDirectory, Error> {
         let path = &self.config.data_directory;
         let replaces = if set_aside { self.set_aside(path)? } else { 0 };
         let cluster = self
@@ -335,24 +364,27 @@ impl Joining<'_> {
                 options,
             )?,
         };
-        directory.expect(Some(&cluster.cluster_id), None)?;
+        directory.check_owner(Some(&cluster.cluster_id), None)?;
         // If an earlier attempt has already written a raft log, continue from that log.
         let has_begun = !directory.log()?.load()?.is_empty();
         let request = JoinRequest {
             has_begun,
-            ..self.request(&directory, self.replaced(replaces, &cluster.members))
+            ..self.request(
+                &directory,
+                self.member_to_replace(replaces, &cluster.members),
+            )
         };
         let joined = self.ask(&request).await?;
         info!(
             member = request.member_id,
             "joined the cluster as a learner, which must catch up before it can vote"
         );
-        let others = told(&joined.members);
+        let others = from_join_response(&joined.members);
         let start = match has_begun {
             true => RaftStart::Recover,
             false => RaftStart::Join,
         };
-        Ok(begun(directory, start, others))
+        Ok(opened_directory(directory, start, others))
     }
 
     async fn ask(&self, request: &JoinRequest) -> Result<Joined, join::Error> {
@@ -384,7 +416,7 @@ impl Joining<'_> {
     /// Returns the id of the member that this server replaces, or 0 if there is none. That is the
     /// member that the old data directory belonged to, if it is still in the cluster. Otherwise it
     /// is the member with this server's name.
-    fn replaced(&self, by_directory: u64, members: &[PeerMember]) -> u64 {
+    fn member_to_replace(&self, by_directory: u64, members: &[PeerMember]) -> u64 {
         if members.iter().any(|member| member.id == by_directory) {
             return by_directory;
         }
@@ -410,14 +442,14 @@ impl Joining<'_> {
             replaces,
             stays_learner: self.stays_learner,
             has_begun: false,
-            lowest_version: applies().lowest.0,
-            highest_version: applies().highest.0,
+            lowest_version: supported_versions().lowest.0,
+            highest_version: supported_versions().highest.0,
         }
     }
 }
 
-fn told(members: &[PeerMember]) -> Others {
-    let one = |member: &PeerMember| {
+fn from_join_response(members: &[PeerMember]) -> MemberEndpoints {
+    let to_address = |member: &PeerMember| {
         Some(Address {
             member: MemberId(member.id),
             name: member.name.clone(),
@@ -428,8 +460,8 @@ fn told(members: &[PeerMember]) -> Others {
         let endpoint = Endpoint::new(&member.client_endpoint).ok()?;
         Some((MemberId(member.id), endpoint))
     };
-    Others {
-        members: members.iter().filter_map(one).collect(),
+    MemberEndpoints {
+        members: members.iter().filter_map(to_address).collect(),
         client_endpoints: members.iter().filter_map(client).collect(),
     }
 }

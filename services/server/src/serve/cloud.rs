@@ -18,7 +18,7 @@ pub(super) async fn provision(config: &Config, note: &Note) -> Result<Provision,
         Some((CloudName::Alibaba, region)) => {
             let region = match region {
                 Some(region) => region.clone(),
-                None => own_region(&note.beside(REGION_FILE)).await?,
+                None => own_region(&note.with_file_name(REGION_FILE)).await?,
             };
             Arc::new(Client::new(Settings::from_environment(region)?)?)
         }

@@ -118,7 +118,7 @@ impl Server {
             made = handshake => made.map_err(|_| h2::Reason::SETTINGS_TIMEOUT)??,
             _ = &mut closing => return Ok(()),
         };
-        let gone = heard.gone(
+        let gone = heard.wait_until_dead(
             connection.ping_pong(),
             limits.keepalive_interval,
             limits.keepalive_timeout,

@@ -29,8 +29,8 @@ pub async fn follow(
     tokio::pin!(stopping);
     loop {
         let now = *role.borrow_and_update();
-        say(&reporter, &FORWARDING, reaches_a_leader(&now)).await;
-        say(&reporter, &[LEADING], now.leads() && now.ready).await;
+        set_statuses(&reporter, &FORWARDING, reaches_a_leader(&now)).await;
+        set_statuses(&reporter, &[LEADING], now.leads() && now.ready).await;
         let changed = tokio::select! {
             changed = role.changed() => changed.is_ok(),
             () = &mut stopping => false,
@@ -39,8 +39,8 @@ pub async fn follow(
             break;
         }
     }
-    say(&reporter, &FORWARDING, false).await;
-    say(&reporter, &[LEADING, ""], false).await;
+    set_statuses(&reporter, &FORWARDING, false).await;
+    set_statuses(&reporter, &[LEADING, ""], false).await;
 }
 
 /// Returns true if a request to this replica can reach a leader: the replica is a ready leader
@@ -52,7 +52,7 @@ pub fn reaches_a_leader(role: &Role) -> bool {
     }
 }
 
-async fn say(reporter: &HealthReporter, services: &[&str], serving: bool) {
+async fn set_statuses(reporter: &HealthReporter, services: &[&str], serving: bool) {
     let status = match serving {
         true => ServingStatus::Serving,
         false => ServingStatus::NotServing,

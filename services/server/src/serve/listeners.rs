@@ -192,7 +192,7 @@ pub fn services(
 
 /// Serves `/metrics` and the console until `shutdown` completes. If certificates are given, uses
 /// TLS and requires a client certificate.
-pub async fn scrapes(
+pub async fn serve_metrics(
     (listener, certificates): (Listener, Option<Certificates>),
     revocations: Arc<Revocations>,
     router: axum::Router,

@@ -15,19 +15,19 @@ pub struct Revocations(pub watch::Receiver<Revoked>);
 /// Returns a function that takes the set of revoked certificates, and checks whether the peer's
 /// certificate is in it. Returns `None` if the certificate names no valid identity. Such a peer
 /// cannot make any calls anyway.
-fn is_in(peer: &PeerCertificate) -> Option<impl Fn(&Revoked) -> bool + use<>> {
+fn revocation_check(peer: &PeerCertificate) -> Option<impl Fn(&Revoked) -> bool + use<>> {
     let caller = Caller::from_peer(peer).ok()?;
     let (name, certificate) = (caller.identity(), caller.certificate?);
     Some(move |all: &Revoked| all.get(&name).is_some_and(|row| row.revokes(&certificate)))
 }
 
 impl Denylist for Revocations {
-    fn has(&self, peer: &PeerCertificate) -> bool {
-        is_in(peer).is_some_and(|is_in| is_in(&self.0.borrow()))
+    fn contains(&self, peer: &PeerCertificate) -> bool {
+        revocation_check(peer).is_some_and(|is_in| is_in(&self.0.borrow()))
     }
 
     fn until_listed(&self, peer: &PeerCertificate) -> BoxFuture<'static, ()> {
-        let (mut revoked, is_in) = (self.0.clone(), is_in(peer));
+        let (mut revoked, is_in) = (self.0.clone(), revocation_check(peer));
         let listed = async move {
             if let Some(is_in) = is_in
                 && revoked.wait_for(is_in).await.is_ok()

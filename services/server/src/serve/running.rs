@@ -1,12 +1,12 @@
 //! Starts, runs and shuts down the parts of a running replica. A fault in any part stops the whole
 //! replica.
 
-use super::bootstrap::{Advertised, Begun};
+use super::bootstrap::{Advertised, OpenedDirectory};
 use super::disk::LocalDisk;
 use super::listeners::{self, BoundListener};
 use super::revocations::Revocations;
 use super::signals::Signals;
-use super::{Bound, Error, health, upkeep};
+use super::{BoundListeners, Error, health, upkeep};
 use crate::config::Config;
 use crate::metrics::{self, Gauges, Health, LastBackup};
 use berth_client::Certificates;
@@ -41,9 +41,9 @@ use tracing::{debug, info, warn};
 
 /// How long a leader that is shutting down tries to transfer its leadership. After that, it stops
 /// anyway, and the other servers elect a leader within about a second.
-const HAND_OVER: Duration = Duration::from_secs(4);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long requests in progress may take to finish at shutdown before they are cancelled.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running replica, with its listeners and background tasks.
 pub(super) struct Running {
@@ -60,17 +60,17 @@ pub(super) struct Running {
     note: Note,
     links: Links,
     vitals_table: VitalsTable,
-    disagreed: Arc<Notify>,
+    members_disagree: Arc<Notify>,
     dialer: Dialer,
     faults: (mpsc::UnboundedSender<Error>, mpsc::UnboundedReceiver<Error>),
     closing: watch::Sender<bool>,
     /// The tasks that serve the client and metrics listeners. At shutdown, they are given time to
     /// finish their requests.
-    doors: Vec<JoinHandle<()>>,
+    listener_tasks: Vec<JoinHandle<()>>,
     /// The task that serves the other replicas. At shutdown, this task is aborted instead of
     /// awaited, because the replicas' streams never end on their own.
     peers: Option<JoinHandle<()>>,
-    helpers: Vec<JoinHandle<()>>,
+    background_tasks: Vec<JoinHandle<()>>,
 }
 
 // === impl Running ===
@@ -80,25 +80,25 @@ impl Running {
     /// called.
     pub fn start(
         config: &Config,
-        begun: Begun,
+        begun: OpenedDirectory,
         advertised: Advertised,
         dialer: Dialer,
         cloud: Provision,
     ) -> Result<Self, Error> {
-        let Begun {
+        let OpenedDirectory {
             directory,
             start,
             members,
-            told,
+            leader_list: told,
             client_endpoints,
             local_member,
         } = begun;
         let registry = Arc::new(Registry::new(&members));
         let note = directory.note();
         if told.members.is_empty() {
-            remember(&note, registry.noted(&local_member.cluster_id));
+            save_members(&note, registry.to_saved_json(&local_member.cluster_id));
         }
-        registry.tell(told);
+        registry.set_leader_list(told);
         let links = Links::default();
         let id = || local_member.clone();
         let engine = Engine::start(EngineOptions {
@@ -123,7 +123,7 @@ impl Running {
         let vitals_table = VitalsTable::default();
         let disagreed = Arc::new(Notify::new());
         let (membership, replica) =
-            doors_of(&engine, &registry, &local_member, &vitals_table, &disagreed);
+            peer_handlers(&engine, &registry, &local_member, &vitals_table, &disagreed);
         let (network, feed) = Network::start(engine.backend().reads, engine.applied().subscribe())
             .map_err(|source| super::system("thread", source))?;
         let (policies, policy_feed) =
@@ -143,53 +143,54 @@ impl Running {
             note,
             links,
             vitals_table,
-            disagreed,
+            members_disagree: disagreed,
             dialer,
             faults: mpsc::unbounded_channel(),
             closing: watch::Sender::new(false),
-            doors: Vec::new(),
+            listener_tasks: Vec::new(),
             peers: None,
-            helpers: vec![feed, policy_feed],
+            background_tasks: vec![feed, policy_feed],
         };
-        running.help(config, advertised);
+        running.spawn_background_tasks(config, advertised);
         Ok(running)
     }
 
     /// Starts the background tasks. Among other things, they keep the connections to other replicas
     /// in step with the membership, promote learners, and announce this server to the leader.
-    fn help(&mut self, config: &Config, advertised: Advertised) {
+    fn spawn_background_tasks(&mut self, config: &Config, advertised: Advertised) {
         let follow = self.follow_members();
-        self.helpers.push(tokio::spawn(follow));
+        self.background_tasks.push(tokio::spawn(follow));
         let membership = Arc::clone(&self.membership);
         let min_voters = config.min_voters;
-        self.helpers.push(tokio::spawn(async move {
+        self.background_tasks.push(tokio::spawn(async move {
             membership.supervise(min_voters).await
         }));
         let (vitals_table, backend) = (self.vitals_table.clone(), self.engine.backend());
-        self.helpers.push(tokio::spawn(
-            async move { vitals_table.keep(&backend).await },
-        ));
+        self.background_tasks.push(tokio::spawn(async move {
+            vitals_table.keep_updated(&backend).await
+        }));
         let watch = slow_disk::watch(self.engine.backend().reads, self.vitals_table.clone());
-        self.helpers.push(tokio::spawn(watch));
+        self.background_tasks.push(tokio::spawn(watch));
         let raiser = Raiser::new(self.engine.backend(), config.hold);
-        self.helpers
+        self.background_tasks
             .push(tokio::spawn(async move { raiser.supervise().await }));
-        self.helpers
+        self.background_tasks
             .push(tokio::spawn(reservation_expiry::supervise(
                 self.engine.backend(),
             )));
-        self.helpers
+        self.background_tasks
             .push(tokio::spawn(self.engine.backend().auditor.run()));
         let old_claims = berthd_leader::old_claims::supervise(self.engine.backend());
-        self.helpers.push(tokio::spawn(old_claims));
-        self.helpers
+        self.background_tasks.push(tokio::spawn(old_claims));
+        self.background_tasks
             .push(tokio::spawn(self.engine.backend().egress.run()));
         let labels = self.engine.backend().registration.watch_labels();
-        self.helpers.push(tokio::spawn(labels));
+        self.background_tasks.push(tokio::spawn(labels));
         let refusals = self.engine.backend().refusals.clone();
-        let note = self.note.beside(refusals::FILE);
+        let note = self.note.with_file_name(refusals::FILE);
         refusals.load(&note);
-        self.helpers.push(tokio::spawn(refusals.keep_saving(note)));
+        self.background_tasks
+            .push(tokio::spawn(refusals.keep_saving(note)));
         self.announce(config, advertised);
     }
 
@@ -204,11 +205,11 @@ impl Running {
             peer: advertised.peer,
         };
         let (membership, registry) = (Arc::clone(&self.membership), Arc::clone(&self.registry));
-        let (dialer, disagreed) = (self.dialer.clone(), Arc::clone(&self.disagreed));
+        let (dialer, disagreed) = (self.dialer.clone(), Arc::clone(&self.members_disagree));
         let faults = self.faults.0.clone();
-        self.helpers.push(tokio::spawn(async move {
+        self.background_tasks.push(tokio::spawn(async move {
             let (membership, dialer) = (&*membership, &dialer);
-            let made = announcement.make(membership, &registry, dialer).await;
+            let made = announcement.announce(membership, &registry, dialer).await;
             let refused = match made {
                 Ok(()) => {
                     let repeated = announcement.repeat(&disagreed, membership, &registry, dialer);
@@ -243,15 +244,18 @@ impl Running {
                 let addresses = registry.addresses();
                 links.update(&local_member, &dialer, &replica, &addresses);
                 if !registered.rows.is_empty() {
-                    let (note, text) = (note.clone(), registry.noted(&local_member.cluster_id));
-                    let noted = tokio::task::spawn_blocking(move || remember(&note, text));
+                    let (note, text) = (
+                        note.clone(),
+                        registry.to_saved_json(&local_member.cluster_id),
+                    );
+                    let noted = tokio::task::spawn_blocking(move || save_members(&note, text));
                     noted.await.unwrap_or_default(); // it says itself what went wrong
                 }
                 tokio::select! {
                     changed = members.changed() => if changed.is_err() {
                         return;
                     },
-                    () = registry.is_told() => {}
+                    () = registry.wait_for_change() => {}
                 }
             }
         }
@@ -259,18 +263,18 @@ impl Running {
 
     /// Starts two tasks. One keeps the summary of the data directory up to date. The other deletes
     /// volumes on this node that belonged to former members.
-    pub fn look_after(&mut self, disk: &LocalDisk, config: &Config) {
+    pub fn spawn_disk_maintenance(&mut self, disk: &LocalDisk, config: &Config) {
         let reads = self.engine.backend().reads;
         let summary = upkeep::keep_summary(disk.clone(), reads.clone(), config.is_managed());
         let prune = upkeep::prune_volumes(disk.clone(), reads, self.vitals_table.clone());
-        self.helpers
+        self.background_tasks
             .extend([tokio::spawn(summary), tokio::spawn(prune)]);
     }
 
     /// Starts serving the client, peer and metrics ports.
     pub fn open(
         &mut self,
-        bound: Bound,
+        bound: BoundListeners,
         client_certificates: Option<Certificates>,
         disk: LocalDisk,
     ) {
@@ -321,7 +325,7 @@ impl Running {
                 .backend()
                 .registration
                 .watch_locked_out(certificates);
-            self.helpers.push(tokio::spawn(watch));
+            self.background_tasks.push(tokio::spawn(watch));
         }
         let peers = BoundListener {
             listener: bound.peer,
@@ -355,28 +359,28 @@ impl Running {
             self.closed(),
         ));
         let follow = health::follow(reporter, self.engine.role(), self.closed());
-        self.helpers.push(tokio::spawn(follow));
+        self.background_tasks.push(tokio::spawn(follow));
         let role = self.engine.role();
         let scrapes = metrics::router(metrics, (gauges, self.engine.backend()), move || {
             health::reaches_a_leader(&role.borrow())
         });
         let console = berth_console::router(Arc::new(move |request| gateway.session(request)));
-        let scrapes = scrapes.merge(self.queries.behind(console));
+        let scrapes = scrapes.merge(self.queries.wrap_console(console));
         let scrapes =
-            listeners::scrapes((bound.metrics, secure), revocations, scrapes, self.closed());
+            listeners::serve_metrics((bound.metrics, secure), revocations, scrapes, self.closed());
         let scrapes = self.serve(scrapes);
-        self.doors = vec![clients, scrapes];
+        self.listener_tasks = vec![clients, scrapes];
     }
 
     /// Spawns the task that serves a listener. If it fails, the error is reported as a fault, which
     /// stops the replica.
     fn serve<E: Into<Error>>(
         &self,
-        door: impl Future<Output = Result<(), E>> + Send + 'static,
+        listener: impl Future<Output = Result<(), E>> + Send + 'static,
     ) -> JoinHandle<()> {
         let faults = self.faults.0.clone();
         tokio::spawn(async move {
-            if let Err(error) = door.await
+            if let Err(error) = listener.await
                 && faults.send(error.into()).is_err()
             {
                 debug!("a door fell after the end");
@@ -395,8 +399,8 @@ impl Running {
 
     /// Waits until the server is ready: a leader is serving, and both this replica and the leader
     /// are registered in the ledger. Returns false if a shutdown signal arrives first.
-    pub async fn until_known(&mut self, signals: &mut Signals) -> Result<bool, Error> {
-        let known = known(
+    pub async fn wait_until_ready(&mut self, signals: &mut Signals) -> Result<bool, Error> {
+        let known = wait_until_registered(
             self.engine.role(),
             self.engine.members(),
             self.local_member.member,
@@ -411,28 +415,32 @@ impl Running {
     }
 
     /// Waits for an unrecoverable fault in the replica or a listener, and returns it.
-    pub async fn broken(&mut self) -> Error {
+    pub async fn wait_for_fault(&mut self) -> Error {
         fault(&mut self.engine, &mut self.faults.1).await
     }
 
     /// Shuts down: transfers the leadership, lets the requests in progress finish, and stops the
     /// replica's threads.
-    pub async fn down(self) {
+    pub async fn shut_down(self) {
         let leads = self.engine.role().borrow().leads();
         if leads {
             self.hand_over().await;
         }
         self.closing.send_replace(true);
-        let drained = timeout(DRAIN, futures::future::join_all(self.doors)).await;
+        let drained = timeout(
+            DRAIN_TIMEOUT,
+            futures::future::join_all(self.listener_tasks),
+        )
+        .await;
         if drained.is_err() {
             warn!(
                 "some requests did not finish in time for the shutdown and were cancelled; no action is needed on this server"
             );
         }
-        for task in self.helpers.iter().chain(&self.peers) {
+        for task in self.background_tasks.iter().chain(&self.peers) {
             task.abort();
         }
-        let note = self.note.beside(refusals::FILE);
+        let note = self.note.with_file_name(refusals::FILE);
         self.engine.backend().refusals.save(&note).await;
         self.engine.shutdown().await;
         info!("stopped");
@@ -440,7 +448,7 @@ impl Running {
 
     async fn hand_over(&self) {
         let backend = self.engine.backend();
-        match timeout(HAND_OVER, backend.reads.transfer_leadership(None)).await {
+        match timeout(TRANSFER_TIMEOUT, backend.reads.transfer_leadership(None)).await {
             Ok(Ok(to)) => info!(%to, "leadership handed over"),
             Ok(Err(reason)) => {
                 info!(%reason, "shutting down without transferring leadership to another server; the other servers, if any, elect a leader by themselves")
@@ -454,7 +462,7 @@ impl Running {
 
 /// Saves the members' addresses in the data directory for the next start. A failure is only logged,
 /// because correctness does not depend on this file.
-fn remember(note: &Note, text: String) {
+fn save_members(note: &Note, text: String) {
     if note.read().as_ref() == Some(&text) {
         return;
     }
@@ -465,7 +473,7 @@ fn remember(note: &Note, text: String) {
 
 /// Builds the two components that handle calls from other replicas. The first manages joins and
 /// membership changes. The second gives access to the local replica.
-fn doors_of(
+fn peer_handlers(
     engine: &Engine,
     registry: &Arc<Registry>,
     local_member: &LocalMember,
@@ -497,7 +505,7 @@ fn doors_of(
 /// Waits until a leader is reachable, and until both the leader and this replica are registered in
 /// the ledger. If the replica stops first, this never returns. The caller learns of that as a
 /// fault.
-async fn known(
+async fn wait_until_registered(
     mut role: watch::Receiver<Role>,
     mut members: watch::Receiver<Registered>,
     me: MemberId,

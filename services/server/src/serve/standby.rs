@@ -5,7 +5,7 @@
 use super::disk::LocalDisk;
 use super::listeners::{self, BoundListener};
 use super::revocations::Revocations;
-use super::{Bound, Error};
+use super::{BoundListeners, Error};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
@@ -32,10 +32,10 @@ pub struct Standby<'a> {
 /// or unreadable. Returns `None` if the error is not about the data, in which case the process
 /// exits.
 pub fn state_after(error: &Error) -> Option<State> {
-    use berth_store::Error::{Absent, Stranger};
+    use berth_store::Error::{Absent, WrongOwner};
     match error {
         Error::Store(Absent { .. }) => Some(State::Empty),
-        Error::Store(Stranger { .. }) | Error::Superseded(_) | Error::Refused(_) => {
+        Error::Store(WrongOwner { .. }) | Error::Superseded(_) | Error::Refused(_) => {
             Some(State::Retired)
         }
         Error::Store(_) | Error::Log(_) | Error::Engine(_) => Some(State::Unreadable),
@@ -46,7 +46,7 @@ pub fn state_after(error: &Error) -> Option<State> {
 impl Standby<'_> {
     /// Waits until the state of the data directory is known, and then serves in standby mode until
     /// the future is dropped.
-    pub async fn serve(&self, bound: &Bound) -> Result<(), Error> {
+    pub async fn serve(&self, bound: &BoundListeners) -> Result<(), Error> {
         let mut known = self.disk.known.subscribe();
         drop(known.wait_for(|disk| disk.state != State::Starting).await);
         warn!("{}", describe(self.disk));
@@ -73,7 +73,7 @@ impl Standby<'_> {
         let secure = self.certificates.clone().filter(|_| bound.metrics_secure);
         tokio::try_join!(
             clients.standby(routes.fallback(refuse).into()),
-            listeners::scrapes((bound.metrics, secure), revocations, probes, pending()),
+            listeners::serve_metrics((bound.metrics, secure), revocations, probes, pending()),
         )?;
         Ok(())
     }

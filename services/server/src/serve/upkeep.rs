@@ -49,7 +49,7 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
             continue;
         }
         summary.server.clone_from(&disk.known.borrow().server);
-        summary.has_whole_history = reads.history().whole_through().0 > 0;
+        summary.has_whole_history = reads.history().complete_through().0 > 0;
         disk.known
             .send_modify(|known| known.own.summary = Some(summary.clone()));
         let advanced = Summary {
@@ -92,18 +92,18 @@ fn prune(local: &LocalDisk, vitals: &VitalsTable) -> io::Result<()> {
         return Ok(());
     };
     let history_through = |id: u64| {
-        let heard = if id == own.member_id {
+        let reported = if id == own.member_id {
             Some(vitals.own())
         } else {
             vitals.of(MemberId(id))
         };
-        heard.map_or(0, |vitals| vitals.history.0)
+        reported.map_or(0, |vitals| vitals.history.0)
     };
     let trash = volumes.join(TRASH);
     if trash.exists() {
         fs::remove_dir_all(&trash)?;
     }
-    for name in expendable(own, &disk.others, history_through) {
+    for name in deletable_volumes(own, &disk.others, history_through) {
         let path = volumes.join(name);
         // Keep the volume in which a rebuild created this cluster, because it still holds the
         // previous cluster's data in a subfolder.
@@ -126,7 +126,7 @@ fn prune(local: &LocalDisk, vitals: &VitalsTable) -> io::Result<()> {
 ///   revision.
 ///
 /// The newest volume of a former member is always kept.
-fn expendable<'a>(
+fn deletable_volumes<'a>(
     own: &Summary,
     others: &'a [Folder],
     history_through: impl Fn(u64) -> u64,
@@ -174,7 +174,7 @@ mod tests {
                     name: name.into(),
                     summary: Some(summary),
                 });
-            expendable(&data(1, 30), &folders, |id| histories[id as usize - 1]).join(" ")
+            deletable_volumes(&data(1, 30), &folders, |id| histories[id as usize - 1]).join(" ")
         };
         assert_eq!(deleted(|_| {}, [30, 30, 0]), "older");
         assert_eq!(deleted(|_| {}, [30, 10, 0]), "");

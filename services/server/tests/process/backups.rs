@@ -26,7 +26,7 @@ pub fn listed(location: &str, variables: &[(&str, &str)]) -> Vec<String> {
     let listing = offline(&["snapshot", "list", location], variables).expect("a list");
     let backups = listing["backups"].as_array().expect("a list").iter();
     backups
-        .map(|one| one["name"].as_str().expect("a name").into())
+        .map(|value| value["name"].as_str().expect("a name").into())
         .collect()
 }
 
@@ -75,11 +75,11 @@ async fn is_reported(berthd: &Berthd, reason: &str) -> bool {
     let client = crate::load::client(std::slice::from_ref(&berthd.client));
     let listed = client.list_warnings(Default::default()).await;
     let all = listed.expect("a list").warnings;
-    all.iter().any(|one| one.id.contains(reason))
+    all.iter().any(|trouble| trouble.id.contains(reason))
 }
 
 fn has_history(folder: &Path, name: &str) -> bool {
-    berthd_replica::backup::check_sums(&folder.join(name)).expect("it is sound")
+    berthd_replica::backup::verify_checksums(&folder.join(name)).expect("it is sound")
 }
 
 /// Restores a backup, and returns what the command has warned of.

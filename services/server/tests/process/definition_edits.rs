@@ -8,15 +8,15 @@ const LAN: &str = "10.8.0.0/24";
 
 /// With host-local's key.
 fn subnet(pod: &str, cidr: &str, gateway: &str) -> v1::AllocateRequest {
-    changed(defined(pod, "lan", (cidr, cidr)), |one| {
-        one.subnets[0].gateway = gateway.into()
+    changed(defined(pod, "lan", (cidr, cidr)), |definition| {
+        definition.subnets[0].gateway = gateway.into()
     })
 }
 
 /// With Whereabouts' key.
 fn range(pod: &str, cidr: &str, gateway: &str) -> v1::AllocateRequest {
-    changed(subnet(pod, cidr, gateway), |one| {
-        one.subnets[0].may_create = false
+    changed(subnet(pod, cidr, gateway), |definition| {
+        definition.subnets[0].may_create = false
     })
 }
 

@@ -55,21 +55,21 @@ impl Site {
             .list_troubles(v1::ListTroublesRequest::default())
             .await;
         let mut troubles = listed.expect("a list").into_inner().troubles;
-        troubles.retain(|one| {
-            one.reason.ends_with("Ignored")
-                || ["NoStaticAddress", "AddressDiffers"].contains(&one.reason.as_str())
+        troubles.retain(|trouble| {
+            trouble.reason.ends_with("Ignored")
+                || ["NoStaticAddress", "AddressDiffers"].contains(&trouble.reason.as_str())
         });
         troubles
     }
 
     pub async fn warnings(&mut self) -> String {
         let troubles = self.troubles().await.into_iter();
-        troubles.map(|one| one.message).collect()
+        troubles.map(|trouble| trouble.message).collect()
     }
 
     pub async fn events(&mut self) -> Vec<String> {
         let troubles = self.troubles().await.into_iter();
-        troubles.map(|one| one.reason).collect()
+        troubles.map(|trouble| trouble.reason).collect()
     }
 }
 

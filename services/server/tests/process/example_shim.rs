@@ -70,7 +70,7 @@ async fn leader(client: &Client, endpoints: &[String]) -> usize {
         .expect("a leader");
     let position = endpoints
         .iter()
-        .position(|one| *one == leader.client_endpoint);
+        .position(|text| *text == leader.client_endpoint);
     position.expect("one of the three")
 }
 

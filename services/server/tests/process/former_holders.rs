@@ -54,7 +54,9 @@ async fn is_stuck(site: &Site) -> bool {
     let mut checks = ChecksClient::new(site.berthd.channel().await);
     let listed = checks.list_troubles(v1::ListTroublesRequest::default());
     let troubles = listed.await.expect("listed").into_inner().troubles;
-    troubles.iter().any(|one| one.reason == "RolloutStuck")
+    troubles
+        .iter()
+        .any(|trouble| trouble.reason == "RolloutStuck")
 }
 
 /// Promise: a pod is listed once the ledger says that its address has left it, and only while its kubelet is silent. Another plugin's pod is not.

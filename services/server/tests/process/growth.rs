@@ -37,7 +37,7 @@ fn start(plan: &Plan, place: usize, state: &str) -> Berthd {
 
 async fn roles(server: &Berthd, wanted: &[&str]) {
     until(server, &format!("the roles {wanted:?}"), |status| {
-        Vec::from_iter(status.members.iter().map(|one| one.role.as_str())) == wanted
+        Vec::from_iter(status.members.iter().map(|member| member.role.as_str())) == wanted
     })
     .await;
 }

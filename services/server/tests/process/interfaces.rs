@@ -222,20 +222,20 @@ async fn a_pods_list_is_bound_with_its_first_add() {
 
 /// Both interfaces of static pod db-0.
 fn both(container: &str, node: &str) -> v1::AllocateAllRequest {
-    let one = |(interface, vswitch)| {
+    let item = |(interface, vswitch)| {
         let mut request = of(container, interface, vswitch);
         let pod = request.pod.as_mut().expect("there");
         pod.name = "db-0".into();
         request.node = node.into();
         request
     };
-    all([("eth0", "pods"), ("net1", "storage")].map(one).into())
+    all([("eth0", "pods"), ("net1", "storage")].map(item).into())
 }
 
-async fn end(berthd: &Berthd, one: &AllocateRequest) {
+async fn end(berthd: &Berthd, request: &AllocateRequest) {
     let gone = v1::ReleaseRequest {
-        attachment: one.attachment.clone(),
-        node: one.node.clone(),
+        attachment: request.attachment.clone(),
+        node: request.node.clone(),
         ..del("any")
     };
     let ended = berthd.allocator().await.release(gone).await;
@@ -243,8 +243,11 @@ async fn end(berthd: &Berthd, one: &AllocateRequest) {
 }
 
 fn addresses(given: &v1::AllocateAllResponse) -> Vec<&str> {
-    let addresses = given.interfaces.iter().flat_map(|one| &one.addresses);
-    addresses.map(|one| one.address.as_str()).collect()
+    let addresses = given
+        .interfaces
+        .iter()
+        .flat_map(|response| &response.addresses);
+    addresses.map(|address| address.address.as_str()).collect()
 }
 
 /// Promise: a static pod's interfaces in two vSwitches have a claim each, and both addresses follow it to another node; while one of them is still held

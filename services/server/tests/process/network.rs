@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tonic::Streaming;
 
 pub fn client(endpoints: &[&Berthd]) -> Client {
-    let options = Options::endpoints(endpoints.iter().map(|one| &one.client));
+    let options = Options::endpoints(endpoints.iter().map(|berthd| &berthd.client));
     Client::new(options).expect("a client").within(PATIENCE)
 }
 
@@ -71,7 +71,11 @@ async fn news(stream: &mut Streaming<NetworkUpdate>) -> NetworkUpdate {
 async fn end(stream: &mut Streaming<NetworkUpdate>) -> RefusalCode {
     let ended = async {
         loop {
-            if let Err(status) = stream.message().await.map(|one| one.expect("no plain end")) {
+            if let Err(status) = stream
+                .message()
+                .await
+                .map(|update| update.expect("no plain end"))
+            {
                 return refusal(&status).code();
             }
         }
@@ -82,7 +86,7 @@ async fn end(stream: &mut Streaming<NetworkUpdate>) -> RefusalCode {
 fn locations(update: &NetworkUpdate) -> Vec<(String, u64)> {
     let all = update.locations.iter().flat_map(|at| {
         let addresses = at.ipv4.as_chunks::<4>().0.iter();
-        addresses.map(|one| (Ipv4Addr::from(*one).to_string(), at.node))
+        addresses.map(|item| (Ipv4Addr::from(*item).to_string(), at.node))
     });
     all.collect()
 }

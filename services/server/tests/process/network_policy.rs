@@ -35,7 +35,7 @@ impl Node {
     pub async fn resume(client: &Client, node: &str, state: NodeState) -> Self {
         let request = v1::WatchPoliciesRequest {
             node: node.into(),
-            held: Some(state.held()),
+            held: Some(state.held_peers()),
             acknowledges: true,
             shares_rules: true,
         };

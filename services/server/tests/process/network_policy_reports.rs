@@ -32,17 +32,17 @@ async fn troubles(client: &Client) -> Vec<String> {
         .await
         .expect("troubles")
         .troubles;
-    let own = troubles
-        .iter()
-        .filter(|one| (&*one.kind, &*one.namespace, &*one.name) == ("NetworkPolicy", "web", "db"));
-    own.map(|one| format!("{}: {}", one.reason, one.message))
+    let own = troubles.iter().filter(|trouble| {
+        (&*trouble.kind, &*trouble.namespace, &*trouble.name) == ("NetworkPolicy", "web", "db")
+    });
+    own.map(|trouble| format!("{}: {}", trouble.reason, trouble.message))
         .collect()
 }
 
 async fn until_trouble(client: &Client, text: &str) {
     eventually(text, async || {
         let troubles = troubles(client).await;
-        if troubles.iter().any(|one| one.contains(text)) {
+        if troubles.iter().any(|item| item.contains(text)) {
             Ok(())
         } else {
             Err(troubles)

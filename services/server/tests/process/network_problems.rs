@@ -22,7 +22,12 @@ async fn events(client: &Client) -> Vec<String> {
         .expect("a list");
     let troubles = listed.troubles.iter();
     troubles
-        .map(|one| format!("{} {} {}: {}", one.kind, one.name, one.reason, one.message))
+        .map(|trouble| {
+            format!(
+                "{} {} {}: {}",
+                trouble.kind, trouble.name, trouble.reason, trouble.message
+            )
+        })
         .collect()
 }
 

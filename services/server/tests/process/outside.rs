@@ -365,7 +365,7 @@ impl Worker {
                 .expect("explained")
                 .outside;
             assert!(
-                explained.iter().all(|one| one.contains("10.0.3.9")),
+                explained.iter().all(|text| text.contains("10.0.3.9")),
                 "{explained:?}"
             );
             let request = v1::ListTroublesRequest {
@@ -377,8 +377,8 @@ impl Worker {
                 .await
                 .expect("a list")
                 .troubles;
-            found.retain(|one| one.reason != "NotCompared");
-            if found.iter().map(|one| &one.reason).eq(reasons)
+            found.retain(|trouble| trouble.reason != "NotCompared");
+            if found.iter().map(|trouble| &trouble.reason).eq(reasons)
                 && explained.join(" ").contains(words)
             {
                 return Ok(());

@@ -78,8 +78,8 @@ fn moved(cidr: &str) -> v1::SetVSwitchRequest {
 async fn messages(client: &Client, reason: &str) -> String {
     let listed = client.list_warnings(Default::default()).await;
     let all = listed.expect("a list").warnings.into_iter();
-    all.filter(|one| one.reason == reason)
-        .map(|one| one.message)
+    all.filter(|trouble| trouble.reason == reason)
+        .map(|trouble| trouble.message)
         .collect()
 }
 

@@ -5,9 +5,9 @@ use crate::harness::*;
 use crate::network::{agent, client};
 use crate::three::Plan;
 use berth_client::Client;
-use berth_conventions::rebuild::{CURRENT, Order};
+use berth_conventions::rebuild::{CURRENT, RebuildOrder};
 use berth_proto::v1;
-use berthd_recovery::offline::{Rebuild, survivor};
+use berthd_recovery::offline::{Rebuild, inspect_survivor};
 use berthd_replica::backup;
 use prost::Message;
 use std::fs;
@@ -92,8 +92,8 @@ impl Site {
             .expect("a message")
     }
 
-    fn order(&self) -> Order {
-        Order {
+    fn order(&self) -> RebuildOrder {
+        RebuildOrder {
             cluster: "rebuilt".into(),
             copy_revision: self.copy.position.as_ref().expect("a copy").revision,
         }
@@ -197,7 +197,7 @@ async fn names_the_loss(client: &Client, source: &str) {
         .warnings;
     let is_named = findings
         .iter()
-        .any(|one| one.id.starts_with("LedgerRebuilt") && one.message.contains(source));
+        .any(|trouble| trouble.id.starts_with("LedgerRebuilt") && trouble.message.contains(source));
     assert!(is_named, "{findings:?}");
 }
 
@@ -224,7 +224,8 @@ async fn a_survivor_follows_the_order() {
     let mut new = site.start(true);
     site.check(&mut new, "a surviving server").await;
     assert!(remembers_the_first_pod(&new).await);
-    let kept = survivor(&site.data().join(ASIDE), Default::default()).expect("the old data");
+    let kept =
+        inspect_survivor(&site.data().join(ASIDE), Default::default()).expect("the old data");
     assert!(kept.revision > site.order().copy_revision);
     new.kill();
     let again = site.start(false);

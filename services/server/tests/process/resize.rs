@@ -59,7 +59,10 @@ async fn same(all: &[&Berthd]) {
         assert_eq!(digest.violations, [""; 0]);
         digests.push((digest.revision, digest.digest, digest.chain_head));
     }
-    assert!(digests.iter().all(|one| *one == digests[0]), "{digests:?}");
+    assert!(
+        digests.iter().all(|entry| *entry == digests[0]),
+        "{digests:?}"
+    );
 }
 
 /// Promise: from one replica to three, to five and back to three, the leader among those that go: no request fails,

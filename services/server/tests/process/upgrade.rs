@@ -3,7 +3,7 @@
 use crate::facts::Source;
 use crate::harness::*;
 use crate::network::{agent, client};
-use berth_domain::version::applies;
+use berth_domain::version::supported_versions;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::sessions_client::SessionsClient;
@@ -76,7 +76,7 @@ async fn a_new_cluster_has_the_newest_version() {
     let status = client.cluster_status(Default::default()).await;
     assert_eq!(
         status.expect("a status").cluster_version,
-        applies().highest.0
+        supported_versions().highest.0
     );
 }
 

@@ -33,7 +33,7 @@ const SEARCH_WITHIN_MS: u64 = 8_000;
 /// waits briefly for it to reconnect.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(30);
 /// How long a query waits for a restarting agent to reconnect.
-const RESTART_PATIENCE: Duration = Duration::from_secs(3);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the leader sends its time on an idle stream. Agents use it to record how far their
 /// clocks are off.
 const TIME_EVERY: Duration = Duration::from_secs(30);
@@ -134,7 +134,7 @@ impl Agents {
 
     /// Passes an agent's reply to the query that is waiting for it. The reply is dropped unless
     /// that query was sent to this same node.
-    pub async fn answered(&self, node: &str, answer: FlowAnswer) {
+    pub async fn deliver_answer(&self, node: &str, answer: FlowAnswer) {
         if let Some(stream) = self.stream(&node.to_ascii_lowercase())
             && let Some(waiting) = stream.waiting.lock().await.remove(&answer.id)
         {
@@ -161,7 +161,7 @@ impl Agents {
             Ok(None) => missing(gaps::NO_ANSWER),
             Ok(Some(answer)) => {
                 let is_on_time = possible.contains(&answer.now_wall_ms);
-                let mut flows = checked(answer, query);
+                let mut flows = validate_answer(answer, query);
                 flows
                     .gaps
                     .extend((!is_on_time).then(|| gaps::whole(gaps::CLOCK, query)));
@@ -181,9 +181,11 @@ impl Agents {
                 return None;
             }
             let mut streams = self.streams.subscribe();
-            let is_back =
-                streams.wait_for(|all| all.get(node).is_some_and(|one| one.ended_at.is_none()));
-            drop(timeout(RESTART_PATIENCE, is_back).await.ok()?);
+            let is_back = streams.wait_for(|all| {
+                all.get(node)
+                    .is_some_and(|stream| stream.ended_at.is_none())
+            });
+            drop(timeout(RECONNECT_TIMEOUT, is_back).await.ok()?);
         }
         let stream = self.stream(node)?;
         // Start the IDs at 1. The ID 0 is used for the queries that only carry the leader's time,
@@ -220,7 +222,7 @@ impl Watcher {
     /// leader.
     pub async fn next(&mut self) -> Result<FlowQuery, Failure> {
         let query = tokio::select! {
-            failure = self.agents.reads.deposed() => return Err(failure),
+            failure = self.agents.reads.wait_until_not_leader() => return Err(failure),
             () = sleep_until(self.time_due_at) => FlowQuery::default(),
             query = self.queries.recv() => query.ok_or_else(|| Failure::Unavailable {
                 reason: "a newer stream of this node has replaced this one".into(),
@@ -237,17 +239,17 @@ impl Watcher {
 impl NodeFlows {
     /// Merges a second reply from the same node into this one, skipping the flows and gaps that are
     /// already present.
-    pub fn complete(&mut self, mut more: Self) {
-        let key = |one: &Record| {
+    pub fn merge(&mut self, mut more: Self) {
+        let key = |record: &Record| {
             (
-                [one.source, one.destination],
-                one.seen_as,
-                one.port,
-                one.stage,
+                [record.source, record.destination],
+                record.seen_as,
+                record.port,
+                record.stage,
             )
         };
         let known: HashSet<_> = self.records.iter().map(key).collect();
-        more.records.retain(|one| !known.contains(&key(one)));
+        more.records.retain(|record| !known.contains(&key(record)));
         more.gaps.retain(|gap| !self.gaps.contains(gap));
         self.records.extend(more.records);
         self.gaps.extend(more.gaps);
@@ -260,7 +262,7 @@ impl Drop for Watcher {
         self.agents.streams.send_modify(|all| {
             if let Some(stream) = all
                 .get_mut(&self.node)
-                .filter(|one| one.queries.is_closed())
+                .filter(|latest| latest.queries.is_closed())
             {
                 stream.ended_at.get_or_insert_with(Instant::now);
             }
@@ -270,8 +272,8 @@ impl Drop for Watcher {
 
 /// Validates an agent's reply, and converts its relative times to absolute ones. Special characters
 /// are removed from its texts, because they will be shown on terminals.
-fn checked(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
-    let starts = query.selectors.iter().map(|one| one.from_wall_ms);
+fn validate_answer(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
+    let starts = query.selectors.iter().map(|selector| selector.from_wall_ms);
     let earliest_ms = starts.min().unwrap_or(0).saturating_sub(RECORD_REACH_MS);
     let record = |record: FlowRecord| {
         let last_wall_ms = earliest_ms.max(answer.now_wall_ms.saturating_sub(record.age_ms));
@@ -291,7 +293,7 @@ fn checked(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
             selector: record.selector as usize,
         })
     };
-    let mut gaps = gaps::checked(answer.gaps);
+    let mut gaps = gaps::validate(answer.gaps);
     gaps.extend((!answer.knows_open).then(|| gaps::whole(gaps::OPEN_UNKNOWN, query)));
     NodeFlows {
         node: String::new(),

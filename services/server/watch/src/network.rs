@@ -59,7 +59,7 @@ struct Shared {
     backlog: watch::Sender<Backlog>,
     /// The ledger revision that the backlog has reached, or `None` until the ledger has first been
     /// read.
-    fed: watch::Sender<Option<Revision>>,
+    backlog_revision: watch::Sender<Option<Revision>>,
     /// The most recent snapshot in each [`Encoding`], kept for reuse.
     snapshots: [Mutex<Option<Snapshot>>; 2],
     watchers: Thread,
@@ -107,7 +107,7 @@ impl Network {
         let shared = Arc::new(Shared {
             reads,
             backlog: watch::Sender::default(),
-            fed: watch::Sender::default(),
+            backlog_revision: watch::Sender::default(),
             snapshots: Default::default(),
             watchers: Thread::start("watchers")?,
             feeder: Thread::start("network-feed")?,
@@ -161,11 +161,11 @@ impl Network {
     /// Waits until this replica is no longer the leader, and returns an error that names the new
     /// leader if it is known.
     pub async fn deposed(&self) -> Failure {
-        self.0.reads.deposed().await
+        self.0.reads.wait_until_not_leader().await
     }
 
-    async fn until_fed(&self, revision: Revision) {
-        let mut fed = self.0.fed.subscribe();
+    async fn wait_for_backlog(&self, revision: Revision) {
+        let mut fed = self.0.backlog_revision.subscribe();
         // The wait cannot fail, because `self` keeps the sender alive.
         drop(fed.wait_for(|fed| *fed >= Some(revision)).await);
     }
@@ -180,7 +180,7 @@ impl Network {
             let Head {
                 origin, revision, ..
             } = &kept.head;
-            kept.made.elapsed() < age_max && self.0.backlog.borrow().resumes(origin, *revision)
+            kept.made.elapsed() < age_max && self.0.backlog.borrow().can_resume(origin, *revision)
         };
         if let Some(snapshot) = kept.as_ref().filter(is_usable) {
             return Ok(snapshot.clone());
@@ -188,13 +188,13 @@ impl Network {
         let ledger = self.0.reads.read_stale(|ledger, _| ledger.clone()).await?;
         let encoded = tokio::task::spawn_blocking(move || {
             let tracker = Tracker::new(&ledger);
-            let messages = wire::snapshot(tracker.head(), &tracker.everything(&ledger), encoding);
+            let messages = wire::snapshot(tracker.head(), &tracker.full_state(&ledger), encoding);
             (tracker.head().clone(), messages)
         });
         let (head, messages) = encoded.await.map_err(|_| Failure::Unavailable {
             reason: "this server is shutting down; try another one".into(),
         })?;
-        self.until_fed(head.revision).await;
+        self.wait_for_backlog(head.revision).await;
         let made = Instant::now();
         Ok(kept
             .insert(Snapshot {
@@ -211,7 +211,7 @@ impl Watcher {
     /// all other watchers.
     pub async fn next(&mut self) -> Result<Vec<Bytes>, Failure> {
         match self.begins_at {
-            Some(revision) => self.network.until_fed(revision).await,
+            Some(revision) => self.network.wait_for_backlog(revision).await,
             None => drop(timeout(HEARTBEAT, self.backlog.changed()).await),
         }
         if let Some(messages) = self.catch_up()? {

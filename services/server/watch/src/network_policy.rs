@@ -130,8 +130,13 @@ impl NetworkPolicies {
             let ledger = reads.read_stale(|ledger, _| ledger.clone()).await?;
             let now_wall_ms = berthd_leader::wall_clock::now_wall_ms();
             for denial in denials {
-                let denial =
-                    denials::named(denial, &report.node, &ledger, reads.facts(), now_wall_ms);
+                let denial = denials::with_pod_names(
+                    denial,
+                    &report.node,
+                    &ledger,
+                    reads.facts(),
+                    now_wall_ms,
+                );
                 lock(&self.0.denials).add(denial);
             }
         }
@@ -157,7 +162,7 @@ impl Watcher {
         loop {
             let is_silent = tokio::select! {
                 biased;
-                failure = self.shared.reads.deposed() => return Err(failure),
+                failure = self.shared.reads.wait_until_not_leader() => return Err(failure),
                 news = timeout_at(heartbeat_at, self.has_news.notified()) => news.is_err(),
             };
             let mut hub = lock(&self.shared.hub);

@@ -78,7 +78,7 @@ impl Watcher {
     /// Waits for the next encoded gRPC messages to send to the node. Returns at least once per
     /// `AGE_EVERY`.
     pub async fn next(&mut self) -> Vec<Bytes> {
-        if let Ok(news) = timeout_at(Instant::now() + AGE_EVERY, self.news()).await {
+        if let Ok(news) = timeout_at(Instant::now() + AGE_EVERY, self.next_changes()).await {
             return news;
         }
         let Some(reader) = &mut self.reader else {
@@ -90,7 +90,7 @@ impl Watcher {
         reader.pull(self.services.0.facts(), &self.node)
     }
 
-    async fn news(&mut self) -> Vec<Bytes> {
+    async fn next_changes(&mut self) -> Vec<Bytes> {
         loop {
             let Some(reader) = &mut self.reader else {
                 match self.services.0.facts().service_logs(self.node.as_str()) {
@@ -172,17 +172,26 @@ impl Reader {
         if self.positions == last && self.is_synced && !has_new_pods {
             return Vec::new();
         }
-        let changes = { self.positions }
-            .and_then(|(one, other)| common.since(one).zip(opt_outs.since(other)));
+        let changes = { self.positions }.and_then(|(common_position, opt_out_position)| {
+            common
+                .since(common_position)
+                .zip(opt_outs.since(opt_out_position))
+        });
         let scheduled = self
             .pods
             .as_ref()
             .filter(|_| has_new_pods || changes.is_none())
             .cloned();
         let mut messages = Vec::from_iter(changes.is_none().then(snapshot_marker));
-        let (one, other) = changes.unwrap_or_else(|| (common.snapshot(), opt_outs.snapshot()));
-        self.positions = Some((one.position, other.position));
-        messages.extend(one.messages.into_iter().chain(other.messages));
+        let (common_changes, opt_out_changes) =
+            changes.unwrap_or_else(|| (common.snapshot(), opt_outs.snapshot()));
+        self.positions = Some((common_changes.position, opt_out_changes.position));
+        messages.extend(
+            common_changes
+                .messages
+                .into_iter()
+                .chain(opt_out_changes.messages),
+        );
         self.is_synced = self.positions == last;
         messages.push(encode(&ServiceUpdate {
             synced: self.is_synced,

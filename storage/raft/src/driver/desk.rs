@@ -9,7 +9,7 @@ use crate::state_machine::StateMachine;
 use std::collections::BTreeMap;
 
 /// The callbacks of pending requests, keyed by the request id that was passed to the replica.
-pub(crate) struct Desk<M: StateMachine> {
+pub(crate) struct PendingRequests<M: StateMachine> {
     last_id: u64,
     reads: BTreeMap<u64, Query<M>>,
     changes: BTreeMap<u64, ChangeDone>,
@@ -18,9 +18,9 @@ pub(crate) struct Desk<M: StateMachine> {
 
 // === impl Desk ===
 
-impl<M: StateMachine> Default for Desk<M> {
+impl<M: StateMachine> Default for PendingRequests<M> {
     fn default() -> Self {
-        Desk {
+        PendingRequests {
             last_id: 0,
             reads: BTreeMap::new(),
             changes: BTreeMap::new(),
@@ -29,7 +29,7 @@ impl<M: StateMachine> Default for Desk<M> {
     }
 }
 
-impl<M: StateMachine> Desk<M> {
+impl<M: StateMachine> PendingRequests<M> {
     /// Returns a request id that has not been used since this process started.
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;

@@ -55,7 +55,7 @@ pub(crate) enum Command<M: StateMachine> {
     Transfer(Option<u64>, TransferDone),
     Change(Change, ChangeDone),
     ReadChunk(ChunkRequest),
-    Inside(super::inside::Inside),
+    Inside(super::inside::ThreadReport),
     Wake,
 }
 
@@ -88,7 +88,7 @@ impl Shared {
     /// Takes the map of store ids that was last passed to [`Handle::set_known_stores`], and wraps
     /// it as an input for the replica. A store id identifies a member's data directory. Returns
     /// `None` if the map has not been set since the previous call.
-    pub(super) fn new_stores(&self) -> Option<Input> {
+    pub(super) fn take_known_stores(&self) -> Option<Input> {
         let stores = self.known_stores.lock();
         let stores = stores.unwrap_or_else(PoisonError::into_inner).take();
         stores.map(Input::KnownStores)
@@ -124,42 +124,42 @@ impl<M: StateMachine> Handle<M> {
     /// the entry is definitely rejected, `Event::Dropped` arrives instead. If this replica loses
     /// the leadership in the meantime, there may be no event at all.
     pub fn propose(&self, data: Bytes) -> Result<(), Full> {
-        self.put(Command::Propose(data))
+        self.enqueue(Command::Propose(data))
     }
 
     /// Queues raft messages received from a peer, keeping their order. If the inbox is full, the
     /// messages are dropped, which raft tolerates.
     pub fn receive(&self, from: Sender, messages: Vec<Bytes>) -> Result<(), Full> {
-        self.put(Command::Receive(from, messages))
+        self.enqueue(Command::Receive(from, messages))
     }
 
     /// Reports to raft that the last messages to `member` could not be delivered.
     pub fn unreachable(&self, member: u64) -> Result<(), Full> {
-        self.put(Command::Unreachable(member))
+        self.enqueue(Command::Unreachable(member))
     }
 
     /// Starts a linearizable read, which only a leader can serve. The callback runs on the raft
     /// thread, so it must be quick.
     pub fn read(&self, query: Query<M>) -> Result<(), Full> {
-        self.put(Command::Read(query, self.read_permit()?))
+        self.enqueue(Command::Read(query, self.read_permit()?))
     }
 
     /// Calls `inspection` with this replica's local state, which may be stale. The callback runs on
     /// the raft thread, so it must be quick.
     pub fn inspect(&self, inspection: Inspection<M>) -> Result<(), Full> {
-        self.put(Command::Inspect(inspection, self.read_permit()?))
+        self.enqueue(Command::Inspect(inspection, self.read_permit()?))
     }
 
     /// Transfers the leadership to member `to`, or to the most suitable voter if `to` is `None`.
     /// The transfer succeeds or fails within two election timeouts, and then `done` is called.
     pub fn transfer_leadership(&self, to: Option<u64>, done: TransferDone) -> Result<(), Full> {
-        self.put(Command::Transfer(to, done))
+        self.enqueue(Command::Transfer(to, done))
     }
 
     /// Requests a membership change. `done` is called when this replica has applied the change, or
     /// when the change is refused.
     pub fn change_membership(&self, change: Change, done: ChangeDone) -> Result<(), Full> {
-        self.put(Command::Change(change, done))
+        self.enqueue(Command::Change(change, done))
     }
 
     /// Reads one chunk of this replica's snapshot at `index`, for member `to`, which is downloading
@@ -171,7 +171,7 @@ impl<M: StateMachine> Handle<M> {
         number: u32,
         done: ChunkDone,
     ) -> Result<(), Full> {
-        self.put(Command::ReadChunk(ChunkRequest {
+        self.enqueue(Command::ReadChunk(ChunkRequest {
             to,
             index,
             number,
@@ -198,14 +198,14 @@ impl<M: StateMachine> Handle<M> {
             .known_stores
             .lock()
             .unwrap_or_else(PoisonError::into_inner) = Some(stores);
-        self.nudge();
+        self.wake_raft_thread();
     }
 
     /// Asks the replica's threads to stop. The last event will be `Event::Stopped`. A leader should
     /// transfer its leadership before calling this.
     pub fn shutdown(&self) {
         self.shared.shutdown.store(true, Ordering::Release);
-        self.nudge();
+        self.wake_raft_thread();
     }
 
     fn read_permit(&self) -> Result<ReadPermit, Full> {
@@ -216,13 +216,13 @@ impl<M: StateMachine> Handle<M> {
         Ok(permit)
     }
 
-    fn put(&self, command: Command<M>) -> Result<(), Full> {
+    fn enqueue(&self, command: Command<M>) -> Result<(), Full> {
         self.inbox.try_send(command).map_err(|_| Full)
     }
 
     /// Wakes the raft thread. If the inbox is full, the wake-up can be dropped, because the queued
     /// commands wake the thread anyway.
-    fn nudge(&self) {
+    fn wake_raft_thread(&self) {
         if self.inbox.try_send(Command::Wake).is_err() {
             tracing::trace!("the raft thread is awake already, or gone");
         }

@@ -5,7 +5,7 @@ use crate::log_store::SnapshotMeta;
 use bytes::Bytes;
 
 /// A report to the raft thread from the log thread or from a snapshot thread.
-pub(crate) enum Inside {
+pub(crate) enum ThreadReport {
     /// The batch with this number has been written, and so have all earlier batches. `sync_micros`
     /// is how long the write took, or `None` if it needed no sync.
     Persisted {

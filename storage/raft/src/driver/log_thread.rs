@@ -4,7 +4,7 @@
 //! one snapshot chunk. It writes snapshot chunks only when no log write or chunk read is waiting.
 
 use super::handle::{ChunkRequest, Command};
-use super::inside::Inside;
+use super::inside::ThreadReport;
 use super::merge;
 use crate::log_store::{Batch, Error, LogStore};
 use crate::state_machine::StateMachine;
@@ -34,7 +34,7 @@ struct Queue {
     /// Pending requests to read a snapshot chunk. They move to the `urgent` queue one at a time, so
     /// that a log write never waits behind many reads.
     reads: VecDeque<ChunkRequest>,
-    slow: VecDeque<Slow>,
+    slow: VecDeque<SnapshotWork>,
     /// True while the log thread is processing work that it took from the `urgent` queue.
     is_busy: bool,
     is_closed: bool,
@@ -47,7 +47,7 @@ enum Urgent {
 
 /// Low-priority work for a snapshot. The log thread does it in order, whenever no log write or
 /// chunk read is waiting.
-pub(crate) enum Slow {
+pub(crate) enum SnapshotWork {
     /// Writes one chunk of a snapshot that is not installed yet.
     Stage {
         index: u64,
@@ -56,12 +56,12 @@ pub(crate) enum Slow {
     },
     /// Sends a report to the raft thread. Because the queue is processed in order, all earlier
     /// chunks have been written by then.
-    Tell(Inside),
+    Report(ThreadReport),
 }
 
 /// The most snapshot chunks that may wait to be written. At this limit, the thread that produces
 /// the chunks blocks.
-const SLOW_MAX: usize = 32;
+const SNAPSHOT_WORK_MAX: usize = 32;
 
 /// How often the log thread lets the store do background maintenance (`LogStore::tidy`).
 const TIDY_EVERY: Duration = Duration::from_secs(1);
@@ -116,10 +116,10 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         self.changed.notify_all();
     }
 
-    /// Queues low-priority work for a snapshot. Blocks while `SLOW_MAX` items are already queued.
-    pub(crate) fn stage(&self, slow: Slow) -> Result<(), Closed> {
+    /// Queues low-priority work for a snapshot. Blocks while `SNAPSHOT_WORK_MAX` items are already queued.
+    pub(crate) fn stage(&self, slow: SnapshotWork) -> Result<(), Closed> {
         let mut queue = self.queue();
-        while queue.slow.len() >= SLOW_MAX && !queue.is_closed {
+        while queue.slow.len() >= SNAPSHOT_WORK_MAX && !queue.is_closed {
             queue = self
                 .changed
                 .wait(queue)
@@ -170,7 +170,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
             if let Some(slow) = queue.slow.pop_front() {
                 // Wake a blocked producer only when the queue is half empty, so that it can add
                 // many chunks per wake-up.
-                if queue.slow.len() == SLOW_MAX / 2 {
+                if queue.slow.len() == SNAPSHOT_WORK_MAX / 2 {
                     self.changed.notify_all();
                 }
                 return Some(Work::Slow(slow));
@@ -194,7 +194,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
             .unwrap_or_else(PoisonError::into_inner)
             .tidy();
         let has_more = tidied.unwrap_or_else(|error| {
-            self.tell(Inside::StoreFailed(error));
+            self.send_report(ThreadReport::StoreFailed(error));
             false
         });
         Instant::now() + if has_more { TIDY_PAUSE } else { TIDY_EVERY }
@@ -204,7 +204,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         while let Some(urgent) = all.pop_front() {
             match urgent {
                 Urgent::Persist { number, batch } => {
-                    let (number, batch) = gather(number, *batch, &mut all);
+                    let (number, batch) = merge_queued_batches(number, *batch, &mut all);
                     if !self.write(number, &batch) {
                         return;
                     }
@@ -224,20 +224,20 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         let written = timed_write(&mut *store, batch);
         drop(store);
         match written {
-            Ok(micros) => self.tell(Inside::Persisted {
+            Ok(micros) => self.send_report(ThreadReport::Persisted {
                 number,
                 sync_micros: batch.must_sync.then_some(micros),
             }),
             Err(error) => {
-                self.tell(Inside::StoreFailed(error));
+                self.send_report(ThreadReport::StoreFailed(error));
                 false
             }
         }
     }
 
-    fn do_slow(&self, slow: Slow) {
+    fn do_slow(&self, slow: SnapshotWork) {
         match slow {
-            Slow::Stage {
+            SnapshotWork::Stage {
                 index,
                 number,
                 chunk,
@@ -246,11 +246,11 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
                 let staged = store.stage_chunk(index, number, &chunk);
                 drop(store);
                 if let Err(error) = staged {
-                    self.tell(Inside::StoreFailed(error));
+                    self.send_report(ThreadReport::StoreFailed(error));
                 }
             }
-            Slow::Tell(inside) => {
-                self.tell(inside);
+            SnapshotWork::Report(inside) => {
+                self.send_report(inside);
             }
         }
     }
@@ -258,31 +258,35 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
     /// Sends a report to the raft thread, and returns false if that thread has ended. Blocks while
     /// the inbox is full. This cannot deadlock, because the raft thread never waits for the log
     /// thread.
-    fn tell(&self, inside: Inside) -> bool {
-        self.raft.send(Command::Inside(inside)).is_ok()
+    fn send_report(&self, report: ThreadReport) -> bool {
+        self.raft.send(Command::Inside(report)).is_ok()
     }
 }
 
 enum Work {
     Urgent(VecDeque<Urgent>),
-    Slow(Slow),
+    Slow(SnapshotWork),
     Tidy,
 }
 
 /// Merges queued batches into `batch`, taking them from the front of the queue for as long as they
 /// can share one write. Returns the number of the last batch that was merged, and the combined
 /// batch.
-fn gather(mut number: u64, mut batch: Batch, all: &mut VecDeque<Urgent>) -> (u64, Batch) {
-    while let Some(Urgent::Persist { .. }) = all.front() {
+fn merge_queued_batches(
+    mut number: u64,
+    mut batch: Batch,
+    queue: &mut VecDeque<Urgent>,
+) -> (u64, Batch) {
+    while let Some(Urgent::Persist { .. }) = queue.front() {
         let Some(Urgent::Persist {
             number: next_number,
             batch: next,
-        }) = all.pop_front()
+        }) = queue.pop_front()
         else {
             break;
         };
         if let Some(next) = merge::join(&mut batch, *next) {
-            all.push_front(Urgent::Persist {
+            queue.push_front(Urgent::Persist {
                 number: next_number,
                 batch: Box::new(next),
             });

@@ -4,7 +4,7 @@
 mod intake;
 mod perform;
 
-use super::desk::Desk;
+use super::desk::PendingRequests;
 use super::event::{Event, Sink, Stopped};
 use super::handle::{Command, Shared};
 use super::log_thread::Disk;
@@ -31,7 +31,7 @@ pub(crate) struct RaftThread<M: StateMachine, S: LogStore> {
     pub(super) transport: Box<dyn Transport>,
     pub(super) fetcher: Arc<Mutex<Fetcher>>,
     pub(super) sink: Sink<M>,
-    pub(super) desk: Desk<M>,
+    pub(super) desk: PendingRequests<M>,
     pub(super) clock: TickClock,
     pub(super) sync_micros: u64,
     pub(super) snapshot_micros: u64,
@@ -78,8 +78,9 @@ impl TickClock {
     /// Returns the number of whole ticks that have passed since the last call, and advances the
     /// clock by that many.
     fn elapsed(&mut self, tick: Duration) -> u32 {
-        let away = self.last_tick.elapsed();
-        let ticks = (away.as_nanos() / tick.as_nanos().max(1)).min(u128::from(u32::MAX)) as u32;
+        let since_last_tick = self.last_tick.elapsed();
+        let ticks =
+            (since_last_tick.as_nanos() / tick.as_nanos().max(1)).min(u128::from(u32::MAX)) as u32;
         self.last_tick += tick.saturating_mul(ticks);
         ticks
     }
@@ -91,7 +92,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     /// Runs the raft thread until the replica is shut down, is removed from the cluster, or fails.
     /// The last event sent is `Event::Stopped`, with the reason.
     pub(super) fn run(mut self) {
-        let stopped = self.turns();
+        let stopped = self.run_until_stopped();
         self.desk.close();
         self.refuse_inbox();
         self.disk.close();
@@ -115,24 +116,24 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
         (self.sink)(vec![Event::Stopped(stopped)]);
     }
 
-    fn turns(&mut self) -> Stopped {
+    fn run_until_stopped(&mut self) -> Stopped {
         // Process the outputs once before waiting for input, because there may already be some.
         // They come from replaying the log at startup, or from the election that a cluster's only
         // voter starts immediately.
-        let mut turn = self.work(0);
+        let mut turn = self.process_outputs(0);
         loop {
             match turn {
-                Ok(()) => turn = self.turn(),
+                Ok(()) => turn = self.run_iteration(),
                 Err(stopped) => return stopped,
             }
         }
     }
 
-    fn turn(&mut self) -> Result<(), Stopped> {
+    fn run_iteration(&mut self) -> Result<(), Stopped> {
         let commands = self.drain()?;
         self.take_shared()?;
         self.tick()?;
-        self.work(commands)
+        self.process_outputs(commands)
     }
 
     fn tick(&mut self) -> Result<(), Stopped> {

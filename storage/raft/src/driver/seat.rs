@@ -1,7 +1,7 @@
 //! The receiving end of a [`Handle`], for code that drives a replica without the driver's threads.
 //! The simulation uses it.
 
-use super::desk::Desk;
+use super::desk::PendingRequests;
 use super::event::{Event, Sink, Stopped};
 use super::handle::{Command, Handle, Shared};
 use crate::log_store::LogStore;
@@ -18,14 +18,14 @@ use std::sync::mpsc::{Receiver, sync_channel};
 pub struct Seat<M: StateMachine> {
     inbox: Receiver<Command<M>>,
     shared: Arc<Shared>,
-    desk: Desk<M>,
+    desk: PendingRequests<M>,
     sink: Sink<M>,
     durable_elsewhere: u64,
 }
 
 /// The result of taking the next command from the inbox.
 #[derive(Debug)]
-pub enum Asked {
+pub enum NextCommand {
     /// The inbox was empty.
     Nothing,
     Done,
@@ -44,7 +44,7 @@ impl<M: StateMachine> Seat<M> {
         let seat = Seat {
             inbox,
             shared: Arc::clone(&shared),
-            desk: Desk::default(),
+            desk: PendingRequests::default(),
             sink: Box::new(drop),
             durable_elsewhere: 0,
         };
@@ -60,12 +60,12 @@ impl<M: StateMachine> Seat<M> {
     /// values that changed since the last call are returned. There are two such values:
     /// - the id of each member's data directory
     /// - the index up to which the application has stored the entries' effects outside the log
-    pub fn news(&mut self) -> Vec<Input> {
+    pub fn take_shared_updates(&mut self) -> Vec<Input> {
         let durable = self.shared.durable_elsewhere.load(Ordering::Acquire);
         let before = std::mem::replace(&mut self.durable_elsewhere, durable);
         let durable = (durable != before).then_some(Input::DurableElsewhere(durable));
         self.shared
-            .new_stores()
+            .take_known_stores()
             .into_iter()
             .chain(durable)
             .collect()
@@ -78,27 +78,27 @@ impl<M: StateMachine> Seat<M> {
         machine: &M,
         status: impl FnOnce() -> Status,
         store: &impl LogStore,
-    ) -> Asked {
+    ) -> NextCommand {
         let Ok(command) = self.inbox.try_recv() else {
-            return Asked::Nothing;
+            return NextCommand::Nothing;
         };
         match self.desk.input(command) {
-            Ok(input) => Asked::Replica(input),
+            Ok(input) => NextCommand::Replica(input),
             Err(Command::Inspect(inspection, _permit)) => {
                 inspection(machine, &status());
-                Asked::Done
+                NextCommand::Done
             }
             Err(Command::ReadChunk(request)) => {
                 (request.done)(store.read_chunk(request.index, request.number));
-                Asked::Replica(Input::SnapshotServing { to: request.to })
+                NextCommand::Replica(Input::SnapshotServing { to: request.to })
             }
-            Err(_) => Asked::Done,
+            Err(_) => NextCommand::Done,
         }
     }
 
     /// Delivers the replica's outputs: calls the callbacks of completed requests, and passes the
     /// resulting events to the event callback.
-    pub fn tell<N>(&mut self, outputs: Vec<Output<N>>, machine: &M)
+    pub fn deliver_outputs<N>(&mut self, outputs: Vec<Output<N>>, machine: &M)
     where
         N: StateMachine<Effect = M::Effect>,
     {

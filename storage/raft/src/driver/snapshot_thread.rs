@@ -10,8 +10,8 @@ mod fetch;
 
 pub(crate) use fetch::{Fetcher, fetch};
 
-use super::inside::Inside;
-use super::log_thread::{Closed, Disk, Slow};
+use super::inside::ThreadReport;
+use super::log_thread::{Closed, Disk, SnapshotWork};
 use crate::log_store::{Error, LogStore, SnapshotMeta};
 use crate::replica::output::Freeze;
 use crate::state_machine::{CHUNK_BYTES_MAX, StateMachine};
@@ -56,7 +56,7 @@ pub(crate) fn take<M: StateMachine, S: LogStore>(
     Builder::new()
         .name("berth-snapshot".to_owned())
         .spawn(move || {
-            give_way();
+            lower_priority();
             work();
         })
         .map(drop)
@@ -64,7 +64,7 @@ pub(crate) fn take<M: StateMachine, S: LogStore>(
 
 /// Lowers the current thread's priority. Encoding a snapshot takes seconds and no request waits for
 /// it, so the threads that serve requests should run first.
-fn give_way() {
+fn lower_priority() {
     if let Err(error) = rustix::process::nice(NICE) {
         tracing::debug!(%error, "the snapshot's thread keeps its priority");
     }
@@ -72,7 +72,10 @@ fn give_way() {
 
 /// Queues snapshot work for the log thread, and blocks while that queue is full. Returns `Closed`
 /// if the driver has stopped.
-fn stage<M: StateMachine, S: LogStore>(disk: &Weak<Disk<M, S>>, slow: Slow) -> Result<(), Closed> {
+fn stage<M: StateMachine, S: LogStore>(
+    disk: &Weak<Disk<M, S>>,
+    slow: SnapshotWork,
+) -> Result<(), Closed> {
     disk.upgrade().ok_or(Closed)?.stage(slow)
 }
 
@@ -106,10 +109,10 @@ fn encode<M: StateMachine, S: LogStore>(
                 doing: "encoding a snapshot",
                 source: Box::new(unfit),
             };
-            return stage(disk, Slow::Tell(Inside::StoreFailed(error)));
+            return stage(disk, SnapshotWork::Report(ThreadReport::StoreFailed(error)));
         }
         checksum = crc32c::crc32c_append(checksum, &chunk);
-        let chunk = Slow::Stage {
+        let chunk = SnapshotWork::Stage {
             index,
             number: chunks,
             chunk: chunk.into(),
@@ -126,5 +129,8 @@ fn encode<M: StateMachine, S: LogStore>(
         crc: checksum,
     };
     let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
-    stage(disk, Slow::Tell(Inside::SnapshotTaken { meta, micros }))
+    stage(
+        disk,
+        SnapshotWork::Report(ThreadReport::SnapshotTaken { meta, micros }),
+    )
 }

@@ -1,7 +1,7 @@
 //! Applies committed log entries and installed snapshots to the state machine.
 
 use super::output::Output;
-use super::snapshot::Arrived;
+use super::snapshot::DownloadedSnapshot;
 use super::{Fatal, Replica, convert};
 use crate::options::broken;
 use crate::state_machine::{self, StateMachine};
@@ -68,7 +68,7 @@ impl<M: StateMachine> Replica<M> {
                 source,
             })?;
         self.membership = convert::membership_from_raft(&conf_state);
-        self.snapshots.note_membership(entry.index);
+        self.snapshots.record_membership_change(entry.index);
         let id = self.change_applied(&entry.context);
         let membership = self.membership.clone();
         self.outbox.push(Output::MembershipChanged {
@@ -77,7 +77,7 @@ impl<M: StateMachine> Replica<M> {
             membership,
         });
         self.write_membership();
-        if !convert::takes_part(&self.membership, self.options.member)
+        if !convert::is_member(&self.membership, self.options.member)
             && !broken!(self.options, KeepLeadingWhenRemoved)
         {
             self.leave();
@@ -102,8 +102,8 @@ impl<M: StateMachine> Replica<M> {
     /// The cluster would then silently stop committing entries.
     fn leave(&mut self) {
         self.is_removed = true;
-        self.lose_reads();
-        self.lose_change();
+        self.fail_pending_reads();
+        self.fail_pending_change();
         for data in std::mem::take(&mut self.proposals.waiting) {
             self.outbox.push(Output::Dropped {
                 data,
@@ -115,14 +115,14 @@ impl<M: StateMachine> Replica<M> {
 
     /// Replaces the state machine's content with a snapshot from the leader. Called once the
     /// snapshot is durable.
-    pub(super) fn restore(&mut self, arrived: Arrived) -> Result<(), Fatal> {
+    pub(super) fn restore(&mut self, arrived: DownloadedSnapshot) -> Result<(), Fatal> {
         // First apply the entries that were committed before the snapshot arrived, so that callers
         // waiting for their results still get them.
         self.apply_committed()?;
         if self.is_removed {
             return Ok(());
         }
-        let Arrived { meta, chunks } = arrived;
+        let DownloadedSnapshot { meta, chunks } = arrived;
         let mut chunks = chunks.into_iter().map(|chunk| chunk.to_vec());
         self.machine
             .restore(meta.index, &mut chunks)

@@ -129,7 +129,7 @@ impl LogCache {
 
     /// Finds the longest run of entries that ends at index `through` and fits in `bytes` bytes.
     /// Returns the index just before that run.
-    pub(crate) fn first_within(&self, through: u64, bytes: u64) -> u64 {
+    pub(crate) fn index_before_newest_bytes(&self, through: u64, bytes: u64) -> u64 {
         let limit = self.bytes_to(through).saturating_sub(bytes);
         if limit <= self.bytes_before {
             return self.truncated_index;
@@ -266,7 +266,7 @@ impl raft::Storage for LogCache {
             }
             Some(meta)
                 if meta.index >= request_index.max(self.evicted_index)
-                    && convert::takes_part(&meta.membership, to) =>
+                    && convert::is_member(&meta.membership, to) =>
             {
                 Ok(convert::snapshot_to_raft(meta))
             }
@@ -331,7 +331,7 @@ mod tests {
                     for after in floor..=through {
                         prop_assert_eq!(cache.bytes_between(after, through), naive(&cache, after, through));
                     }
-                    let first = cache.first_within(through, 100);
+                    let first = cache.index_before_newest_bytes(through, 100);
                     prop_assert!(naive(&cache, first, through) <= 100);
                     prop_assert!(first == floor || naive(&cache, first - 1, through) > 100);
                 }

@@ -105,7 +105,7 @@ impl<M: StateMachine> Replica<M> {
     fn check_change(&self, change: &Change) -> Result<(), ChangeRefused> {
         match change {
             Change::AddLearner { member } if *member == 0 => Err(ChangeRefused::NotMember(0)),
-            Change::AddLearner { member } if convert::takes_part(&self.membership, *member) => {
+            Change::AddLearner { member } if convert::is_member(&self.membership, *member) => {
                 Err(ChangeRefused::AlreadyMember(*member))
             }
             Change::AddLearner { .. } => Ok(()),
@@ -118,10 +118,10 @@ impl<M: StateMachine> Replica<M> {
         if convert::is_voter(&self.membership, member) {
             return Err(ChangeRefused::AlreadyVoter(member));
         }
-        if !convert::takes_part(&self.membership, member) {
+        if !convert::is_member(&self.membership, member) {
             return Err(ChangeRefused::NotMember(member));
         }
-        if let Some(old) = replaces.filter(|old| !convert::takes_part(&self.membership, *old)) {
+        if let Some(old) = replaces.filter(|old| !convert::is_member(&self.membership, *old)) {
             return Err(ChangeRefused::NotMember(old));
         }
         let last_index = self.node.raft.raft_log.last_index();
@@ -143,7 +143,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn check_removal(&self, member: u64, forced: bool) -> Result<(), ChangeRefused> {
-        if !convert::takes_part(&self.membership, member) {
+        if !convert::is_member(&self.membership, member) {
             return Err(ChangeRefused::NotMember(member));
         }
         let rest: Vec<u64> = self
@@ -171,7 +171,7 @@ impl<M: StateMachine> Replica<M> {
         member == self.options.member
             || self
                 .peers
-                .heard_at(member)
+                .last_message_tick(member)
                 .is_some_and(|tick| self.ticks.saturating_sub(tick) <= patience)
     }
 
@@ -189,7 +189,7 @@ impl<M: StateMachine> Replica<M> {
             && let Some(to) = self.best_successor()
         {
             self.node.transfer_leader(to);
-            self.transfer = Some(transfer::Transfer::unasked(to));
+            self.transfer = Some(transfer::Transfer::without_request(to));
         }
     }
 
@@ -215,7 +215,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Fails the pending membership change with `Unknown`. Called when this replica loses the
     /// leadership, after which the change may or may not take effect.
-    pub(super) fn lose_change(&mut self) {
+    pub(super) fn fail_pending_change(&mut self) {
         if let Some(pending) = self.change.pending.take() {
             self.outbox.push(Output::ChangeRefused {
                 id: pending.id,

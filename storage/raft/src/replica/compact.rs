@@ -29,7 +29,7 @@ impl<M: StateMachine> Replica<M> {
     /// installed a snapshot can therefore catch up from the log.
     pub(super) fn evict(&mut self) {
         let (raft, cache) = (&self.node.raft, self.node.store());
-        let old = cache.first_within(raft.raft_log.applied, self.options.keep_bytes);
+        let old = cache.index_before_newest_bytes(raft.raft_log.applied, self.options.keep_bytes);
         let members = raft.prs().iter().filter(|_| self.is_raft_leader());
         let matched = members.map(|(_, progress)| progress.matched);
         let index = matched.fold(old.min(raft.raft_log.applied), u64::min);
@@ -47,7 +47,10 @@ impl<M: StateMachine> Replica<M> {
             .snapshot_meta()
             .map_or(0, |meta| meta.index);
         let end = snapshot.min(self.durable_elsewhere);
-        let by_bytes = self.node.store().first_within(end, self.options.keep_bytes);
+        let by_bytes = self
+            .node
+            .store()
+            .index_before_newest_bytes(end, self.options.keep_bytes);
         let free = end
             .saturating_sub(self.options.keep_entries)
             .max(by_bytes.min(end));

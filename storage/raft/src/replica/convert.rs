@@ -105,7 +105,7 @@ pub(crate) fn snapshot_from_raft(raft: &eraftpb::Snapshot) -> Option<SnapshotMet
 
 /// Returns true if `member` is a voter or a learner. During a joint-consensus change, both the old
 /// and the new configuration count.
-pub(crate) fn takes_part(membership: &Membership, member: u64) -> bool {
+pub(crate) fn is_member(membership: &Membership, member: u64) -> bool {
     is_voter(membership, member)
         || membership.learners.contains(&member)
         || membership.learners_next.contains(&member)

@@ -51,15 +51,15 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// If this replica has just lost the leadership, also fails the pending reads and the pending
     /// membership change.
-    pub(super) fn settle_election_timeout(&mut self) {
+    pub(super) fn refresh_election_timeout(&mut self) {
         let raft = &self.node.raft;
         let now = (raft.term, raft.state, raft.leader_id);
         if let Some((term, state, _)) = self.elections.seen
             && state == StateRole::Leader
             && (now.0, now.1) != (term, state)
         {
-            self.lose_reads();
-            self.lose_change();
+            self.fail_pending_reads();
+            self.fail_pending_change();
         }
         if self.elections.seen != Some(now) {
             self.elections.seen = Some(now);

@@ -246,7 +246,7 @@ pub enum TransferRefused {
 impl<M: StateMachine> Output<M> {
     /// Returns true for messages and disk writes. These should be handed off before entries are
     /// applied, so that the other members and the disk can work in the meantime.
-    pub(super) fn is_awaited(&self) -> bool {
+    pub(super) fn is_send_or_persist(&self) -> bool {
         matches!(self, Output::Send { .. } | Output::Persist { .. })
     }
 }

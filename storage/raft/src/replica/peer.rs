@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Peers {
     known_stores: BTreeMap<u64, StoreId>,
     /// Maps each member to the tick at which its last valid message arrived.
-    heard: BTreeMap<u64, u64>,
+    last_message_ticks: BTreeMap<u64, u64>,
     pub(crate) refused: u64,
 }
 
@@ -36,7 +36,7 @@ pub(crate) enum Refusal {
     WrongStore,
     /// The sender is not allowed to send this message. Only a member may send a response, and only
     /// the leader may ask this replica to start an election.
-    Stranger,
+    UnauthorizedSender,
     BadEntries,
     BadIndex,
     BadSnapshot,
@@ -45,7 +45,7 @@ pub(crate) enum Refusal {
     NoVoteYet,
     /// The message would make this replica start an election at a time when that is unsafe (see
     /// `may_campaign`).
-    NotNow,
+    CannotCampaign,
 }
 
 /// The largest term or log index accepted from a peer. raft-rs adds to these numbers without
@@ -59,8 +59,8 @@ impl Peers {
         self.known_stores = stores;
     }
 
-    pub(crate) fn heard_at(&self, member: u64) -> Option<u64> {
-        self.heard.get(&member).copied()
+    pub(crate) fn last_message_tick(&self, member: u64) -> Option<u64> {
+        self.last_message_ticks.get(&member).copied()
     }
 
     fn is_wrong_store(&self, from: Sender) -> bool {
@@ -75,11 +75,13 @@ impl Peers {
 impl<M: StateMachine> Replica<M> {
     pub(super) fn receive(&mut self, from: Sender, messages: Vec<Bytes>) -> Result<(), Fatal> {
         for bytes in messages {
-            match self.look_at(from, &bytes) {
+            match self.decode_and_validate(from, &bytes) {
                 Ok(message) => {
-                    self.peers.heard.insert(from.member, self.ticks);
+                    self.peers
+                        .last_message_ticks
+                        .insert(from.member, self.ticks);
                     self.step_peer(message)?;
-                    self.settle_election_timeout();
+                    self.refresh_election_timeout();
                 }
                 Err(refusal) => {
                     self.peers.refused += 1;
@@ -90,14 +92,14 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    fn look_at(&self, from: Sender, bytes: &Bytes) -> Result<Message, Refusal> {
+    fn decode_and_validate(&self, from: Sender, bytes: &Bytes) -> Result<Message, Refusal> {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(Refusal::TooLarge);
         }
         if !broken!(self.options, TrustAnyStore) && self.peers.is_wrong_store(from) {
             return Err(Refusal::WrongStore);
         }
-        if !wire::is_plain(bytes) {
+        if !wire::is_well_formed(bytes) {
             return Err(Refusal::Malformed);
         }
         let mut message = Message::default();
@@ -131,12 +133,12 @@ impl<M: StateMachine> Replica<M> {
         if numbers.iter().any(|number| *number > NUMBER_MAX) {
             return Err(Refusal::Malformed);
         }
-        self.look_at_type(&message)?;
+        self.validate_by_type(&message)?;
         Ok(message)
     }
 
-    fn look_at_type(&self, message: &Message) -> Result<(), Refusal> {
-        let is_stranger = !convert::takes_part(&self.membership, message.from);
+    fn validate_by_type(&self, message: &Message) -> Result<(), Refusal> {
+        let is_stranger = !convert::is_member(&self.membership, message.from);
         let raft = &self.node.raft;
         match message.get_msg_type() {
             MessageType::MsgAppend => check_entries(message),
@@ -152,12 +154,14 @@ impl<M: StateMachine> Replica<M> {
                     check_term(message)
                 }
             }
-            MessageType::MsgTimeoutNow if message.from != raft.leader_id => Err(Refusal::Stranger),
-            MessageType::MsgTimeoutNow if !self.may_campaign() => Err(Refusal::NotNow),
+            MessageType::MsgTimeoutNow if message.from != raft.leader_id => {
+                Err(Refusal::UnauthorizedSender)
+            }
+            MessageType::MsgTimeoutNow if !self.may_campaign() => Err(Refusal::CannotCampaign),
             MessageType::MsgTimeoutNow => check_term(message),
             // The remaining valid types are responses. They count towards quorums, so accept them
             // only from members.
-            _ if is_stranger => Err(Refusal::Stranger),
+            _ if is_stranger => Err(Refusal::UnauthorizedSender),
             MessageType::MsgAppendResponse => {
                 let beyond =
                     message.index > raft.raft_log.last_index() && message.term == raft.term;
@@ -232,7 +236,7 @@ impl<M: StateMachine> Replica<M> {
 
     pub(super) fn unreachable(&mut self, member: u64) {
         self.node.report_unreachable(member);
-        self.snapshot_lost(member);
+        self.report_snapshot_failure(member);
     }
 }
 

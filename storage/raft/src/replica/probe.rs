@@ -9,7 +9,7 @@ use raft::eraftpb::{Message, MessageType};
 /// The state that must be durable on the sender's disk before it may send a given message. The
 /// simulation checks this for outgoing messages, and calls that check R7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Vouched {
+pub struct PromisedState {
     /// The term that the sender must have stored. It is 0 for pre-vote messages, which promise
     /// nothing.
     pub term: u64,
@@ -23,30 +23,30 @@ pub struct Vouched {
 
 // === impl Vouched ===
 
-impl Vouched {
+impl PromisedState {
     /// Returns the state that must be durable on the sender's disk before it sends this encoded
     /// message. Returns `None` if the message cannot be decoded.
-    pub fn by(bytes: &[u8]) -> Option<Vouched> {
+    pub fn from_message(bytes: &[u8]) -> Option<PromisedState> {
         let mut message = Message::default();
         message.merge_from_bytes(bytes).ok()?;
-        let nothing = Vouched {
+        let nothing = PromisedState {
             term: message.term,
             vote: 0,
             index: 0,
         };
         Some(match message.get_msg_type() {
             MessageType::MsgRequestPreVote | MessageType::MsgRequestPreVoteResponse => {
-                Vouched { term: 0, ..nothing }
+                PromisedState { term: 0, ..nothing }
             }
-            MessageType::MsgRequestVote => Vouched {
+            MessageType::MsgRequestVote => PromisedState {
                 vote: message.from,
                 ..nothing
             },
-            MessageType::MsgRequestVoteResponse if !message.reject => Vouched {
+            MessageType::MsgRequestVoteResponse if !message.reject => PromisedState {
                 vote: message.to,
                 ..nothing
             },
-            MessageType::MsgAppendResponse if !message.reject => Vouched {
+            MessageType::MsgAppendResponse if !message.reject => PromisedState {
                 index: message.index,
                 ..nothing
             },
@@ -87,7 +87,7 @@ pub struct EntryMark {
 
 impl EntryMark {
     /// Creates the `EntryMark` for an entry, computing the checksum of its data.
-    pub fn of(index: u64, term: u64, data: &[u8]) -> Self {
+    pub fn new(index: u64, term: u64, data: &[u8]) -> Self {
         EntryMark {
             index,
             term,
@@ -128,7 +128,7 @@ impl<M: StateMachine> Replica<M> {
         self.node
             .store()
             .all()
-            .map(|entry| EntryMark::of(entry.index, entry.term, &entry.data))
+            .map(|entry| EntryMark::new(entry.index, entry.term, &entry.data))
             .collect()
     }
 

@@ -57,7 +57,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Handles a stall of the process. A leader may have been deposed in the meantime, so it stops
     /// serving until a quorum confirms a heartbeat round that began after the stall.
-    pub(super) fn paused(&mut self) {
+    pub(super) fn on_process_stall(&mut self) {
         if !broken!(self.options, ServeAfterPause) && self.current_role().leads() {
             self.reads.paused_at = Some(self.reads.counter);
         }
@@ -68,11 +68,11 @@ impl<M: StateMachine> Replica<M> {
     }
 
     pub(super) fn start_reads(&mut self) {
-        let proves = self
+        let needs_round_after_stall = self
             .reads
             .paused_at
             .is_some_and(|at| self.reads.rounds.iter().all(|round| round.number <= at));
-        if self.reads.queued.is_empty() && !proves {
+        if self.reads.queued.is_empty() && !needs_round_after_stall {
             return;
         }
         if let Some(reason) = self.why_not_read() {
@@ -86,7 +86,7 @@ impl<M: StateMachine> Replica<M> {
                 .push((self.node.raft.raft_log.committed, ids));
             return;
         }
-        if self.reads.rounds.len() >= ROUNDS_MAX && !proves {
+        if self.reads.rounds.len() >= ROUNDS_MAX && !needs_round_after_stall {
             return;
         }
         self.start_round();
@@ -164,7 +164,7 @@ impl<M: StateMachine> Replica<M> {
 
     /// Refuses all pending reads after this replica has lost the leadership, because their
     /// heartbeat rounds can no longer complete.
-    pub(super) fn lose_reads(&mut self) {
+    pub(super) fn fail_pending_reads(&mut self) {
         let reads = std::mem::take(&mut self.reads);
         // Keep the counter. Heartbeat rounds are identified by its value, and this process must
         // never use the same id twice.

@@ -4,7 +4,7 @@
 //! has the entries. A follower may send acknowledgements and votes only after they are durable.
 
 use super::output::Output;
-use super::snapshot::Arrived;
+use super::snapshot::DownloadedSnapshot;
 use super::write::Work;
 use super::{Fatal, Replica, convert};
 use crate::log_store::Batch;
@@ -21,10 +21,10 @@ impl<M: StateMachine> Replica<M> {
     /// If messages or disk writes are waiting in the outbox, returns without applying, so that the
     /// caller can start them first. Applying an entry can take a millisecond, and the other members
     /// and the disk can work during that time.
-    pub(super) fn work(&mut self) -> Result<(), Fatal> {
+    pub(super) fn process_and_apply(&mut self) -> Result<(), Fatal> {
         loop {
             self.process_readies()?;
-            if !self.is_unfinished() || self.outbox.iter().any(Output::is_awaited) {
+            if !self.has_unapplied_entries() || self.outbox.iter().any(Output::is_send_or_persist) {
                 return Ok(());
             }
             self.apply_committed()?;
@@ -34,7 +34,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn process_readies(&mut self) -> Result<(), Fatal> {
         while !self.is_removed && self.node.has_ready() {
             self.process_ready()?;
-            self.settle_election_timeout();
+            self.refresh_election_timeout();
         }
         Ok(())
     }
@@ -65,7 +65,7 @@ impl<M: StateMachine> Replica<M> {
             ready: number,
             batch,
             installs,
-            vouching: early,
+            deferred_messages: early,
         });
         self.committed.extend(committed);
         Ok(())
@@ -73,7 +73,10 @@ impl<M: StateMachine> Replica<M> {
 
     /// Builds the disk batch for a `Ready`, and adds its entries to the in-memory log right away.
     /// Also returns the leader's snapshot if the `Ready` installs one.
-    fn take_batch(&mut self, ready: &mut Ready) -> Result<(Batch, Option<Arrived>), Fatal> {
+    fn take_batch(
+        &mut self,
+        ready: &mut Ready,
+    ) -> Result<(Batch, Option<DownloadedSnapshot>), Fatal> {
         let mut batch = Batch {
             must_sync: ready.must_sync(),
             ..Batch::default()

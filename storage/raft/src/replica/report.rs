@@ -3,7 +3,7 @@
 use super::output::Output;
 use super::{Replica, convert};
 use crate::state_machine::StateMachine;
-use crate::status::{MemberStatus, Role, Standing, Status};
+use crate::status::{MemberStatus, Role, RoleKind, Status};
 use raft::{ProgressState, StateRole};
 
 // === impl Replica ===
@@ -14,12 +14,12 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn current_role(&self) -> Role {
         let raft = &self.node.raft;
         let standing = match raft.state {
-            _ if self.is_removed => Standing::Follower,
-            StateRole::Leader => Standing::Leader,
-            StateRole::Follower => Standing::Follower,
-            StateRole::Candidate | StateRole::PreCandidate => Standing::Candidate,
+            _ if self.is_removed => RoleKind::Follower,
+            StateRole::Leader => RoleKind::Leader,
+            StateRole::Follower => RoleKind::Follower,
+            StateRole::Candidate | StateRole::PreCandidate => RoleKind::Candidate,
         };
-        let leads = standing == Standing::Leader;
+        let leads = standing == RoleKind::Leader;
         // A learner never starts an election, so raft-rs would keep reporting a dead leader
         // forever. So if this learner has not heard from the leader for two election timeouts,
         // report that there is no leader.
@@ -27,7 +27,7 @@ impl<M: StateMachine> Replica<M> {
             !raft.promotable() && raft.election_elapsed > 2 * self.options.election_ticks;
         Role {
             term: raft.term,
-            standing,
+            kind: standing,
             leader: Some(raft.leader_id)
                 .filter(|leader| *leader != 0 && !self.is_removed && !is_leader_silent),
             ready: leads && self.applied_term == raft.term && !self.is_paused(),

@@ -34,7 +34,7 @@ pub(crate) struct Snapshots {
     /// The latest message in which a leader offered a snapshot to this replica.
     offer: Option<Message>,
     fetching: Option<SnapshotMeta>,
-    arrived: Option<Arrived>,
+    arrived: Option<DownloadedSnapshot>,
     /// The members that are downloading a snapshot from this leader. The value is the tick at which
     /// the download last made progress.
     transfers: BTreeMap<u64, u64>,
@@ -42,7 +42,7 @@ pub(crate) struct Snapshots {
 
 /// A completely downloaded snapshot. Its checksum has been verified, and its chunks are in the
 /// store.
-pub(crate) struct Arrived {
+pub(crate) struct DownloadedSnapshot {
     pub(crate) meta: SnapshotMeta,
     pub(crate) chunks: Vec<Bytes>,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Arrived {
 // === impl Snapshots ===
 
 impl Snapshots {
-    pub(crate) fn sign_of_life(&mut self, member: u64, tick: u64) {
+    pub(crate) fn record_transfer_progress(&mut self, member: u64, tick: u64) {
         if let Some(last) = self.transfers.get_mut(&member) {
             *last = tick;
         }
@@ -58,7 +58,7 @@ impl Snapshots {
 
     /// Records that the membership changed at `index`, which makes a new snapshot necessary. A new
     /// member ignores any snapshot whose membership does not include it.
-    pub(crate) fn note_membership(&mut self, index: u64) {
+    pub(crate) fn record_membership_change(&mut self, index: u64) {
         self.membership_index = index;
     }
 }
@@ -68,7 +68,7 @@ impl Snapshots {
 impl<M: StateMachine> Replica<M> {
     /// Starts a snapshot if one is due: when the log has grown enough, the membership has changed,
     /// or a member needs a newer snapshot.
-    pub(super) fn want_snapshot(&mut self) {
+    pub(super) fn start_snapshot_if_due(&mut self) {
         let newest = self
             .node
             .store()
@@ -87,7 +87,7 @@ impl<M: StateMachine> Replica<M> {
         // installed. A second snapshot at the same index would overwrite the chunks of the first.
         let is_free = self.snapshots.taking.is_none()
             && self.snapshots.transfers.is_empty()
-            && !self.writes.is_taking();
+            && !self.writes.is_installing_own_snapshot();
         let is_possible =
             self.applied > newest && !self.membership.voters.is_empty() && !self.is_removed;
         if is_due && is_free && is_possible {
@@ -133,7 +133,7 @@ impl<M: StateMachine> Replica<M> {
     /// Without that wait, a member might never catch up under load. When a transfer fails, a new
     /// snapshot is started at once, and meanwhile the old one is offered again. Installing the new
     /// snapshot would then break the second transfer too, and this could repeat forever.
-    pub(super) fn settle_taken(&mut self) {
+    pub(super) fn install_taken_snapshot(&mut self) {
         let is_fetched = !self.snapshots.transfers.is_empty();
         if is_fetched && !broken!(self.options, ReplaceFetchedSnapshot) {
             return;
@@ -222,7 +222,7 @@ impl<M: StateMachine> Replica<M> {
         let is_offered = convert::snapshot_from_raft(offer.get_snapshot())
             .is_some_and(|offered| offered == meta);
         if is_offered {
-            self.snapshots.arrived = Some(Arrived { meta, chunks });
+            self.snapshots.arrived = Some(DownloadedSnapshot { meta, chunks });
             self.step(offer);
         } else {
             self.snapshots.offer = Some(offer);
@@ -263,7 +263,7 @@ impl<M: StateMachine> Replica<M> {
     pub(super) fn install_snapshot(
         &mut self,
         snapshot: &Snapshot,
-    ) -> Result<(InstallSnapshot, Arrived), Fatal> {
+    ) -> Result<(InstallSnapshot, DownloadedSnapshot), Fatal> {
         let index = snapshot.get_metadata().index;
         let offered = convert::snapshot_from_raft(snapshot);
         // The snapshot must already be here, because the leader's offer is only passed to raft-rs
@@ -317,14 +317,14 @@ impl<M: StateMachine> Replica<M> {
         for member in receiving {
             let last = *self.snapshots.transfers.entry(member).or_insert(self.ticks);
             if self.ticks - last > self.options.snapshot_patience_ticks {
-                self.snapshot_lost(member);
+                self.report_snapshot_failure(member);
             }
         }
     }
 
     /// Reports to raft-rs that the snapshot transfer to `member` failed, if one was in progress.
     /// raft-rs retries once the member answers a heartbeat.
-    pub(super) fn snapshot_lost(&mut self, member: u64) {
+    pub(super) fn report_snapshot_failure(&mut self, member: u64) {
         if broken!(self.options, OmitSnapshotReport) {
             return;
         }

@@ -19,12 +19,12 @@ pub(crate) struct Transfer {
 
 /// The time limit of a leadership transfer, in election timeouts. raft-rs gets one timeout to
 /// finish the transfer, and this replica gets another to learn who the new leader is.
-const TIMEOUTS: u64 = 2;
+const LIMIT_ELECTION_TIMEOUTS: u64 = 2;
 
 // === impl Transfer ===
 
 impl Transfer {
-    pub(crate) fn unasked(to: u64) -> Self {
+    pub(crate) fn without_request(to: u64) -> Self {
         Transfer {
             id: None,
             to,
@@ -95,12 +95,12 @@ impl<M: StateMachine> Replica<M> {
 
     /// Checks whether the leadership transfer has succeeded or timed out, and reports the result if
     /// so.
-    pub(super) fn settle_transfer(&mut self) {
+    pub(super) fn check_transfer(&mut self) {
         let Some(mut transfer) = self.transfer.take() else {
             return;
         };
         let ticks = self.ticks;
-        let patience = TIMEOUTS * self.options.election_ticks as u64;
+        let patience = LIMIT_ELECTION_TIMEOUTS * self.options.election_ticks as u64;
         let deadline = *transfer.deadline_tick.get_or_insert(ticks + patience);
         let role = self.current_role();
         let result = match role.leader {

@@ -20,7 +20,7 @@ const FIXED_32: u64 = 5;
 
 /// Returns true if the bytes are well-formed protobuf fields with no groups. Known nested messages
 /// are checked too.
-pub(crate) fn is_plain(bytes: &[u8]) -> bool {
+pub(crate) fn is_well_formed(bytes: &[u8]) -> bool {
     walk(bytes, &Shape(MESSAGE)).is_some()
 }
 
@@ -83,17 +83,17 @@ mod tests {
             .mut_metadata()
             .mut_conf_state()
             .set_voters(vec![1, 2, 3]);
-        assert!(is_plain(&message.write_to_bytes().unwrap()));
+        assert!(is_well_formed(&message.write_to_bytes().unwrap()));
     }
 
     #[test]
     fn nested_groups_are_refused() {
         // Promise: a message that would overflow the parser's stack never reaches it, wherever it hides the groups.
         let bomb = vec![0x9b; 1000];
-        assert!(!is_plain(&bomb), "at the top");
+        assert!(!is_well_formed(&bomb), "at the top");
         let mut in_entry = vec![0x3a, 100];
         in_entry.extend(vec![0x9b; 100]);
-        assert!(!is_plain(&in_entry), "inside an entry");
+        assert!(!is_well_formed(&in_entry), "inside an entry");
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
             ..Message::default()
         };
         let bytes = message.write_to_bytes().unwrap();
-        assert!((1..bytes.len()).any(|end| !is_plain(&bytes[..end])));
-        assert!(!is_plain(&bytes[..bytes.len() - 1]));
+        assert!((1..bytes.len()).any(|end| !is_well_formed(&bytes[..end])));
+        assert!(!is_well_formed(&bytes[..bytes.len() - 1]));
     }
 }

@@ -2,7 +2,7 @@
 //! sent once those batches are durable.
 
 use super::output::Output;
-use super::snapshot::Arrived;
+use super::snapshot::DownloadedSnapshot;
 use super::{Fatal, Replica, convert};
 use crate::log_store::{Batch, HardState, SnapshotMeta};
 use crate::options::broken;
@@ -33,9 +33,9 @@ pub(crate) struct Work {
     pub(crate) ready: u64,
     pub(crate) batch: Batch,
     /// The snapshot from the leader that the batch installs, if any.
-    pub(crate) installs: Option<Arrived>,
+    pub(crate) installs: Option<DownloadedSnapshot>,
     /// The messages that may only be sent once the batch is durable.
-    pub(crate) vouching: Vec<Message>,
+    pub(crate) deferred_messages: Vec<Message>,
 }
 
 struct InFlight {
@@ -48,11 +48,11 @@ struct InFlight {
     /// The index of the last log entry in this batch, or 0 if it has no entries.
     last_index: u64,
     /// The messages that may only be sent once this batch is durable.
-    vouching: Vec<Message>,
+    deferred_messages: Vec<Message>,
     /// The snapshot from the leader that this batch installs, if any.
-    installs: Option<Arrived>,
+    installs: Option<DownloadedSnapshot>,
     /// The snapshot of this replica's own state machine that this batch installs, if any.
-    takes: Option<SnapshotMeta>,
+    own_snapshot: Option<SnapshotMeta>,
 }
 
 // === impl Writes ===
@@ -75,8 +75,10 @@ impl Writes {
 
     /// Returns true if a batch that installs this replica's own snapshot is being written. Until it
     /// is durable, the previous snapshot still counts as the newest.
-    pub(crate) fn is_taking(&self) -> bool {
-        self.in_flight.iter().any(|batch| batch.takes.is_some())
+    pub(crate) fn is_installing_own_snapshot(&self) -> bool {
+        self.in_flight
+            .iter()
+            .any(|batch| batch.own_snapshot.is_some())
     }
 
     /// Returns true if a batch that installs a snapshot from the leader is being written.
@@ -95,7 +97,7 @@ impl<M: StateMachine> Replica<M> {
             ready,
             batch,
             installs,
-            mut vouching,
+            deferred_messages: mut vouching,
         } = work;
         self.writes.hard_state = batch.hard_state.unwrap_or(self.writes.hard_state);
         if broken!(self.options, SendBeforePersist) {
@@ -108,7 +110,7 @@ impl<M: StateMachine> Replica<M> {
             match self.writes.in_flight.back_mut() {
                 Some(last) => {
                     last.ready = ready;
-                    last.vouching.extend(vouching);
+                    last.deferred_messages.extend(vouching);
                 }
                 None => {
                     self.node.on_persist_ready(ready);
@@ -125,9 +127,9 @@ impl<M: StateMachine> Replica<M> {
                 term: 0,
                 ready,
                 last_index,
-                vouching,
+                deferred_messages: vouching,
                 installs,
-                takes: None,
+                own_snapshot: None,
             },
         );
     }
@@ -146,7 +148,7 @@ impl<M: StateMachine> Replica<M> {
             must_sync: true,
             ..Batch::default()
         };
-        self.persist(batch, InFlight::nothing());
+        self.persist(batch, InFlight::empty());
     }
 
     /// Installs this replica's own snapshot as the newest one. The snapshot's metadata, the
@@ -162,8 +164,8 @@ impl<M: StateMachine> Replica<M> {
         self.persist(
             batch,
             InFlight {
-                takes,
-                ..InFlight::nothing()
+                own_snapshot: takes,
+                ..InFlight::empty()
             },
         );
     }
@@ -181,7 +183,7 @@ impl<M: StateMachine> Replica<M> {
                 compact_to,
                 ..Batch::default()
             },
-            InFlight::nothing(),
+            InFlight::empty(),
         );
     }
 
@@ -193,7 +195,7 @@ impl<M: StateMachine> Replica<M> {
         if broken!(self.options, HardStateAhead) {
             batch.hard_state = Some(convert::hard_state_from_raft(&self.node.raft.hard_state()));
         }
-        self.plant(&mut batch);
+        self.apply_write_mutants(&mut batch);
         self.writes.has_lazy_commit = false;
         if batch.compact_to.is_none() {
             batch.compact_to = self.compact_step();
@@ -207,7 +209,7 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Corrupts the batch if a test has enabled one of the deliberate bugs that affect disk writes.
-    fn plant(&self, batch: &mut Batch) {
+    fn apply_write_mutants(&self, batch: &mut Batch) {
         if broken!(self.options, ForgetVote)
             && let Some(state) = &mut batch.hard_state
         {
@@ -236,7 +238,7 @@ impl<M: StateMachine> Replica<M> {
             if let Some(arrived) = done.installs {
                 self.restore(arrived)?;
             }
-            if let Some(meta) = done.takes {
+            if let Some(meta) = done.own_snapshot {
                 self.node.mut_store().set_snapshot(meta);
                 self.node.mut_store().set_replaced_soon(false);
             }
@@ -252,7 +254,7 @@ impl<M: StateMachine> Replica<M> {
                 }
                 self.advance_applied();
             }
-            self.send(done.vouching);
+            self.send(done.deferred_messages);
         }
         Ok(())
     }
@@ -261,15 +263,15 @@ impl<M: StateMachine> Replica<M> {
 // === impl InFlight ===
 
 impl InFlight {
-    fn nothing() -> Self {
+    fn empty() -> Self {
         InFlight {
             number: 0,
             term: 0,
             ready: 0,
             last_index: 0,
-            vouching: Vec::new(),
+            deferred_messages: Vec::new(),
             installs: None,
-            takes: None,
+            own_snapshot: None,
         }
     }
 }

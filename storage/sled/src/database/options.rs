@@ -17,7 +17,7 @@ pub struct DatabaseOptions {
     pub(crate) volume_blocks: usize,
     /// Whether writes are synced to disk. It is false only in tests that show that data is lost
     /// without syncing.
-    pub(crate) barrier: bool,
+    pub(crate) syncs_writes: bool,
     /// Whether a failed sync is treated as an error. It is false only in the test that shows what
     /// happens if such failures are ignored.
     #[cfg(feature = "planted")]
@@ -31,7 +31,7 @@ impl Default for DatabaseOptions {
         Self {
             mode: Mode::HighThroughput,
             volume_blocks: 1024,
-            barrier: true,
+            syncs_writes: true,
             #[cfg(feature = "planted")]
             heeds_sync_errors: true,
         }
@@ -52,7 +52,7 @@ impl DatabaseOptions {
     #[cfg(feature = "planted")]
     pub fn broken_without_barrier() -> Self {
         Self {
-            barrier: false,
+            syncs_writes: false,
             ..Self::default()
         }
     }
@@ -60,7 +60,7 @@ impl DatabaseOptions {
     /// Returns options that ignore failed syncs. The test with a failing disk uses them as its
     /// negative control.
     #[cfg(feature = "planted")]
-    pub fn broken_heedless() -> Self {
+    pub fn broken_ignoring_sync_errors() -> Self {
         Self {
             heeds_sync_errors: false,
             ..Self::default()
@@ -78,7 +78,7 @@ impl DatabaseOptions {
 
     /// Syncs the data of `file` to disk. `path` is the store's path, which is used in the error.
     pub(crate) fn sync(&self, file: &File, path: &Path) -> Result<(), Error> {
-        match self.barrier.then(|| file.sync_data()) {
+        match self.syncs_writes.then(|| file.sync_data()) {
             Some(Err(error)) if self.heeds_sync_errors() => Err(Error::io("sync", path)(error)),
             _ => Ok(()),
         }

@@ -52,7 +52,7 @@ impl Database {
     /// - The disk has plenty of room for a copy.
     pub(crate) fn is_worth_shrinking(&self, record_bytes: u64) -> Result<bool, Error> {
         let bytes = self.file_bytes()?;
-        let (file_before, records_before) = self.shrunk;
+        let (file_before, records_before) = self.sizes_at_last_shrink;
         let has_changed =
             bytes > file_before + file_before / 2 || record_bytes < records_before / 2;
         let has_room = || self.free_bytes() > 4 * (record_bytes + SPARE_BYTES) + FREE_BYTES_MIN;
@@ -62,7 +62,7 @@ impl Database {
     /// Starts copying the database into a smaller file. Returns false if the copy could not be
     /// created.
     pub(crate) fn begin_shrinking(&mut self, record_bytes: u64) -> Result<bool, Error> {
-        (self.draft, self.shrunk) = (None, (self.file_bytes()?, record_bytes));
+        (self.draft, self.sizes_at_last_shrink) = (None, (self.file_bytes()?, record_bytes));
         match self.open_draft() {
             Ok(draft) => self.draft = Some(Box::new(draft)),
             Err(error) => self.give_up(&error),
@@ -93,14 +93,14 @@ impl Database {
 
     /// Removes the folder in which a smaller copy of the database is built, if it exists. It holds
     /// either an unfinished copy, or the old database that a finished copy has replaced.
-    pub(crate) fn remove_leftover(beside: &Path) -> Result<(), Error> {
-        let path = draft_path(beside);
+    pub(crate) fn remove_leftover(database: &Path) -> Result<(), Error> {
+        let path = draft_path(database);
         if !path.exists() {
             return Ok(());
         }
         // Sync the parent directory first. An earlier process may have been killed after it swapped
         // the two folders, but before it made the swap durable.
-        sync_directory(&parent(beside))?;
+        sync_directory(&parent(database))?;
         fs::remove_dir_all(&path).map_err(Error::io("remove", &path))
     }
 
@@ -132,7 +132,8 @@ impl Database {
         let (before, after) = (self.file_bytes()?, copy.file_bytes()?);
         // sled keeps using its open file after the rename. It would need its old path only for
         // oversized pages in separate files, and we never create those.
-        (copy.path, copy.shrunk) = (self.path.clone(), (after, self.shrunk.1));
+        (copy.path, copy.sizes_at_last_shrink) =
+            (self.path.clone(), (after, self.sizes_at_last_shrink.1));
         *self = copy;
         tracing::info!(before, after, "compacted the raft log's file");
         self.discard();

@@ -79,7 +79,7 @@ impl Witness {
 
     /// Records `sequence` as the number of the last acknowledged write. Call this only after that
     /// write is durable.
-    pub(crate) fn note(&self, sequence: u64) -> Result<(), Error> {
+    pub(crate) fn record(&self, sequence: u64) -> Result<(), Error> {
         let slot = sequence % 2;
         self.file
             .write_all_at(&encode(sequence), slot * SLOT_DISTANCE_BYTES)

@@ -43,7 +43,7 @@ pub(super) fn restore(directory: &Path, bytes: u64) -> Result<(), Error> {
 
 /// Deletes the ballast file if the disk is nearly full, and otherwise creates it if it is missing.
 /// Called before the store is opened.
-pub(super) fn settle(directory: &Path, bytes: u64) -> Result<(), Error> {
+pub(super) fn release_or_restore(directory: &Path, bytes: u64) -> Result<(), Error> {
     if filesystem::available(directory)? < OPEN_BYTES_MIN {
         return release(directory);
     }

@@ -23,11 +23,11 @@ impl Directory {
         }
         let (mut writer, reader) = history::open_for(store, &path, options)?;
         match has_legacy {
-            true => writer.adopt(store, &self.path.join(LEGACY), options)?,
+            true => writer.attach_legacy(store, &self.path.join(LEGACY), options)?,
             // Remove any remains of the old sled history, in case a crash interrupted its removal.
             false => remove_part(&self.path, LEGACY)?,
         }
-        Ok((writer.keeping(self.lock.clone()), reader))
+        Ok((writer.with_lock(self.lock.clone()), reader))
     }
 
     /// Creates an empty history atomically, by building it in a temporary folder and renaming that

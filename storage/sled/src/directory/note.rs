@@ -20,7 +20,7 @@ pub struct Note {
 // === impl Note ===
 
 impl Note {
-    pub(super) fn of(directory: &Path) -> Self {
+    pub(super) fn in_directory(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
             file: FILE,
@@ -28,7 +28,7 @@ impl Note {
     }
 
     /// Returns a `Note` for a different file in the same directory. `file` is that file's name.
-    pub fn beside(&self, file: &'static str) -> Self {
+    pub fn with_file_name(&self, file: &'static str) -> Self {
         Self {
             file,
             ..self.clone()
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_damaged_note_is_none() {
         let place = tempfile::tempdir().expect("a folder");
-        let note = Note::of(place.path());
+        let note = Note::in_directory(place.path());
         assert_eq!(note.read(), None);
         for text in ["", "one", "two\nlines\n"] {
             note.write(text).expect("written");

@@ -4,7 +4,7 @@
 //! that catches up from a snapshot therefore has a gap, and must import the missing records from
 //! other replicas.
 
-use super::writer::settle_keys;
+use super::writer::normalize_keys;
 use super::{Gap, HistoryWriter, Record, Through, Void};
 use crate::Error;
 
@@ -15,7 +15,7 @@ impl HistoryWriter {
     /// # Errors
     /// Returns `Misuse` if `to` is before the current position or there are uncommitted records.
     /// Returns `Damaged` if the revision is the same but the hash differs.
-    pub fn jump(&mut self, to: Through) -> Result<(), Error> {
+    pub fn jump_to_snapshot(&mut self, to: Through) -> Result<(), Error> {
         self.guarded(|writer| writer.jump_to(to))
     }
 
@@ -41,7 +41,7 @@ impl HistoryWriter {
                 to.revision
             )));
         }
-        self.reach(to.index);
+        self.complete_through_index(to.index);
         self.store()
     }
 
@@ -143,7 +143,7 @@ impl HistoryWriter {
         }
         gap.first = last + 1;
         head.gaps.retain(|gap| gap.first <= gap.last);
-        records.iter_mut().try_for_each(settle_keys)?;
+        records.iter_mut().try_for_each(normalize_keys)?;
         records.iter().for_each(|record| self.volume.push(record));
         self.store()
     }

@@ -37,7 +37,7 @@ pub(super) struct Posting(u64);
 pub(super) struct Index {
     pub(super) volume: u64,
     /// The first revision of each block in the volume, indexed by block number.
-    firsts: Vec<u64>,
+    block_first_revisions: Vec<u64>,
     /// The lowest and the highest revision in the volume.
     pub(super) revisions: (u64, u64),
     /// The earliest and the latest record time in the volume, in milliseconds since 1970.
@@ -47,7 +47,7 @@ pub(super) struct Index {
     /// each time.
     recent: Mutex<VecDeque<(u64, Vec<u64>)>>,
     /// The first key hash on each index page, used to find the page for a hash.
-    fences: Vec<u64>,
+    page_first_hashes: Vec<u64>,
     /// The file offset at which each index page starts, followed by the end offset of the last
     /// page.
     offsets: Vec<u64>,
@@ -136,9 +136,9 @@ impl Index {
             volume,
             wall_ms: (earliest.unwrap_or(0), latest.unwrap_or(0)),
             recent: Mutex::default(),
-            firsts,
+            block_first_revisions: firsts,
             revisions: (lowest, highest),
-            fences,
+            page_first_hashes: fences,
             offsets,
         }
     }
@@ -167,12 +167,21 @@ impl Index {
         let mut pages: Vec<usize> = Vec::new();
         for hash in hashes {
             let next = pages.last().map_or(0, |last| last + 1);
-            if self.fences.get(next).is_some_and(|fence| fence <= hash) {
+            if self
+                .page_first_hashes
+                .get(next)
+                .is_some_and(|fence| fence <= hash)
+            {
                 let first = self
-                    .fences
+                    .page_first_hashes
                     .partition_point(|fence| fence < hash)
                     .saturating_sub(1);
-                pages.extend(first.max(next)..self.fences.partition_point(|fence| fence <= hash));
+                pages.extend(
+                    first.max(next)
+                        ..self
+                            .page_first_hashes
+                            .partition_point(|fence| fence <= hash),
+                );
             }
         }
         let start = |page: usize| Position {
@@ -180,11 +189,12 @@ impl Index {
             offset: self.offsets[page],
         };
         let mut found = Vec::new();
-        for run in pages.chunk_by(|one, next| next - one <= SKIPPED_PAGES_MAX) {
+        for run in pages.chunk_by(|page, next| next - page <= SKIPPED_PAGES_MAX) {
             let bytes = files.read(INDEX, start(run[0]), self.offsets[run[run.len() - 1] + 1])?;
             for &page in run {
                 let bytes = &bytes[(self.offsets[page] - self.offsets[run[0]]) as usize..];
-                let wanted = &hashes[hashes.partition_point(|hash| *hash < self.fences[page])..];
+                let wanted =
+                    &hashes[hashes.partition_point(|hash| *hash < self.page_first_hashes[page])..];
                 let frame = files.frames(bytes, start(page)).next();
                 let searched =
                     frame.and_then(|frame| self.search(frame.payload, wanted, &mut found));
@@ -206,7 +216,7 @@ impl Index {
                 wanted = rest;
             }
             if wanted.first() == Some(&hash) {
-                found.push((hash, *self.firsts.get(block)?));
+                found.push((hash, *self.block_first_revisions.get(block)?));
             }
         }
         Some(())

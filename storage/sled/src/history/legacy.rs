@@ -42,7 +42,7 @@ pub(super) struct Legacy {
 impl HistoryWriter {
     /// Opens the old-format history (release 0.1.0) at `path`, and copies its newer records into
     /// this history. From then on, each commit is also written to the old-format history.
-    pub(crate) fn adopt(
+    pub(crate) fn attach_legacy(
         &mut self,
         store: Uuid,
         path: &Path,
@@ -53,7 +53,7 @@ impl HistoryWriter {
             tracing::info!(path = %path.display(), "copying the history into its new format");
             legacy.copy_to(self)?;
         }
-        legacy.follow(&HistoryReader::new(self.shared.clone()))?;
+        legacy.catch_up_with(&HistoryReader::new(self.shared.clone()))?;
         self.legacy = Some(legacy);
         Ok(())
     }
@@ -71,14 +71,14 @@ impl HistoryWriter {
         else {
             return Ok(());
         };
-        self.guarded(|_| crate::directory::leave_legacy(path.parent().unwrap_or(&path)))
+        self.guarded(|_| crate::directory::upgrade_from_format_1(path.parent().unwrap_or(&path)))
     }
 }
 
 impl Legacy {
     pub(super) fn open(store: Uuid, path: &Path, options: DatabaseOptions) -> Result<Self, Error> {
         let database = Database::open(path, options)?;
-        database.belong_to(store)?;
+        database.check_or_set_owner(store)?;
         Ok(Self {
             head: LegacyHead::read(&database)?,
             database,
@@ -182,7 +182,7 @@ impl Legacy {
     ///
     /// Stops at the first revision that `reader` lacks. After a rollback, release 0.1.0 would fetch
     /// the remaining records itself.
-    pub(super) fn follow(&mut self, reader: &HistoryReader) -> Result<(), Error> {
+    pub(super) fn catch_up_with(&mut self, reader: &HistoryReader) -> Result<(), Error> {
         while self.head.unindexed.len() < SEGMENTS_MAX {
             let next = self.head.common.through.revision + 1;
             let query = Query {

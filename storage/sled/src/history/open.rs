@@ -50,7 +50,7 @@ pub(crate) fn open_for(
         .map_err(|what| files.damaged(what))?;
     // Clean up after a crash only now that the history has passed all checks, so that a damaged
     // history is never modified.
-    volume.settle()?;
+    volume.truncate_and_sync()?;
     half_removed
         .into_iter()
         .try_for_each(|number| files.remove(number))?;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The most blocks that a query picks to read at a time. It holds the lock that it shares with the
 /// writer only while it picks them.
-const BLOCKS_PER_LOOK: usize = 64;
+const BLOCKS_PER_LOCK: usize = 64;
 
 /// Reads the history's committed records. It is cheap to clone. A query blocks its own thread while
 /// it reads the disk, but never waits for the writer's disk IO.
@@ -33,7 +33,7 @@ impl HistoryReader {
         let state = self.shared.state();
         let blocks = state.blocks.values();
         let bytes: u64 = blocks.map(|block| block.end - block.start.offset).sum();
-        bytes + bytes / super::retention::INDEX_PARTS
+        bytes + bytes / super::retention::INDEX_SIZE_DIVISOR
     }
 
     /// Returns the position up to which the history is durable.
@@ -85,7 +85,7 @@ impl HistoryReader {
             if let Some(index) = index {
                 let firsts = self
                     .shared
-                    .read_kept(index.revisions.1, |files| index.find(files, hash))?;
+                    .read_if_retained(index.revisions.1, |files| index.find(files, hash))?;
                 found.extend(firsts.into_iter().map(|first| query.rank(first)));
             }
         }
@@ -131,7 +131,7 @@ impl HistoryReader {
     /// Returns `Damaged` if the history is corrupt, or an IO error.
     pub fn revision_at(&self, wall_ms: u64) -> Result<Option<u64>, Error> {
         let query = Query {
-            last_revision: self.shared.state().last_revision_by(wall_ms),
+            last_revision: self.shared.state().revision_bound_for_time(wall_ms),
             last_wall_ms: wall_ms,
             limit: 1,
             ..Query::default()
@@ -152,7 +152,7 @@ impl HistoryReader {
     ///
     /// # Errors
     /// Returns `Damaged` if the history is corrupt, or an IO error.
-    pub fn steps_back(&self) -> Result<BTreeSet<u64>, Error> {
+    pub fn clock_regressions(&self) -> Result<BTreeSet<u64>, Error> {
         let state = self.shared.state();
         let ends = [
             state.blocks.values().next(),
@@ -182,7 +182,7 @@ impl HistoryReader {
     ///
     /// # Errors
     /// Returns `Damaged` if the history is corrupt, or an IO error.
-    pub fn last_without(&self, key: &[u8]) -> Result<u64, Error> {
+    pub fn last_revision_without_key(&self, key: &[u8]) -> Result<u64, Error> {
         let hash = hash(key);
         let all = Query {
             order: Order::OldestFirst,
@@ -194,7 +194,7 @@ impl HistoryReader {
         let (mut having, indexes) = self.candidates(hash, &all);
         for index in indexes {
             let find = |files: &_| index.find(files, hash);
-            having.extend(self.shared.read_kept(index.revisions.1, find)?);
+            having.extend(self.shared.read_if_retained(index.revisions.1, find)?);
         }
         let state = self.shared.state();
         let mut blocks = state.blocks.range(..=newest).rev();
@@ -215,13 +215,13 @@ impl HistoryReader {
         // The newest volume's index entries are unsorted and must be scanned linearly. Skip that
         // scan if the query ends before this volume.
         let is_reached = |first: &u64| *first <= query.last_revision;
-        let postings = if state.firsts.iter().any(is_reached) {
+        let postings = if state.block_first_revisions.iter().any(is_reached) {
             state.postings.as_slice()
         } else {
             &[]
         };
         let newest = postings.iter().filter(|posting| posting.hash() == hash);
-        let newest = newest.map(|posting| query.rank(state.firsts[posting.block()]));
+        let newest = newest.map(|posting| query.rank(state.block_first_revisions[posting.block()]));
         let mut indexes = state.indexes.clone();
         indexes.retain(|index| query.overlaps(index.revisions, index.wall_ms));
         indexes.sort_by_key(|index| query.rank_of(index));
@@ -239,7 +239,7 @@ impl HistoryReader {
             .collect()
     }
 
-    /// Returns the first `BLOCKS_PER_LOOK` blocks that overlap the query's bounds, in the query's
+    /// Returns the first `BLOCKS_PER_LOCK` blocks that overlap the query's bounds, in the query's
     /// order.
     pub(super) fn next_blocks(&self, query: &Query) -> Vec<Block> {
         let state = self.shared.state();
@@ -254,8 +254,8 @@ impl HistoryReader {
             .map(|(_, block)| *block);
         let touched = within.filter(|block| query.may_touch(block));
         match query.order {
-            Order::OldestFirst => touched.take(BLOCKS_PER_LOOK).collect(),
-            Order::NewestFirst => touched.rev().take(BLOCKS_PER_LOOK).collect(),
+            Order::OldestFirst => touched.take(BLOCKS_PER_LOCK).collect(),
+            Order::NewestFirst => touched.rev().take(BLOCKS_PER_LOCK).collect(),
         }
     }
 
@@ -274,7 +274,7 @@ impl HistoryReader {
                 None => self.shared.records(block)?,
                 Some(key) => self
                     .shared
-                    .read_kept(block.last, |files| {
+                    .read_if_retained(block.last, |files| {
                         block.read(files, Some(&|other| other == key))
                     })?
                     .into(),

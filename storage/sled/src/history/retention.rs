@@ -6,7 +6,7 @@ use crate::Error;
 
 /// The history's index takes about one twelfth as much disk space as its blocks. This divisor is
 /// used to estimate the total size.
-pub(super) const INDEX_PARTS: u64 = 12;
+pub(super) const INDEX_SIZE_DIVISOR: u64 = 12;
 
 impl HistoryWriter {
     /// Deletes all records below `revision`, durably. Disk space is only freed when a whole volume
@@ -22,11 +22,11 @@ impl HistoryWriter {
     /// [`HistoryWriter::drop_before`] to delete the older records. Two rules select blocks for
     /// deletion:
     /// - The oldest blocks go until the history fits into `bytes_max`.
-    /// - Blocks whose records are all older than `wall_ms` go, but at most `by_age` of them.
+    /// - Blocks whose records are all older than `wall_ms` go, but at most `max_expired_blocks` of them.
     ///
     /// The newest block is always kept. Nothing is deleted while the history has a gap, that is,
     /// records still to be fetched from another replica.
-    pub fn floor_of(&self, wall_ms: u64, by_age: usize, bytes_max: u64) -> u64 {
+    pub fn retention_floor(&self, wall_ms: u64, max_expired_blocks: usize, bytes_max: u64) -> u64 {
         let state = self.shared.state();
         if !state.head.gaps.is_empty() {
             return state.head.floor;
@@ -34,12 +34,12 @@ impl HistoryWriter {
         let mut bytes = 0;
         let too_much = state.blocks.values().rev().skip(1).find(|block| {
             bytes += block.end - block.start.offset;
-            bytes + bytes / INDEX_PARTS > bytes_max
+            bytes + bytes / INDEX_SIZE_DIVISOR > bytes_max
         });
         let oldest = state
             .blocks
             .values()
-            .take(by_age.min(state.blocks.len().saturating_sub(1)));
+            .take(max_expired_blocks.min(state.blocks.len().saturating_sub(1)));
         let too_old = oldest
             .take_while(|block| block.wall_max_ms < wall_ms)
             .last();

@@ -57,7 +57,7 @@ impl HistoryReader {
             terms,
             hashes,
             volumes: Vec::new(),
-            due: BTreeMap::new(),
+            pending_blocks: BTreeMap::new(),
         };
         scan.begin();
         scan
@@ -80,7 +80,7 @@ impl HistoryReader {
         };
         FullScan {
             reader: self,
-            due: self.next_blocks(&rest).into(),
+            pending_blocks: self.next_blocks(&rest).into(),
             rest,
             is_wanted,
         }
@@ -94,7 +94,7 @@ impl HistoryReader {
     ) -> Result<Vec<Record>, Error> {
         let mut records = self
             .shared
-            .read_kept(block.last, |files| block.read(files, Some(is_wanted)))?;
+            .read_if_retained(block.last, |files| block.read(files, Some(is_wanted)))?;
         let floor = self.floor();
         records.retain(|record| record.revision >= floor && revisions.contains(&record.revision));
         Ok(records)
@@ -104,25 +104,27 @@ impl HistoryReader {
 struct FullScan<'a, F> {
     reader: &'a HistoryReader,
     rest: Query,
-    due: VecDeque<Block>,
+    pending_blocks: VecDeque<Block>,
     is_wanted: F,
 }
 
 impl<F: Fn(&[u8]) -> bool> Scan for FullScan<'_, F> {
     fn step(&mut self) -> Result<Vec<Record>, Error> {
-        let Some(block) = self.due.pop_front() else {
+        let Some(block) = self.pending_blocks.pop_front() else {
             return Ok(Vec::new());
         };
         let revisions = self.rest.first_revision..=self.rest.last_revision;
         self.rest.first_revision = block.last.saturating_add(1);
-        if self.due.is_empty() {
-            self.due = self.reader.next_blocks(&self.rest).into();
+        if self.pending_blocks.is_empty() {
+            self.pending_blocks = self.reader.next_blocks(&self.rest).into();
         }
         self.reader.read_wanted(&block, &revisions, &self.is_wanted)
     }
 
     fn position(&self) -> Option<u64> {
-        self.due.front().map(|_| self.rest.first_revision)
+        self.pending_blocks
+            .front()
+            .map(|_| self.rest.first_revision)
     }
 }
 
@@ -138,7 +140,7 @@ struct IndexScan<'a> {
     volumes: Vec<Arc<Index>>,
     /// The blocks still to be read. Maps each block's first revision to the terms that the block
     /// may match.
-    due: BTreeMap<u64, Vec<usize>>,
+    pending_blocks: BTreeMap<u64, Vec<usize>>,
 }
 
 impl IndexScan<'_> {
@@ -159,7 +161,7 @@ impl IndexScan<'_> {
             .postings
             .iter()
             .filter(|posting| sieve[posting.hash() as usize & mask])
-            .map(|posting| (posting.hash(), state.firsts[posting.block()]))
+            .map(|posting| (posting.hash(), state.block_first_revisions[posting.block()]))
             .collect();
         self.volumes.clone_from(&state.indexes);
         drop(state);
@@ -167,17 +169,19 @@ impl IndexScan<'_> {
             .retain(|index| index.revisions.1 >= *self.revisions.start());
         self.volumes
             .sort_by_key(|index| std::cmp::Reverse(index.revisions.0));
-        self.add_due(newest);
+        self.queue_blocks(newest);
     }
 
     /// Queues blocks for reading, together with the terms that they may match. Each posting is a
     /// pair of a key hash and a block's first revision.
-    fn add_due(&mut self, postings: Vec<(u64, u64)>) {
+    fn queue_blocks(&mut self, postings: Vec<(u64, u64)>) {
         for (hash, first) in postings {
             let from = self.hashes.partition_point(|(other, _)| *other < hash);
-            let same = self.hashes[from..].iter().take_while(|one| one.0 == hash);
+            let same = self.hashes[from..]
+                .iter()
+                .take_while(|entry| entry.0 == hash);
             for (_, term) in same {
-                self.due.entry(first).or_default().push(*term);
+                self.pending_blocks.entry(first).or_default().push(*term);
             }
         }
     }
@@ -190,8 +194,9 @@ impl IndexScan<'_> {
             .map(|(hash, _)| *hash)
             .collect();
         let shared = &self.reader.shared;
-        let found = shared.read_kept(index.revisions.1, |files| index.find_all(files, &hashes))?;
-        self.add_due(found);
+        let found =
+            shared.read_if_retained(index.revisions.1, |files| index.find_all(files, &hashes))?;
+        self.queue_blocks(found);
         Ok(())
     }
 
@@ -222,10 +227,15 @@ impl IndexScan<'_> {
 
 impl Scan for IndexScan<'_> {
     fn step(&mut self) -> Result<Vec<Record>, Error> {
-        let next_block = self.due.keys().next().copied().unwrap_or(u64::MAX);
+        let next_block = self
+            .pending_blocks
+            .keys()
+            .next()
+            .copied()
+            .unwrap_or(u64::MAX);
         if let Some(index) = self.volumes.pop_if(|index| index.revisions.0 <= next_block) {
             self.search(&index)?;
-        } else if let Some((first, terms)) = self.due.pop_first() {
+        } else if let Some((first, terms)) = self.pending_blocks.pop_first() {
             return self.read(first, &terms);
         }
         Ok(Vec::new())
@@ -233,7 +243,7 @@ impl Scan for IndexScan<'_> {
 
     fn position(&self) -> Option<u64> {
         let volume = self.volumes.last().map(|index| index.revisions.0);
-        let block = self.due.keys().next().copied();
+        let block = self.pending_blocks.keys().next().copied();
         let next = volume.into_iter().chain(block).min()?;
         Some(next.max(*self.revisions.start())).filter(|next| next <= self.revisions.end())
     }

@@ -27,7 +27,7 @@ pub(super) struct HistoryState {
     /// The index entries of the newest volume, which has no index file yet. They are not sorted.
     pub(super) postings: Vec<Posting>,
     /// The first revision of each block in the newest volume, indexed by block number.
-    pub(super) firsts: Vec<u64>,
+    pub(super) block_first_revisions: Vec<u64>,
 }
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl Shared {
             return Ok(records.clone());
         }
         let records: Arc<[Record]> = self
-            .read_kept(block.last, |files| block.read(files, None))?
+            .read_if_retained(block.last, |files| block.read(files, None))?
             .into();
         let mut cache = cache();
         cache.truncate(CACHE_BLOCKS - 1);
@@ -79,7 +79,7 @@ impl Shared {
     ///
     /// A `Damaged` error makes all later operations on the history fail. Other errors, such as
     /// running out of file descriptors, only fail this query.
-    pub(super) fn read_kept<T: Default>(
+    pub(super) fn read_if_retained<T: Default>(
         &self,
         last: u64,
         read: impl FnOnce(&Files) -> Result<T, Error>,
@@ -121,12 +121,12 @@ impl HistoryState {
     ///
     /// The result may be higher than necessary. A long history has too many blocks to check each
     /// one, so only the overall time range of each full volume (data file) is checked.
-    pub(super) fn last_revision_by(&self, wall_ms: u64) -> u64 {
+    pub(super) fn revision_bound_for_time(&self, wall_ms: u64) -> u64 {
         let full = self.indexes.iter();
         let in_full = full
             .filter(|index| index.wall_ms.0 <= wall_ms)
             .map(|index| index.revisions.1);
-        let newest = self.firsts.iter();
+        let newest = self.block_first_revisions.iter();
         let in_newest = newest
             .filter_map(|first| self.blocks.get(first))
             .filter(|block| block.wall_min_ms <= wall_ms)
@@ -140,9 +140,9 @@ impl HistoryState {
         self.head.clone_from(head);
         self.postings.append(&mut volume.postings);
         // Process the last known block again, because this commit may have added records to it.
-        self.firsts.pop();
-        for block in &volume.blocks[self.firsts.len()..] {
-            self.firsts.push(block.first);
+        self.block_first_revisions.pop();
+        for block in &volume.blocks[self.block_first_revisions.len()..] {
+            self.block_first_revisions.push(block.first);
             self.blocks.insert(block.first, *block);
         }
         while let Some(oldest) = self.blocks.first_entry()

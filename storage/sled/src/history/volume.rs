@@ -87,7 +87,7 @@ impl Volume {
                 self.blocks.push(Block::new(records.first()?, frame.start));
             }
             self.blocks.last_mut()?.end = frame.end;
-            records.iter().for_each(|record| self.note(record));
+            records.iter().for_each(|record| self.index_record(record));
         }
         self.end.offset = frames[last].end;
         Head::decode(frames[last].payload, self.chain.take())
@@ -95,7 +95,7 @@ impl Volume {
 
     /// Truncates any incomplete commit from the end of the file. Then syncs the file, because a
     /// killed process may have written data without syncing it.
-    pub(super) fn settle(&self) -> Result<(), Error> {
+    pub(super) fn truncate_and_sync(&self) -> Result<(), Error> {
         let settled = self
             .file
             .set_len(self.end.offset)
@@ -116,11 +116,11 @@ impl Volume {
                 .push(Block::new(record, self.end.after(self.unwritten.len())));
         }
         self.previous.encode(record, &mut self.plain);
-        self.note(record);
+        self.index_record(record);
     }
 
     /// Adds a record to the metadata of the last block, and creates its index entries.
-    fn note(&mut self, record: &Record) {
+    fn index_record(&mut self, record: &Record) {
         let number = self.blocks.len() - 1;
         self.blocks[number].add(record);
         self.postings

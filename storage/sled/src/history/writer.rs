@@ -59,7 +59,7 @@ impl HistoryWriter {
 
     /// Keeps `lock` alive for as long as this writer exists, so that the data directory stays
     /// locked.
-    pub(crate) fn keeping(mut self, lock: Arc<dyn Any + Send + Sync>) -> Self {
+    pub(crate) fn with_lock(mut self, lock: Arc<dyn Any + Send + Sync>) -> Self {
         self._lock = Some(lock);
         self
     }
@@ -95,7 +95,7 @@ impl HistoryWriter {
     ///
     /// The writer cannot know this by itself, because one raft entry may produce several records.
     /// Without this call, [`Through::index`] stays one below the raft index of the last record.
-    pub fn reach(&mut self, index: u64) {
+    pub fn complete_through_index(&mut self, index: u64) {
         self.head.through.index = self.head.through.index.max(index);
     }
 
@@ -134,11 +134,11 @@ impl HistoryWriter {
                 "revision {revision} (raft index {index}) is out of order and cannot be appended to the history, whose next revision is {next}"
             )));
         }
-        settle_keys(&mut record)?;
+        normalize_keys(&mut record)?;
         self.volume.push(&record);
         self.buffer.push((index, chain));
         (self.head.through.revision, self.head.through.chain) = (revision, chain);
-        self.reach(index.saturating_sub(1));
+        self.complete_through_index(index.saturating_sub(1));
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl HistoryWriter {
     pub(super) fn store(&mut self) -> Result<(), Error> {
         self.head.sequence += 1;
         self.volume.commit(&self.head, self.options)?;
-        self.witness.note(self.head.sequence)?;
+        self.witness.record(self.head.sequence)?;
         self.buffer.clear();
         self.shared
             .state_mut()
@@ -184,10 +184,12 @@ impl HistoryWriter {
         if self.volume.blocks.len() >= self.options.volume_blocks
             || self.volume.end.offset >= VOLUME_BYTES_MAX
         {
-            or_later(self.begin_volume())?;
+            defer_if_out_of_descriptors(self.begin_volume())?;
         }
         match &mut self.legacy {
-            Some(legacy) => or_later(legacy.follow(&HistoryReader::new(self.shared.clone()))),
+            Some(legacy) => defer_if_out_of_descriptors(
+                legacy.catch_up_with(&HistoryReader::new(self.shared.clone())),
+            ),
             None => Ok(()),
         }
     }
@@ -203,7 +205,7 @@ impl HistoryWriter {
         let mut state = self.shared.state_mut();
         state.indexes.push(Arc::new(index));
         state.postings.clear();
-        state.firsts.clear();
+        state.block_first_revisions.clear();
         Ok(())
     }
 
@@ -221,7 +223,7 @@ impl HistoryWriter {
 /// Turns a "too many open files" error into a warning. Use this for work that follows a commit,
 /// such as starting a new history file. That work is retried after the next commit. The commit
 /// itself opens no file, so it cannot fail in this way.
-fn or_later(done: Result<(), Error>) -> Result<(), Error> {
+fn defer_if_out_of_descriptors(done: Result<(), Error>) -> Result<(), Error> {
     match done {
         Err(Error::Io { source, .. })
             if matches!(
@@ -238,7 +240,7 @@ fn or_later(done: Result<(), Error>) -> Result<(), Error> {
 
 /// Sorts a record's index keys and removes duplicates. Fails if a key is longer than
 /// `KEY_BYTES_MAX`.
-pub(super) fn settle_keys(record: &mut Record) -> Result<(), Error> {
+pub(super) fn normalize_keys(record: &mut Record) -> Result<(), Error> {
     if let Some(key) = record.keys.iter().find(|key| key.len() > KEY_BYTES_MAX) {
         let (bytes, revision) = (key.len(), record.revision);
         return Err(Error::misuse(format!(

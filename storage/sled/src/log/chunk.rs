@@ -44,7 +44,7 @@ pub(super) struct Stored {
 
 /// Returns how many entries from the start of the slice fit into one chunk. An entry that exceeds
 /// the limit gets a chunk of its own.
-pub(super) fn fitting(entries: &[Entry]) -> usize {
+pub(super) fn count_fitting(entries: &[Entry]) -> usize {
     let mut bytes = HEAD_BYTES;
     for (position, entry) in entries.iter().enumerate() {
         bytes += ENTRY_OVERHEAD_BYTES + entry.data.len() + entry.context.len();

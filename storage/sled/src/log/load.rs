@@ -13,7 +13,7 @@ use berth_raft::log_store::{Entry, Loaded, SnapshotMeta};
 use std::collections::BTreeMap;
 
 pub(super) fn load(log: &mut SledLog) -> Result<Loaded, Error> {
-    let head = LOG_HEAD.brought_up(log.database.head()?, log.database.path())?;
+    let head = LOG_HEAD.upgrade(log.database.head()?, log.database.path())?;
     let head = Head::decode(&head);
     let Some(mut head) = head else {
         return Err(log.database.damaged("cannot decode its header record"));
@@ -148,7 +148,7 @@ fn check_ends(
 fn check_snapshot(log: &SledLog, meta: &SnapshotMeta) -> Result<usize, Error> {
     let (mut checksum, mut bytes) = (0, 0);
     for number in 0..meta.chunks {
-        let chunk = snapshot::stored(log, number)?;
+        let chunk = snapshot::read_stored_chunk(log, number)?;
         checksum = crc32c::crc32c_append(checksum, &chunk);
         bytes += chunk.len();
     }

@@ -63,7 +63,7 @@ pub(super) fn stage(log: &mut SledLog, index: u64, number: u32, chunk: &[u8]) ->
             "cannot store a raft snapshot: a chunk of {bytes} bytes exceeds the limit of {CHUNK_BYTES_MAX}"
         )));
     }
-    let staged = log.staging.of(index);
+    let staged = log.staging.get_or_create(index);
     for ahead in number.saturating_add(1)..=number.saturating_add(KEYS_AHEAD) {
         if !staged.chunks.contains_key(&ahead) && staged.empty.insert(ahead) {
             log.database
@@ -131,11 +131,11 @@ pub(super) fn read(log: &SledLog, index: u64, number: u32) -> Result<Bytes, Erro
             "cannot read chunk {number} of the raft snapshot at index {index}, because that is not this server's current snapshot"
         )));
     }
-    stored(log, number).inspect_err(|error| log.database.poison(error))
+    read_stored_chunk(log, number).inspect_err(|error| log.database.poison(error))
 }
 
 /// Reads chunk `number` of the installed snapshot from the database, and verifies its checksum.
-pub(super) fn stored(log: &SledLog, number: u32) -> Result<Bytes, Error> {
+pub(super) fn read_stored_chunk(log: &SledLog, number: u32) -> Result<Bytes, Error> {
     let key = key(log.head.snapshot_generation, number);
     let Some(value) = log.database.value(&key)? else {
         return Err(log
@@ -189,7 +189,7 @@ fn parse_key(key: &[u8]) -> Option<(u64, u32)> {
 // === impl Staging ===
 
 impl Staging {
-    fn of(&mut self, index: u64) -> &mut Staged {
+    fn get_or_create(&mut self, index: u64) -> &mut Staged {
         self.snapshots.entry(index).or_insert_with(|| {
             let generation = self.next_generation;
             self.next_generation += 1;
@@ -244,7 +244,7 @@ impl Staging {
     /// Called when a snapshot has been installed. Stops tracking that snapshot and all older ones.
     /// Returns the keys to remove: all keys of the older snapshots, and any keys beyond the last
     /// chunk of the installed one.
-    pub(super) fn settle(&mut self, installed: &SnapshotMeta) -> Vec<IVec> {
+    pub(super) fn take_obsolete_keys(&mut self, installed: &SnapshotMeta) -> Vec<IVec> {
         let mut garbage = Vec::new();
         let newer = self.snapshots.split_off(&(installed.index + 1));
         for (index, staged) in std::mem::replace(&mut self.snapshots, newer) {

@@ -61,7 +61,7 @@ fn part_keys(first: u64, chunk: Chunk) -> impl Iterator<Item = IVec> {
 // === impl Change ===
 
 impl<'a> Change<'a> {
-    pub(super) fn of(before: &'a Tail) -> Self {
+    pub(super) fn new(before: &'a Tail) -> Self {
         Self {
             before,
             cut_from: u64::MAX,
@@ -96,7 +96,7 @@ impl<'a> Change<'a> {
         }
         let mut rest = entries;
         while !rest.is_empty() {
-            let (now, later) = rest.split_at(chunk::fitting(rest));
+            let (now, later) = rest.split_at(chunk::count_fitting(rest));
             self.put(database, head, now, changes)?;
             rest = later;
         }
@@ -183,7 +183,7 @@ pub(super) struct Finished {
 // === impl Finished ===
 
 impl Finished {
-    pub(super) fn take_effect(self, tail: &mut Tail) {
+    pub(super) fn apply_to(self, tail: &mut Tail) {
         tail.chunks.split_off(&self.cut_from);
         tail.chunks.extend(self.added);
     }
@@ -192,12 +192,15 @@ impl Finished {
 /// Encodes the entries as one chunk that is appended to the log in a single sled value, and updates
 /// `head`. Returns `None` if that is not possible, because the entries replace existing ones or do
 /// not fit into one value.
-pub(super) fn alone(head: &mut Head, entries: &[Entry]) -> Result<Option<(Vec<u8>, Chunk)>, Error> {
+pub(super) fn encode_single_value(
+    head: &mut Head,
+    entries: &[Entry],
+) -> Result<Option<(Vec<u8>, Chunk)>, Error> {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
         return Ok(None);
     };
     check_continuity(head, entries)?;
-    if first.index <= head.last_index || chunk::fitting(entries) < entries.len() {
+    if first.index <= head.last_index || chunk::count_fitting(entries) < entries.len() {
         return Ok(None);
     }
     let payload = chunk::encode(head, entries);

@@ -208,14 +208,16 @@ pub(super) fn vswitches(world: &World, request: &Request) -> Result<Value, Refus
 
 pub(super) fn reservations(world: &World, request: &Request) -> Result<Value, Refusal> {
     let version = request.text("IpVersion").unwrap_or("IPv4");
-    let wanted = world.setup.reservations.iter().filter(|one| {
-        request.text("VSwitchId").is_none_or(|id| id == one.vswitch)
-            && one.cidr.addr().is_ipv6() == (version == "IPv6")
+    let wanted = world.setup.reservations.iter().filter(|reservation| {
+        request
+            .text("VSwitchId")
+            .is_none_or(|id| id == reservation.vswitch)
+            && reservation.cidr.addr().is_ipv6() == (version == "IPv6")
     });
-    let found = wanted.map(|one| {
+    let found = wanted.map(|reservation| {
         json!({
-            "VSwitchId": one.vswitch,
-            "VSwitchCidrReservationCidr": one.cidr.to_string(),
+            "VSwitchId": reservation.vswitch,
+            "VSwitchCidrReservationCidr": reservation.cidr.to_string(),
             "IpVersion": version,
             "Type": "prefix",
             "Status": "Assigned",

@@ -123,8 +123,8 @@ impl Router {
 
     /// `present`: the kernel's list of links.
     fn changes(&self, wanted: &[Port], present: &str) -> String {
-        let is_same = |one: &Port, other: &Port| {
-            (&one.name, &one.host, &one.trunk) == (&other.name, &other.host, &other.trunk)
+        let is_same = |port: &Port, other: &Port| {
+            (&port.name, &port.host, &port.trunk) == (&other.name, &other.host, &other.trunk)
         };
         let gone = self.ports.iter().rev().filter(|old| {
             !old.is_uplink()
@@ -184,7 +184,10 @@ fn wanted(simulator: &mut Simulator, plugged: &[Port]) -> Vec<Port> {
 
 fn port(eni: &Eni, simulator: &Simulator) -> Option<Port> {
     let setup = &simulator.world.setup;
-    let vswitch = setup.vswitches.iter().find(|one| one.id == eni.vswitch)?;
+    let vswitch = setup
+        .vswitches
+        .iter()
+        .find(|vswitch| vswitch.id == eni.vswitch)?;
     let name = |id: &str| id.replace('-', "").chars().take(15).collect::<String>();
     let (is_primary, mut addresses) = (eni.kind == EniKind::Primary, eni.addresses());
     // The third address from the end.
@@ -200,7 +203,7 @@ fn port(eni: &Eni, simulator: &Simulator) -> Option<Port> {
     let trunk = match eni.trunk.as_ref().zip(eni.vlan) {
         Some((id, vlan)) => Some(Trunk {
             port: name(id),
-            mac: simulator.enis().find(|one| one.id == *id)?.mac.clone(),
+            mac: simulator.enis().find(|eni| eni.id == *id)?.mac.clone(),
             vlan,
         }),
         None => None,

@@ -152,11 +152,14 @@ impl Port {
         let mac = self.trunk.as_ref().map_or(&self.mac, |trunk| &trunk.mac);
         let gone = before
             .iter()
-            .filter(|one| !self.addresses.contains(one))
-            .map(|one| format!("route del {one} dev {name}\n"));
-        let new = self.addresses.iter().filter(|one| !before.contains(one));
-        gone.chain(new.map(|one| {
-            format!("route append {one} dev {name}\nneigh replace {one} lladdr {mac} dev {name}\n")
+            .filter(|address| !self.addresses.contains(address))
+            .map(|address| format!("route del {address} dev {name}\n"));
+        let new = self
+            .addresses
+            .iter()
+            .filter(|address| !before.contains(address));
+        gone.chain(new.map(|address| {
+            format!("route append {address} dev {name}\nneigh replace {address} lladdr {mac} dev {name}\n")
         }))
         .collect()
     }

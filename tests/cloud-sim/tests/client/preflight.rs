@@ -3,7 +3,7 @@
 use crate::direct::Direct;
 use berth_cloud::call::Action;
 use berth_cloud::id::{CloudVSwitchId, InstanceId, SecurityGroupId};
-use berth_cloud::preflight::{Question, Seen, look};
+use berth_cloud::preflight::{Question, Seen, inspect};
 use berth_cloud_sim::Setup;
 use futures::FutureExt;
 
@@ -28,7 +28,9 @@ fn question(instance: &str, vswitches: &[&str], group: &str) -> Question {
 }
 
 fn asked(cloud: &Direct, question: &Question) -> (Seen, Vec<String>) {
-    let seen = look(cloud, question).now_or_never().expect("no call waits");
+    let seen = inspect(cloud, question)
+        .now_or_never()
+        .expect("no call waits");
     let missing = seen.findings(question).into_iter();
     let missing = missing.filter(|finding| finding.is_missing);
     let missing = missing.map(|finding| finding.message).collect();
@@ -41,7 +43,9 @@ fn all_is_there() {
     let cloud = denying(None);
     let (seen, missing) = asked(&cloud, &question("i-g7", &["vsw-i"], "sg-built-in"));
     assert_eq!(missing, Vec::<String>::new());
-    let looks = Action::ALL.into_iter().filter(|action| action.only_looks());
+    let looks = Action::ALL
+        .into_iter()
+        .filter(|action| action.is_read_only());
     assert_eq!(seen.rights.len(), looks.count());
     assert!(seen.rights.iter().all(|(_, ended)| ended.is_ok()));
     assert_eq!(seen.eni_quota, Some(Setup::built_in().limits.enis as u64));
@@ -50,7 +54,7 @@ fn all_is_there() {
     assert!(
         calls
             .iter()
-            .all(|name| Action::named(name).is_some_and(Action::only_looks)),
+            .all(|name| Action::named(name).is_some_and(Action::is_read_only)),
         "{calls:?}"
     );
     let untried = Seen::untried().count();

@@ -35,11 +35,13 @@ async fn missing(client: &Client, instance: &str) -> String {
         instances: Vec::from_iter(InstanceId::new(instance)),
         ..Question::default()
     };
-    let findings = preflight::look(client, &question).await.findings(&question);
+    let findings = preflight::inspect(client, &question)
+        .await
+        .findings(&question);
     findings
         .into_iter()
-        .filter(|one| one.is_missing)
-        .map(|one| one.message)
+        .filter(|finding| finding.is_missing)
+        .map(|finding| finding.message)
         .collect()
 }
 
@@ -68,7 +70,7 @@ async fn a_wider_key_sees_beyond_the_group() {
         .into_iter()
         .filter_map(InstanceId::new)
         .collect();
-    let seen = preflight::look(
+    let seen = preflight::inspect(
         &client,
         &Question {
             instances,
@@ -94,5 +96,5 @@ async fn verify_passes_within_the_group() {
     };
     let plan = Plan::new(api, target).await.unwrap();
     let report = verify::run(api, &plan, &|| false, &|_| ()).await;
-    assert!(report.holds(), "{report:?}");
+    assert!(report.is_success(), "{report:?}");
 }

@@ -69,7 +69,7 @@ fn plan_in(cloud: &Direct, instance: &str, vswitch: &str) -> Result<Plan, Refusa
 
 fn plan_of(cloud: &Direct, behaviour: &str) -> Plan {
     let mut plan = plan_in(cloud, "i-g7", "vsw-i").expect("a plan");
-    plan.behaviours.retain(|one| one.name == behaviour);
+    plan.behaviours.retain(|item| item.name == behaviour);
     plan
 }
 
@@ -129,7 +129,12 @@ fn the_simulator_is_as_assumed() {
                 behaviour.name
             );
         }
-        assert!(report.holds(), "{:?} {:?}", report.failure, report.left);
+        assert!(
+            report.is_success(),
+            "{:?} {:?}",
+            report.failure,
+            report.left
+        );
         assert_eq!((report.results.len(), enis(&cloud)), (BEHAVIOURS.len(), 0));
         assert_eq!(
             BTreeSet::from_iter(&cloud.account().calls).len(),
@@ -160,7 +165,7 @@ fn every_deviation_is_found() {
                 behaviour.name
             );
             assert!(
-                !report.holds() && report.left.is_empty() && enis(&cloud) == 0,
+                !report.is_success() && report.left.is_empty() && enis(&cloud) == 0,
                 "{report:?}"
             );
         }
@@ -175,7 +180,7 @@ fn what_cannot_be_tried_is_skipped() {
         setup.vswitches[1].ipv6_cidr = None;
     });
     let report = run(&cloud, &plan_in(&cloud, "i-g6", "").unwrap());
-    assert!(report.holds(), "{report:?}");
+    assert!(report.is_success(), "{report:?}");
     for (behaviour, result) in report.results {
         let lacks = behaviour.name.ends_with("ipv6")
             || [
@@ -224,7 +229,10 @@ fn reservations_fail_no_run() {
     let older = cloud(|setup| setup.faults.denied = ["ListVSwitchCidrReservations".into()].into());
     for (cloud, behaviour) in [(reserving, "create"), (older, "reservations")] {
         let report = run(&cloud, &plan_of(&cloud, behaviour));
-        assert!(report.holds() && report.results.len() == 1, "{report:?}");
+        assert!(
+            report.is_success() && report.results.len() == 1,
+            "{report:?}"
+        );
     }
 }
 
@@ -255,7 +263,7 @@ fn bad_input_is_refused() {
             .account()
             .calls
             .iter()
-            .all(|name| Action::named(name).is_some_and(Action::only_looks))
+            .all(|name| Action::named(name).is_some_and(Action::is_read_only))
     );
 }
 
@@ -266,7 +274,7 @@ fn an_interrupted_run_cleans_up() {
         let cloud = cloud(|_| ());
         let report = run_until(&cloud, &plan_of(&cloud, "trunk"), *calls);
         assert_eq!(enis(&cloud), 0, "after {calls} calls");
-        report.holds()
+        report.is_success()
     };
     assert!((0..200).find(is_complete).unwrap() > 30);
 }
@@ -302,12 +310,12 @@ fn only_own_leftovers_are_deleted() {
         })
     }));
     let report = run(&cloud, &plan_of(&cloud, "members-listed"));
-    assert!(!report.holds() && report.left.len() == 2, "{report:?}");
+    assert!(!report.is_success() && report.left.len() == 2, "{report:?}");
     cloud.account().deviation = None;
 
     let mut other = plan_in(&cloud, "i-u1", "").unwrap();
     other.behaviours.truncate(4);
-    assert!(run(&cloud, &other).holds());
+    assert!(run(&cloud, &other).is_success());
     assert_eq!(enis(&cloud), 2);
 
     let trunk = cloud
@@ -332,6 +340,6 @@ fn only_own_leftovers_are_deleted() {
     cloud.account().simulator.setup().members_need_type = true;
     let plan = plan_of(&cloud, "eni-limit");
     assert_eq!(plan.leftovers.len(), 2);
-    assert!(run(&cloud, &plan).holds());
+    assert!(run(&cloud, &plan).is_success());
     assert_eq!(enis(&cloud), 0);
 }

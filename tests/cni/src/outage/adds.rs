@@ -49,7 +49,9 @@ pub fn everywhere(site: &Site, round: usize) -> Vec<(usize, Result<Served, Strin
         let all: Vec<_> = places
             .map(|(at, number)| scope.spawn(move || (at, add(at, number))))
             .collect();
-        let ended = all.into_iter().map(|one| one.join().expect("no panic"));
+        let ended = all
+            .into_iter()
+            .map(|handle| handle.join().expect("no panic"));
         ended.collect()
     })
 }

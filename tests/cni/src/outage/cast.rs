@@ -83,7 +83,9 @@ impl Cast {
             let all: Vec<_> = (0..site.agents.len())
                 .map(|at| scope.spawn(move || OnNode::start(site, at)))
                 .collect();
-            let started = all.into_iter().map(|one| one.join().expect("no panic"));
+            let started = all
+                .into_iter()
+                .map(|handle| handle.join().expect("no panic"));
             started.collect()
         });
         let mut cast = Self {

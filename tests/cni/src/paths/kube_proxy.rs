@@ -43,8 +43,8 @@ impl Node {
             ProxyMode::Nat => sysctl(&self.namespace, "ipv4/conf/all/route_localnet=1"),
             ProxyMode::Ipvs => self.install_ipvs(frontends),
         }
-        let rules = String::from_iter(frontends.iter().map(|one| one.rules(mode)));
-        let backends = BTreeSet::from_iter(frontends.iter().map(|one| one.backend));
+        let rules = String::from_iter(frontends.iter().map(|frontend| frontend.rules(mode)));
+        let backends = BTreeSet::from_iter(frontends.iter().map(|frontend| frontend.backend));
         let hairpins = String::from_iter(backends.iter().filter(|_| mode == ProxyMode::Ipvs).map(
             |&pod| {
                 format!(
@@ -72,12 +72,15 @@ impl Node {
              ipv4/ip_forward=1 ipv4/conf/all/arp_ignore=1 ipv4/conf/all/arp_announce=2",
         );
         let own = addresses(&self.namespace);
-        let all = BTreeSet::from_iter(frontends.iter().map(|one| one.address.ip()));
+        let all = BTreeSet::from_iter(frontends.iter().map(|frontend| frontend.address.ip()));
         let bound = all.iter().filter(|ip| !own.contains(ip));
         let bound = String::from_iter(bound.map(|ip| format!("address add {ip} dev kube-ipvs0\n")));
-        let servers = String::from_iter(frontends.iter().map(|one| {
-            let backend = SocketAddr::new(one.backend, PORT);
-            format!("-A -t {0} -s rr\n-a -t {0} -r {backend} -m\n", one.address)
+        let servers = String::from_iter(frontends.iter().map(|frontend| {
+            let backend = SocketAddr::new(frontend.backend, PORT);
+            format!(
+                "-A -t {0} -s rr\n-a -t {0} -r {backend} -m\n",
+                frontend.address
+            )
         }));
         // By their paths, because busybox's shell has an `ip` of its own.
         let script = format!(

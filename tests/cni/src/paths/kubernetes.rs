@@ -61,7 +61,7 @@ impl Kubernetes {
     /// Returns when the server knows the nodes with their addresses, the namespace and these facts, which may replace a node.
     pub fn start(world: &World, mut facts: Vec<Report>) -> Self {
         let nodes = world.nodes.iter().zip(1..);
-        let nodes = nodes.map(|(one, number)| node_with(number, &addresses(&one.namespace), ""));
+        let nodes = nodes.map(|(node, number)| node_with(number, &addresses(&node.namespace), ""));
         facts.splice(..0, nodes);
         facts.push(Report::Namespace(NamespaceFact {
             name: NAMESPACE.into(),

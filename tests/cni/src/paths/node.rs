@@ -174,7 +174,7 @@ impl Node {
             .as_array()
             .into_iter()
             .flatten();
-        let mut names = interfaces.filter_map(|one| one["name"].as_str());
+        let mut names = interfaces.filter_map(|value| value["name"].as_str());
         if self.waits_for_fast_path && names.any(|name| name.starts_with("berth")) {
             until("the pod is on the fast path", || self.is_fast(&running));
         }

@@ -129,23 +129,25 @@ fn passes(sender: &UdpSocket, receiver: &UdpSocket) -> bool {
 }
 
 /// How many datagrams are lost between two hosts during `work`. One goes each way every two milliseconds.
-pub fn lost_during(one: &Namespace, other: &Namespace, work: impl FnOnce() + Send) -> u32 {
-    lost_in_family(0, [one, other], work)
+pub fn lost_during(namespace: &Namespace, other: &Namespace, work: impl FnOnce() + Send) -> u32 {
+    lost_in_family(0, [namespace, other], work)
 }
 
 /// The same over IPv4 and IPv6 at once.
 pub fn lost_in_both_families(
-    one: &Namespace,
+    namespace: &Namespace,
     other: &Namespace,
     work: impl FnOnce() + Send,
 ) -> u32 {
     let mut ipv6 = 0;
-    let ipv4 = lost_during(one, other, || ipv6 = lost_in_family(1, [one, other], work));
+    let ipv4 = lost_during(namespace, other, || {
+        ipv6 = lost_in_family(1, [namespace, other], work)
+    });
     ipv4 + ipv6
 }
 
 fn lost_in_family(family: usize, hosts: [&Namespace; 2], work: impl FnOnce() + Send) -> u32 {
-    let [one, other] = hosts.map(|host| datagrams(host, super::addresses(host)[family]));
+    let [udp_socket, other] = hosts.map(|host| datagrams(host, super::addresses(host)[family]));
     let has_begun = AtomicBool::new(false);
     thread::scope(|scope| {
         let working = scope.spawn(|| {
@@ -155,7 +157,8 @@ fn lost_in_family(family: usize, hosts: [&Namespace; 2], work: impl FnOnce() + S
         let mut lost = 0;
         loop {
             let is_last = working.is_finished();
-            lost += u32::from(!passes(&one, &other)) + u32::from(!passes(&other, &one));
+            lost +=
+                u32::from(!passes(&udp_socket, &other)) + u32::from(!passes(&other, &udp_socket));
             has_begun.store(true, Ordering::Relaxed);
             if is_last {
                 return lost;

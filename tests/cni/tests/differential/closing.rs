@@ -62,20 +62,25 @@ pub fn check(cluster: &Cluster) {
     cluster.flush_conntrack();
     signal_agents(Signal::STOP);
     let connections = open_all(cluster);
-    connections.iter().for_each(|one| one.take(one.early));
+    connections
+        .iter()
+        .for_each(|connection| connection.take(connection.early));
     signal_agents(Signal::CONT);
     wait_for_trackers(cluster);
-    connections.iter().for_each(|one| one.take(one.late));
+    connections
+        .iter()
+        .for_each(|connection| connection.take(connection.late));
     let mut tables = Tables::default();
-    for one in &connections {
-        let is_unseen = cluster.has_v2 && one.late.is_empty() && one.final_state != "CLOSE_WAIT";
+    for connection in &connections {
+        let is_unseen =
+            cluster.has_v2 && connection.late.is_empty() && connection.final_state != "CLOSE_WAIT";
         let state = if is_unseen {
             "SYN_SENT"
         } else {
-            one.final_state
+            connection.final_state
         };
-        let what = format!("{one:?} is in {state} (V2: {})", cluster.has_v2);
-        tables.wait_for(cluster, &what, one.client, state);
+        let what = format!("{connection:?} is in {state} (V2: {})", cluster.has_v2);
+        tables.wait_for(cluster, &what, connection.client, state);
     }
 }
 

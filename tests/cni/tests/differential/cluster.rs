@@ -173,7 +173,7 @@ impl Cluster {
     pub fn addresses(&self, host: Host) -> [IpAddr; 2] {
         self.addresses
             .iter()
-            .find(|(one, _)| *one == host)
+            .find(|(item, _)| *item == host)
             .expect("a host")
             .1
     }
@@ -351,7 +351,7 @@ impl Cluster {
             .expect("a list");
         let veth = interfaces
             .iter()
-            .filter_map(|one| one["name"].as_str())
+            .filter_map(|value| value["name"].as_str())
             .find(|name| name.starts_with("berth"));
         let script = format!(
             "POD={pod} FAR_POD={far_pod} PEER={peer} VETH={}; {command}",

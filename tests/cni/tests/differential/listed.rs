@@ -11,13 +11,13 @@ pub fn find(
     v1: &Seen,
     v2: &Seen,
 ) -> Option<&'static str> {
-    let unequal = Vec::from_iter(v1.iter().zip(v2).filter(|(one, other)| one != other));
-    let [((what, one), (other_what, other))] = unequal[..] else {
+    let unequal = Vec::from_iter(v1.iter().zip(v2).filter(|(entry, other)| entry != other));
+    let [((what, text), (other_what, other))] = unequal[..] else {
         return None;
     };
     match *what {
         _ if v1.len() != v2.len() || what != other_what => None,
-        CALLERS_PORT if one != "kept" => Some("no difference: V1 chose a port at random"),
+        CALLERS_PORT if text != "kept" => Some("no difference: V1 chose a port at random"),
         "getpeername"
             if other.ends_with(":server-port") && has_outlived_v2(sequence, round, step) =>
         {

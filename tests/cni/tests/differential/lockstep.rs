@@ -196,7 +196,7 @@ impl Lockstep {
             let turn = |play: &Play| play.sequence.seed / SERVICES;
             for step in 0..CALLS_PER_ROUND {
                 thread::sleep(BETWEEN_CALLS);
-                for plays in plays.chunk_by_mut(|one, next| turn(one) == turn(next)) {
+                for plays in plays.chunk_by_mut(|play, next| turn(play) == turn(next)) {
                     for play in plays.iter_mut().filter(|play| !play.differs) {
                         play.call(&self.clusters, round, step);
                     }

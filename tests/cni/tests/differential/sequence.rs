@@ -153,10 +153,10 @@ impl Host {
 /// Each kind once, in a random round after the first.
 pub fn events(seed: u64) -> [Event; ROUNDS] {
     let mut random = Dice::new(!(seed / BATCH));
-    let [one, two, three] =
+    let [event, two, three] =
         [Event::Restart, Event::Crash, Event::V2Off].map(|event| event(random.below(2)));
     let (mut events, mut free) = ([Event::Nothing; ROUNDS], Vec::from_iter(1..ROUNDS));
-    for event in [one, two, three, Event::NoPolicies] {
+    for event in [event, two, three, Event::NoPolicies] {
         events[free.swap_remove(random.below(free.len()))] = event;
     }
     events

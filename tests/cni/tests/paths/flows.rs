@@ -139,13 +139,13 @@ fn calls_count_on_enis() {
 }
 
 /// NodeLocal DNSCache has such a rule.
-fn assert_untracked_calls_count(world: &World, one: &Running, node: &[IpAddr]) {
+fn assert_untracked_calls_count(world: &World, running: &Running, node: &[IpAddr]) {
     world.nodes[0].nft(&format!(
         "add table inet cache; add chain inet cache early {{ type filter hook prerouting priority -300; }}; \
          add rule inet cache early udp dport {PORT} notrack"
     ));
     for &address in &node[..2] {
-        scan(one, address, PORT..=PORT);
+        scan(running, address, PORT..=PORT);
     }
     until("both families' untracked calls count", || {
         calls(world, "", "shop/one / allowed") == 2
@@ -155,8 +155,8 @@ fn assert_untracked_calls_count(world: &World, one: &Running, node: &[IpAddr]) {
 /// The pods' names, and an empty one for the node.
 fn candidates(world: &World, node: IpAddr, options: &str) -> Vec<String> {
     let answer = world.berthctl(&format!("whohas {node} {options}"));
-    let name = |one: &Value| {
-        one["holding"]["pod"]
+    let name = |value: &Value| {
+        value["holding"]["pod"]
             .as_str()
             .unwrap_or_default()
             .to_owned()

@@ -116,7 +116,7 @@ impl<'a> Paths<'a> {
         let mut pods: Vec<Backend> = Vec::new();
         for (&(node, name), number) in names.iter().zip(1..) {
             let host_port =
-                SERVICE_PORT + pods.iter().filter(|one| one.node == node).count() as u16;
+                SERVICE_PORT + pods.iter().filter(|backend| backend.node == node).count() as u16;
             let ports = json!({"runtimeConfig": {"portMappings": [{"hostPort": host_port, "containerPort": PORT}]}});
             kubernetes.report([pod(node, name, &[("app", APP)])]);
             let pod = world.nodes[node].run_with(Pod::new(name), &ports);
@@ -156,13 +156,16 @@ impl<'a> Paths<'a> {
         };
         for (family, &own) in self.node_ips[node].iter().enumerate() {
             add(service(ON_HOST, family), own, false);
-            for one in &self.pods {
-                let (service, pod) = (service(one.number, family), one.pod.addresses[family]);
+            for backend in &self.pods {
+                let (service, pod) = (
+                    service(backend.number, family),
+                    backend.pod.addresses[family],
+                );
                 add(service, pod, false);
                 add((service.ip(), MASQUERADED_PORT).into(), pod, true);
-                add((own, NODE_PORTS + one.number).into(), pod, true);
-                if one.node == node {
-                    add((own, LOCAL_NODE_PORTS + one.number).into(), pod, false);
+                add((own, NODE_PORTS + backend.number).into(), pod, true);
+                if backend.node == node {
+                    add((own, LOCAL_NODE_PORTS + backend.number).into(), pod, false);
                 }
             }
         }
@@ -176,11 +179,18 @@ impl<'a> Paths<'a> {
         let nodes = self.node_ips.iter().enumerate();
         let hosts = nodes.flat_map(|(node, ips)| ips.iter().map(move |ip| endpoint(node, *ip)));
         let mut all = Vec::from(with_slice(on_host, hosts.collect()));
-        for one in &self.pods {
-            let mut local = service_fact(LOCAL + one.number, LOCAL_NODE_PORTS + one.number);
+        for backend in &self.pods {
+            let mut local = service_fact(LOCAL + backend.number, LOCAL_NODE_PORTS + backend.number);
             local.external_local = true;
-            for fact in [service_fact(one.number, NODE_PORTS + one.number), local] {
-                let endpoints = one.pod.addresses.iter().map(|ip| endpoint(one.node, *ip));
+            for fact in [
+                service_fact(backend.number, NODE_PORTS + backend.number),
+                local,
+            ] {
+                let endpoints = backend
+                    .pod
+                    .addresses
+                    .iter()
+                    .map(|ip| endpoint(backend.node, *ip));
                 all.extend(with_slice(fact, endpoints.collect()));
             }
         }
@@ -261,9 +271,9 @@ impl<'a> Paths<'a> {
                 });
             }
         });
-        for one in &self.pods {
+        for backend in &self.pods {
             for family in [0, 1] {
-                talk(&one.pod, &one.pod, service(one.number, family));
+                talk(&backend.pod, &backend.pod, service(backend.number, family));
             }
         }
     }

@@ -139,7 +139,10 @@ pub fn services_show_the_caller(
     at: usize,
     [db, web, other]: [&Running; 3],
 ) {
-    let (node, [db_app, web_app]) = (&world.nodes[at], [db, web].map(|one| one.pod.name.as_str()));
+    let (node, [db_app, web_app]) = (
+        &world.nodes[at],
+        [db, web].map(|running| running.pod.name.as_str()),
+    );
     let policies = [
         policy("db", db_app, only([app(web_app)]), None),
         policy("web", web_app, only([]), only([app(db_app)])),

@@ -13,9 +13,9 @@ use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip};
 use berth_testkit::namespace::Namespace;
 use serde_json::{Value, json};
 
-pub fn like(all: &[IpAddr], one: IpAddr) -> IpAddr {
+pub fn like(all: &[IpAddr], address: IpAddr) -> IpAddr {
     *all.iter()
-        .find(|other| other.is_ipv6() == one.is_ipv6())
+        .find(|other| other.is_ipv6() == address.is_ipv6())
         .expect("both families")
 }
 

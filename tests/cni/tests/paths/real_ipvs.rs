@@ -79,8 +79,8 @@ fn try_cluster(data_path: &str, masquerading: &str) {
         );
         assert_eq!(seen, shared.pod.addresses[family]);
     }
-    for one in [member, exclusive, ipvlan] {
-        local_dns_answers(&world.nodes[one.node], &one.pod);
+    for backend in [member, exclusive, ipvlan] {
+        local_dns_answers(&world.nodes[backend.node], &backend.pod);
     }
     println!("NetworkPolicies");
     paths.policies_hold(&kubernetes);

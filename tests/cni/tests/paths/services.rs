@@ -108,7 +108,10 @@ fn answers_every_socket(from: &Namespace, at: SocketAddr) -> IpAddr {
         ask_by_udp(&udp_socket(from, at), Some(at)),
     ];
     let answers = answers.map(|answer| answer.expect("an answer"));
-    assert!(answers.iter().all(|one| one.peer == at), "{answers:?}");
+    assert!(
+        answers.iter().all(|answer| answer.peer == at),
+        "{answers:?}"
+    );
     answers[0].caller
 }
 
@@ -296,7 +299,7 @@ fn udp_leaves(
     for (at, loose, _) in &sockets {
         assert!((0..8).all(|_| name(loose, Some(*at)) == old.pod.pod.name));
     }
-    let draining = old.with(|one| (one.ready, one.terminating) = (false, true));
+    let draining = old.with(|endpoint| (endpoint.ready, endpoint.terminating) = (false, true));
     apply(
         world,
         kubernetes,

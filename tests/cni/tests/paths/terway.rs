@@ -74,7 +74,7 @@ fn is_reported(kubernetes: &Kubernetes, words: &str) -> bool {
     found
         .troubles
         .iter()
-        .any(|one| one.reason == words || one.message.contains(words))
+        .any(|trouble| trouble.reason == words || trouble.message.contains(words))
 }
 
 fn is_tagged(world: &World, id: &str) -> bool {

@@ -15,29 +15,29 @@ pub(super) fn check(
     violations: &mut Vec<Violation>,
 ) {
     let mut by_address: BTreeMap<&str, Vec<&Use>> = BTreeMap::new();
-    for one in &record.uses {
-        by_address.entry(&one.address).or_default().push(one);
+    for item in &record.uses {
+        by_address.entry(&item.address).or_default().push(item);
     }
     for (address, mut uses) in by_address {
-        uses.sort_unstable_by_key(|one| one.from_us);
+        uses.sort_unstable_by_key(|item| item.from_us);
         let cooling_ms = rules
             .vswitch(address)
             .map_or(0, |vswitch| vswitch.cooling_ms);
         let mut newest: Option<&Use> = None;
-        for one in uses {
+        for item in uses {
             if let Some(before) = newest {
-                violations.extend(between(before, one, cooling_ms));
+                violations.extend(between(before, item, cooling_ms));
             }
-            let ends = |one: &Use| one.until_us.unwrap_or(u64::MAX);
-            if newest.is_none_or(|before| ends(before) < ends(one)) {
-                newest = Some(one);
+            let ends = |item: &Use| item.until_us.unwrap_or(u64::MAX);
+            if newest.is_none_or(|before| ends(before) < ends(item)) {
+                newest = Some(item);
             }
         }
     }
-    for one in record.uses.iter().filter(|one| one.until_us.is_none()) {
-        let held = replay.allocation(&one.key, replay.last());
-        if !held.is_some_and(|held| held.addresses.contains(&one.address)) {
-            let what = format!("{one:?} still uses what the ledger says is {held:?}");
+    for item in record.uses.iter().filter(|item| item.until_us.is_none()) {
+        let held = replay.allocation(&item.key, replay.last());
+        if !held.is_some_and(|held| held.addresses.contains(&item.address)) {
+            let what = format!("{item:?} still uses what the ledger says is {held:?}");
             violations.push(Violation::new(
                 "A2 an address in use stays its user's",
                 what,

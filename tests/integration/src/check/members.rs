@@ -14,7 +14,7 @@ pub(super) fn agreed<'a>(record: &'a Record, violations: &mut Vec<Violation>) ->
             continue;
         }
         let mut pairs = history.iter().zip(other);
-        let place = pairs.position(|(one, other)| one != other);
+        let place = pairs.position(|(group, other)| group != other);
         let place = place.unwrap_or(history.len().min(other.len()));
         let what = format!(
             "{first} ({} groups) and {member} ({} groups) differ at place {place}: {:?} and {:?}",

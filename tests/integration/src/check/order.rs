@@ -90,12 +90,12 @@ fn ceilings(operations: &[Operation]) -> BTreeMap<u64, u64> {
         .iter()
         .filter_map(|operation| Some((operation.began_us, operation.revision()?)))
         .collect();
-    begun.sort_unstable_by(|one, other| other.cmp(one));
+    begun.sort_unstable_by(|entry, other| other.cmp(entry));
     let mut ended: Vec<(u64, u64)> = operations
         .iter()
         .filter_map(|operation| Some((operation.ended_us?, operation.id)))
         .collect();
-    ended.sort_unstable_by(|one, other| other.cmp(one));
+    ended.sort_unstable_by(|entry, other| other.cmp(entry));
     let (mut oldest, mut begun) = (u64::MAX, begun.into_iter().peekable());
     let mut ceilings = BTreeMap::new();
     for (at, id) in ended {

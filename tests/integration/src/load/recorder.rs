@@ -119,18 +119,18 @@ impl Recorder {
     pub fn stops(&self, key: &str) {
         let now_us = self.now_us();
         let mut seen = self.seen();
-        let open = |one: &&mut Use| one.key == key && one.until_us.is_none();
-        for one in seen.uses.iter_mut().rev().take(RECENT).filter(open) {
-            one.until_us = Some(now_us);
+        let open = |item: &&mut Use| item.key == key && item.until_us.is_none();
+        for item in seen.uses.iter_mut().rev().take(RECENT).filter(open) {
+            item.until_us = Some(now_us);
         }
     }
 
     /// What a pod sends from now.
     pub fn used_by(&self, key: &str) -> Vec<String> {
         let seen = self.seen();
-        let open = |one: &&Use| one.key == key && one.until_us.is_none();
+        let open = |item: &&Use| item.key == key && item.until_us.is_none();
         let own = seen.uses.iter().rev().take(RECENT).filter(open);
-        own.map(|one| one.address.clone()).collect()
+        own.map(|item| item.address.clone()).collect()
     }
 
     /// Everything so far.

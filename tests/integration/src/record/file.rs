@@ -34,8 +34,8 @@ pub fn save(record: &Record, path: &Path) -> io::Result<()> {
     for operation in &record.operations {
         put(Line::Operation(operation.clone()))?;
     }
-    for one in &record.uses {
-        put(Line::Use(one.clone()))?;
+    for item in &record.uses {
+        put(Line::Use(item.clone()))?;
     }
     for (member, groups) in &record.histories {
         for group in groups {
@@ -61,7 +61,7 @@ pub fn load(path: &Path) -> io::Result<Record> {
     for line in BufReader::new(File::open(path)?).lines() {
         match serde_json::from_str(&line?)? {
             Line::Operation(operation) => record.operations.push(operation),
-            Line::Use(one) => record.uses.push(one),
+            Line::Use(item) => record.uses.push(item),
             Line::Group { member, group } => {
                 record.histories.entry(member).or_default().push(group);
             }

@@ -35,8 +35,11 @@ async fn is_said_of_the_node(world: &World, words: &str) {
         };
         let node = world.client.get_node(request).await.expect("there");
         let listed = troubles(world).await;
-        let mut listed = listed.iter().filter(|one| one.node == node.name);
-        node.trouble.contains(words) && listed.any(|one| one.why.contains(words))
+        let mut listed = listed
+            .iter()
+            .filter(|cloud_trouble| cloud_trouble.node == node.name);
+        node.trouble.contains(words)
+            && listed.any(|cloud_trouble| cloud_trouble.why.contains(words))
     };
     world.until("the node's trouble is said", is_said).await;
 }
@@ -45,9 +48,11 @@ async fn is_said_of_the_node(world: &World, words: &str) {
 async fn is_said_of_every_call(world: &World, words: &str) {
     let is_said = async || {
         let listed = troubles(world).await;
-        let of_all = |one: &&v1::CloudTrouble| one.node.is_empty() && one.vswitch.is_empty();
+        let of_all = |cloud_trouble: &&v1::CloudTrouble| {
+            cloud_trouble.node.is_empty() && cloud_trouble.vswitch.is_empty()
+        };
         let mut of_all = listed.iter().filter(of_all);
-        of_all.any(|one| one.why.contains(words))
+        of_all.any(|cloud_trouble| cloud_trouble.why.contains(words))
     };
     world.until("every call's trouble is said", is_said).await;
 }

@@ -91,7 +91,7 @@ pub async fn differences(world: &World) -> Vec<(String, String)> {
     compared
         .differences
         .into_iter()
-        .map(|one| (one.kind, one.eni))
+        .map(|difference| (difference.kind, difference.eni))
         .collect()
 }
 
@@ -104,8 +104,8 @@ async fn harmed_pods(world: &World) -> Vec<String> {
     let harmed = listed
         .troubles
         .into_iter()
-        .filter(|one| one.reason == "ChangedInCloud");
-    let mut names: Vec<String> = harmed.map(|one| one.name).collect();
+        .filter(|trouble| trouble.reason == "ChangedInCloud");
+    let mut names: Vec<String> = harmed.map(|trouble| trouble.name).collect();
     names.sort();
     names
 }

@@ -153,7 +153,7 @@ impl Install {
             let wanted = sets
                 .filter(|set| set.wanted_back)
                 .flat_map(|set| set.addresses);
-            request.returned = wanted.map(|one| one.address).collect();
+            request.returned = wanted.map(|address| address.address).collect();
             request.returned_revision = renewed.revision;
         }
     }
@@ -174,8 +174,8 @@ impl Install {
     pub async fn troubles(&self) -> String {
         let listed = self.world.client.list_troubles(Default::default()).await;
         let all = listed.expect("listed").troubles.into_iter();
-        all.filter(|one| one.kind == "Node")
-            .map(|one| one.message)
+        all.filter(|trouble| trouble.kind == "Node")
+            .map(|trouble| trouble.message)
             .collect()
     }
 }

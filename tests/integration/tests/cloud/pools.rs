@@ -187,7 +187,8 @@ async fn tags_to_add(world: &World, eni: &str) -> Vec<(String, String)> {
     let request = v1::CompareCloudRequest::default();
     let compared = world.client.compare_cloud(request).await.expect("compared");
     let mut differences = compared.differences.iter();
-    let found = differences.find(|one| one.kind == "untagged" && one.eni == eni);
+    let found =
+        differences.find(|difference| difference.kind == "untagged" && difference.eni == eni);
     let message = &found.expect("reported").what;
     let list = message.strip_prefix("lacks required tags: ");
     let tags = list.expect("a list").split(", ");

@@ -184,11 +184,9 @@ impl Site {
         .await;
         let mut offers = Offers::new();
         for node in answer.nodes {
-            offers.extend(
-                node.resources
-                    .into_iter()
-                    .map(|one| ((node.node.clone(), one.name), one.free)),
-            );
+            offers.extend(node.resources.into_iter().map(|node_resource| {
+                ((node.node.clone(), node_resource.name), node_resource.free)
+            }));
         }
         offers
     }

@@ -125,7 +125,7 @@ async fn there_and_back(world: &World, pod: &str) -> Vec<BTreeMap<String, u64>> 
         assert_eq!(shown(&answer), first, "{life:?}");
         let eni = &answer.addresses[0].eni;
         let enis = world.enis().await;
-        let on = enis.iter().find(|one| one.id == *eni).expect("listed");
+        let on = enis.iter().find(|item| item.id == *eni).expect("listed");
         assert_eq!(on.node, crate::world::name(node), "{life:?}");
         let calls = world.changes().into_iter().map(|(action, count)| {
             let earlier = before.get(&action).copied().unwrap_or(0);

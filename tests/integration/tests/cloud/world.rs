@@ -270,7 +270,9 @@ impl World {
         })
         .await;
         let members = self.cluster.members();
-        let killed = members.iter_mut().find(|one| one.name() == leader.name);
+        let killed = members
+            .iter_mut()
+            .find(|member| member.name() == leader.name);
         killed.expect("one of ours").kill().expect("killed");
     }
 

@@ -22,7 +22,7 @@ pub fn both(world: &World, line: &str) -> (String, String) {
 pub fn column(list: &Value, field: &str) -> Vec<String> {
     let items = list.as_array().expect("a list").iter();
     items
-        .map(|one| one[field].as_str().unwrap_or_default().to_owned())
+        .map(|value| value[field].as_str().unwrap_or_default().to_owned())
         .collect()
 }
 

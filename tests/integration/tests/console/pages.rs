@@ -170,7 +170,7 @@ fn check_import(world: &World, exports: &Path) {
         ),
         ("claim list", "name addresses vswitch policy description"),
     ] {
-        let [original, imported] = [world, &copy].map(|one| one.json(list));
+        let [original, imported] = [world, &copy].map(|world| world.json(list));
         for field in fields.split(' ') {
             let values = |list: &serde_json::Value| {
                 [0, 1].map(|at| list["items"][at].get(field).expect(field).clone())

@@ -31,7 +31,7 @@ fn figures(world: &World) -> Vec<(u32, u32)> {
     let list = world.json("forecast");
     let items = list["items"].as_array().expect("a list").iter();
     items
-        .map(|one| (number(&one["used"]), number(&one["usable"])))
+        .map(|value| (number(&value["used"]), number(&value["usable"])))
         .collect()
 }
 
@@ -40,7 +40,7 @@ fn warnings(world: &World) -> String {
         .runtime
         .block_on(world.client.list_warnings(Default::default()));
     let all = listed.expect("listed").warnings.into_iter();
-    all.map(|one| format!("{}: {}\n", one.reason, one.message))
+    all.map(|trouble| format!("{}: {}\n", trouble.reason, trouble.message))
         .collect()
 }
 

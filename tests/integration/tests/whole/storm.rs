@@ -1,11 +1,11 @@
 //! Nodes die at once, and their static pods start on others: three real replicas, nodes played by clients.
 
 use crate::programs::steady_leader;
-use berth_loadtest::storm::{Storm, Stormed, Word, measure};
+use berth_loadtest::storm::{DeathNotice, Storm, StormReport, measure};
 use berth_testkit::process::Cluster;
 use berth_testkit::repetitions;
 
-fn storm(plan: impl FnOnce(Vec<String>) -> Storm) -> Stormed {
+fn storm(plan: impl FnOnce(Vec<String>) -> Storm) -> StormReport {
     let cluster =
         Cluster::start_with(3, &steady_leader()).unwrap_or_else(|error| panic!("{error}"));
     measure(&plan(cluster.endpoints())).expect("it can be run")
@@ -17,8 +17,8 @@ fn ten_of_fifty(endpoints: Vec<String>) -> Storm {
         nodes: 50,
         pods: repetitions(200, 1_000),
         dying: 10,
-        word: Word::Removed,
-        is_word_wrong: false,
+        notice: DeathNotice::Removed,
+        is_notice_wrong: false,
     }
 }
 
@@ -28,7 +28,7 @@ fn ten_of_fifty(endpoints: Vec<String>) -> Storm {
 fn all_keep_their_addresses() {
     let stormed = storm(ten_of_fifty);
     let text = stormed.text();
-    assert!(stormed.holds(), "{text}");
+    assert!(stormed.passed(), "{text}");
     let pods = repetitions(200, 1_000);
     assert_eq!(stormed.pods, [pods, pods / 5], "{text}");
     assert_eq!(
@@ -43,12 +43,12 @@ fn all_keep_their_addresses() {
 #[test]
 fn by_the_word_of_kubernetes() {
     let stormed = storm(|endpoints| Storm {
-        word: Word::OutOfService,
+        notice: DeathNotice::OutOfService,
         pods: 200,
         ..ten_of_fifty(endpoints)
     });
     let text = stormed.text();
-    assert!(stormed.holds() && stormed.pods == [200, 40], "{text}");
+    assert!(stormed.passed() && stormed.pods == [200, 40], "{text}");
 }
 
 /// Promise (negative control): were the nodes alive when they are said to be dead, each of their pods' addresses would be found doubled.
@@ -56,10 +56,10 @@ fn by_the_word_of_kubernetes() {
 fn a_wrong_word_is_found() {
     let stormed = storm(|endpoints| Storm {
         pods: 100,
-        is_word_wrong: true,
+        is_notice_wrong: true,
         ..ten_of_fifty(endpoints)
     });
     let text = stormed.text();
-    assert!(!stormed.holds(), "{text}");
+    assert!(!stormed.passed(), "{text}");
     assert_eq!(stormed.correctness.counts.duplicates, 20, "{text}");
 }

@@ -64,7 +64,7 @@ fn named<'a>(trace: &'a [Sent], name: &str) -> Vec<&'a Sent> {
 /// The only span of this name.
 fn one<'a>(trace: &'a [Sent], name: &str) -> &'a Sent {
     match named(trace, name)[..] {
-        [one] => one,
+        [sent] => sent,
         _ => panic!("not one {name:?} in {trace:?}"),
     }
 }
@@ -267,7 +267,7 @@ async fn of_both(collector: &Collector, trace: &[u8; 16], name: &str) -> [Sent; 
         calls.rfind(|sent| sent.instance == instance && !sent.text("k8s.pod.name").is_empty())
     };
     let instances = ["worker-1", "berth-1"];
-    let has_both = |trace: &[Sent]| instances.iter().all(|one| find(trace, one).is_some());
+    let has_both = |trace: &[Sent]| instances.iter().all(|text| find(trace, text).is_some());
     let trace = collector.trace_when(trace, has_both).await;
     instances.map(|instance| find(&trace, instance).expect("it was waited for"))
 }

@@ -8,7 +8,7 @@ mod load;
 
 use crate::programs::client;
 use berth_client::Client;
-use berth_domain::version::applies;
+use berth_domain::version::supported_versions;
 use berth_proto::v1::*;
 use berth_testkit::polling::eventually;
 use berth_testkit::process::{Cluster, Setup};
@@ -151,7 +151,7 @@ async fn one_by_one_and_back() {
     println!("{} requests, 0 failed", done.requests);
     done.check(&client).await;
     // Only the rehearsed version writes a command by itself.
-    if next > applies().highest.0 {
+    if next > supported_versions().highest.0 {
         rehearsed_after_the_rise(&client).await;
     }
 

@@ -194,13 +194,13 @@ fn berthctl(api: &Api, endpoint: &str, words: &str) -> (bool, Value) {
 
 fn found(report: &Value, kind: &str, address: &str) -> bool {
     let mut findings = report["findings"].as_array().expect("a list").iter();
-    findings.any(|one| one["kind"] == kind && one["address"] == address)
+    findings.any(|value| value["kind"] == kind && value["address"] == address)
 }
 
 fn allocated(list: &Value) -> Vec<&str> {
     let items = list["items"].as_array().expect("a list").iter();
     let mut addresses: Vec<&str> = items
-        .filter_map(|one| one["addresses"][0].as_str())
+        .filter_map(|value| value["addresses"][0].as_str())
         .collect();
     addresses.sort();
     addresses

@@ -54,7 +54,9 @@ async fn warning(world: &World, words: &[&str]) -> Option<Trouble> {
         .list_troubles(ListTroublesRequest::default())
         .await;
     let mut all = found.expect("listed").troubles.into_iter();
-    all.find(|one| one.severity == "warning" && words.iter().all(|word| one.message.contains(word)))
+    all.find(|trouble| {
+        trouble.severity == "warning" && words.iter().all(|word| trouble.message.contains(word))
+    })
 }
 
 async fn claim(world: &World, name: &str, address: &str, reason: &str) {

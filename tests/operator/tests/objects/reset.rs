@@ -68,8 +68,10 @@ async fn sweep(kubernetes: &Kubernetes) -> Result<(), String> {
 
 fn stays(metadata: &Value) -> bool {
     let writers = items(&metadata["managedFields"]);
-    let is_built_in =
-        !writers.is_empty() && writers.iter().all(|one| one["manager"] == "kube-apiserver");
+    let is_built_in = !writers.is_empty()
+        && writers
+            .iter()
+            .all(|value| value["manager"] == "kube-apiserver");
     let is_kept = metadata["annotations"]["helm.sh/resource-policy"] == "keep";
     is_built_in || (is_kept && metadata["namespace"].is_null())
 }

@@ -8,7 +8,7 @@ use berth_cloud_sim::eni::Eni;
 use berth_domain::Ledger;
 use berth_domain::id::{EniId, JobId};
 use berth_domain::row::AddressState;
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -73,7 +73,7 @@ impl Cloud {
     /// E8: once the troubles are over, each claim's address is on one of our ENIs.
     pub fn holds_claims(&self, ledger: &Ledger) -> Result<(), Violation> {
         let held: BTreeSet<IpAddr> = self.truth().into_values().flat_map(addresses).collect();
-        let mut claims = ledger.claims().filter(|_| ledger.version() >= OWNERS);
+        let mut claims = ledger.claims().filter(|_| ledger.version() >= V9);
         match claims.find(|claim| claim.addresses.iter().any(|at| !held.contains(at))) {
             None => Ok(()),
             Some(claim) => {
@@ -138,7 +138,7 @@ fn granted(ledger: &Ledger, truth: &BTreeMap<String, &Eni>) -> Result<(), Violat
         is_attached && set.is_some_and(|set| set.contains(at))
     };
     for node in ledger.nodes() {
-        for (at, state) in ledger.node_standing(node.id) {
+        for (at, state) in ledger.node_unbound_addresses(node.id) {
             let eni = match state {
                 AddressState::Idle { eni, .. } | AddressState::Lent { eni, .. } => eni,
                 AddressState::Held { on, .. } => on.map(|on| on.eni),

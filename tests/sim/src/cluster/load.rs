@@ -68,10 +68,10 @@ impl Cluster {
         }
         let wired = cloud.wired();
         // E9: Berth takes no address and no ENI from a pod that is meant to run.
-        for pod in self.fleet.sandboxes.values().filter(|one| {
-            one.stage == Stage::Live
-                && !one.may_end
-                && self.fleet.pods[one.pod].uid == Some(one.uid)
+        for pod in self.fleet.sandboxes.values().filter(|sandbox| {
+            sandbox.stage == Stage::Live
+                && !sandbox.may_end
+                && self.fleet.pods[sandbox.pod].uid == Some(sandbox.uid)
         }) {
             if let Some(at) = pod
                 .addresses

@@ -26,11 +26,12 @@ pub fn running(fleet: &Fleet) -> Vec<&Sandbox> {
         .pods
         .iter()
         .filter_map(|pod| fleet.sandboxes.get(&pod.sandbox?));
-    let sending =
-        current.filter(|one| one.stage == Stage::Live && !one.may_end && one.uses(fleet.now));
+    let sending = current.filter(|sandbox| {
+        sandbox.stage == Stage::Live && !sandbox.may_end && sandbox.uses(fleet.now)
+    });
     // The sandboxes of a virtual machine share their address. Their scripts judge them.
     sending
-        .filter(|one| fleet.instance_of(one.pod).is_none())
+        .filter(|sandbox| fleet.instance_of(sandbox.pod).is_none())
         .collect()
 }
 

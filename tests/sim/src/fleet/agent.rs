@@ -251,7 +251,7 @@ impl Fleet {
             secondary_only: false,
             can_report: false,
             is_ahead: false,
-            remembered: None,
+            saved_registration: None,
             long_lease: false,
         }))
     }

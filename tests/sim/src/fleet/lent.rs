@@ -214,7 +214,7 @@ impl Fleet {
             _ => return wishes,
         }
         hand.taken.extend(&sandbox.addresses);
-        hand.untold.retain(|one| *one != id);
+        hand.untold.retain(|number| *number != id);
         if sandbox.stage == Stage::Deleting {
             self.send_delete(id, random, &mut wishes);
         }

@@ -180,7 +180,11 @@ impl Fleet {
 
     /// A sandbox is silent once all other machines outside the partition drop its packets.
     pub(super) fn silence_dropped(&mut self) {
-        let dropped = BTreeSet::from_iter(self.machines.iter().flat_map(|one| &one.overlay.drops));
+        let dropped = BTreeSet::from_iter(
+            self.machines
+                .iter()
+                .flat_map(|machine| &machine.overlay.drops),
+        );
         if dropped.is_empty() {
             return;
         }
@@ -189,11 +193,11 @@ impl Fleet {
             .values_mut()
             .filter(|s| dropped.contains(&s.generation))
         {
-            sandbox.is_silent |= self.machines.iter().enumerate().all(|(number, one)| {
+            sandbox.is_silent |= self.machines.iter().enumerate().all(|(number, machine)| {
                 number == sandbox.node
-                    || !one.is_registered
-                    || !one.overlay.has_rejoined
-                    || one.overlay.drops.contains(&sandbox.generation)
+                    || !machine.is_registered
+                    || !machine.overlay.has_rejoined
+                    || machine.overlay.drops.contains(&sandbox.generation)
             });
         }
     }

@@ -39,9 +39,9 @@ impl Fleet {
     }
 
     /// Whether these are source and target of a migration, between which the guest is at most in one.
-    pub fn are_one_instance(&self, one: &Sandbox, other: &Sandbox) -> bool {
-        let instance = self.instance_of(one.pod);
-        instance.is_some() && instance == self.instance_of(other.pod) && one.node != other.node
+    pub fn are_one_instance(&self, sandbox: &Sandbox, other: &Sandbox) -> bool {
+        let instance = self.instance_of(sandbox.pod);
+        instance.is_some() && instance == self.instance_of(other.pod) && sandbox.node != other.node
     }
 
     /// What the pod says of its owner, if it names the machine.

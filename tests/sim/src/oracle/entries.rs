@@ -29,10 +29,10 @@ impl Oracle {
                 .iter()
                 .filter(|group| group.trace_id == proposal.trace_id && group.cause == "release");
             for group in own {
-                invariant::released_its_own(release, group).map_err(rule)?;
+                invariant::del_released_only_its_target(release, group).map_err(rule)?;
             }
             if entry.proposals.len() == 1 {
-                invariant::released_once(&self.shadow, proposal).map_err(rule)?;
+                invariant::repeated_del_changes_nothing(&self.shadow, proposal).map_err(rule)?;
             }
         }
         Ok(())

@@ -25,7 +25,7 @@ impl Script {
         let others: Vec<u64> = self
             .world
             .everybody()
-            .filter(|one| *one != member)
+            .filter(|number| *number != member)
             .collect();
         for other in others {
             self.world.cut(other, member);

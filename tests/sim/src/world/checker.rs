@@ -3,7 +3,7 @@
 use super::Violation;
 use super::disk::{Durable, SimulatedDisk};
 use berth_raft::log_store::{HardState, Membership};
-use berth_raft::replica::{EntryMark, Vouched};
+use berth_raft::replica::{EntryMark, PromisedState};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What was seen so far in one run.
@@ -216,7 +216,7 @@ impl Checker {
     pub fn vouched(
         &mut self,
         member: u64,
-        vouched: Vouched,
+        vouched: PromisedState,
         disk: &SimulatedDisk,
     ) -> Result<(), Violation> {
         self.checks += 1;

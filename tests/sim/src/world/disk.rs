@@ -4,7 +4,7 @@
 
 use berth_raft::log_store::{Batch, Error, HardState, Loaded, LogStore, SnapshotMeta};
 use berth_raft::memory::Content;
-use berth_raft::replica::{EntryMark, Vouched};
+use berth_raft::replica::{EntryMark, PromisedState};
 use berth_testkit_core::random::Random;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -113,11 +113,11 @@ impl SimulatedDisk {
         content
             .entries
             .get(position)
-            .is_some_and(|entry| EntryMark::of(entry.index, entry.term, &entry.data) == mark)
+            .is_some_and(|entry| EntryMark::new(entry.index, entry.term, &entry.data) == mark)
     }
 
     /// R7: whether everything a message vouches for would survive a crash right now.
-    pub fn backs(&self, vouched: Vouched) -> bool {
+    pub fn backs(&self, vouched: PromisedState) -> bool {
         let durable = self.durable();
         if vouched.term > durable.hard_state.term {
             return false;

@@ -73,7 +73,7 @@ impl World {
         let members = self.add_first_members();
         for member in &members {
             let mut disk = self.nodes[member].disk.clone();
-            start::found(&mut disk, *member, &members, chunks.iter().cloned())
+            start::initialize_cluster(&mut disk, *member, &members, chunks.iter().cloned())
                 .and_then(|()| self.start(*member, &Start::Recover))
                 .map_err(|e| not_started(*member, &e))?;
         }

@@ -4,10 +4,10 @@ use super::network::Packet;
 use super::observed::Observed;
 use super::{Violation, World};
 use berth_raft::driver::event::Stopped;
-use berth_raft::driver::seat::Asked;
+use berth_raft::driver::seat::NextCommand;
 use berth_raft::replica::input::Input;
 use berth_raft::replica::output::Output;
-use berth_raft::replica::{EntryMark, Fatal, Vouched};
+use berth_raft::replica::{EntryMark, Fatal, PromisedState};
 use berth_raft::status::Role;
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ impl World {
         };
         let outputs = match life.replica.outputs() {
             Ok(outputs) => {
-                life.is_dirty = life.replica.is_unfinished();
+                life.is_dirty = life.replica.has_unapplied_entries();
                 outputs
             }
             Err(fatal) => {
@@ -45,7 +45,9 @@ impl World {
     /// Takes what a member's server has put into the inbox, as the raft thread does at the beginning of a turn.
     pub(super) fn take_commands(&mut self, member: u64) {
         let highest = self.checker.highest_committed();
-        let news = self.life_mut(member).map(|life| life.seat.news());
+        let news = self
+            .life_mut(member)
+            .map(|life| life.seat.take_shared_updates());
         for input in news.unwrap_or_default() {
             self.input(member, input);
         }
@@ -58,9 +60,9 @@ impl World {
             };
             let (machine, status) = (&life.replica.machine().inner, || life.replica.status());
             let input = match life.seat.next(machine, status, &node.disk) {
-                Asked::Nothing => return,
-                Asked::Done => None,
-                Asked::Replica(input) => Some(input),
+                NextCommand::Nothing => return,
+                NextCommand::Done => None,
+                NextCommand::Replica(input) => Some(input),
             };
             if let Some(Input::Read(id)) = &input {
                 life.reads.insert(*id, highest);
@@ -113,7 +115,7 @@ impl World {
         }
         if let Some(life) = self.life_mut(member) {
             let machine = &life.replica.machine().inner;
-            life.seat.tell(told, machine);
+            life.seat.deliver_outputs(told, machine);
         }
         if is_removed {
             self.ended(member, "removed".to_owned(), Stopped::Removed);
@@ -176,7 +178,7 @@ impl World {
         };
         let from = node.sender();
         for message in messages {
-            if let Some(vouched) = Vouched::by(&message) {
+            if let Some(vouched) = PromisedState::from_message(&message) {
                 self.checker.vouched(member, vouched, &node.disk)?;
             }
             let packet = Packet { from, to, message };

@@ -74,7 +74,7 @@ impl Cluster {
             has_old_agents: false,
             pods: 0,
         };
-        let to = version::applies().highest;
+        let to = version::supported_versions().highest;
         cluster.apply(Command::SetClusterVersion(SetClusterVersion { to }));
         let zone = Zone::new("office").expect("a name");
         cluster.apply(Command::CreateVSwitch(CreateVSwitch {
@@ -204,7 +204,7 @@ impl Cluster {
             began_ms: self.began_ms,
             now_ms: self.now_ms,
             pod: &|_| Lookup::NoSource,
-            is_off: &|_| false,
+            is_out_of_service: &|_| false,
             is_outdated: &|_| self.has_old_agents,
         })
     }
@@ -249,12 +249,12 @@ impl Cluster {
             ..SyncEgressRequest::default()
         };
         let report = Report {
-            said: Arc::new(said),
-            heard_at_ms: self.now_ms,
+            request: Arc::new(said),
+            received_at_ms: self.now_ms,
         };
         self.reports.insert(node, report);
         let plan = self.plan();
-        self.agents[at].answer = plan.orders(node);
+        self.agents[at].answer = plan.node_config(node);
         self.proposed.extend(plan.commands);
     }
 

@@ -220,7 +220,7 @@ impl fmt::Display for Section {
         writeln!(out, "\n## {}", escaped(&self.title))?;
         for rows in self
             .rows
-            .chunk_by(|one, other| one.cases().eq(other.cases()))
+            .chunk_by(|row, other| row.cases().eq(other.cases()))
         {
             let head: Vec<&str> = rows[0].cases().map(String::as_str).collect();
             table(out, &head, rows.iter().map(Row::cells))?;

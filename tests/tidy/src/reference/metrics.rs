@@ -77,7 +77,7 @@ fn through_closure<'a>(
     let (parameters, _) = rest.trim_start().strip_prefix('|')?.split_once('|')?;
     let parameters: Vec<&str> = parameters
         .split(',')
-        .filter_map(|one| one.split(':').next())
+        .filter_map(|text| text.split(':').next())
         .map(str::trim)
         .collect();
     let scope = text[at..].split(&format!("let {name} =")).next()?;
@@ -112,7 +112,10 @@ fn row((method, kind, suffix): (&str, &str, &str), arguments: &[&str]) -> Option
         .filter(|argument| argument.starts_with('"'));
     let mut literals = literals.flat_map(|literal| source::strings(literal));
     let (name, help) = (literals.next()?, literals.next()?);
-    let unit = match arguments.iter().find_map(|one| one.strip_prefix("Unit::")) {
+    let unit = match arguments
+        .iter()
+        .find_map(|text| text.strip_prefix("Unit::"))
+    {
         None | Some("None") => String::new(),
         Some(unit) => format!("_{}", unit.to_lowercase()),
     };

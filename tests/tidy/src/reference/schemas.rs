@@ -90,7 +90,7 @@ fn merged(rows: impl Iterator<Item = [String; 4]>) -> Vec<[String; 4]> {
     for row in rows {
         let same = kept
             .iter_mut()
-            .find(|one| one[1..] == row[1..] && !row[3].is_empty());
+            .find(|text| text[1..] == row[1..] && !row[3].is_empty());
         match same {
             Some(same) => same[0] += &format!(", {}", row[0]),
             None => kept.push(row),
@@ -123,7 +123,7 @@ fn fields<'a>(prefix: &str, schema: &'a Value) -> Vec<(String, &'a Value, bool)>
             None => fields(&format!("{path}."), field),
         };
         if inner.is_empty() || field.get("description").is_some() {
-            let is_required = items(&schema["required"]).any(|one| one.as_str() == Some(name));
+            let is_required = items(&schema["required"]).any(|value| value.as_str() == Some(name));
             found.push((path, field, is_required));
         }
         found.extend(inner);
@@ -145,10 +145,10 @@ fn kind(field: &Value) -> String {
     }
     match (&field["enum"], &field["type"]) {
         (Value::Array(allowed), _) => {
-            code_list(allowed.iter().filter(|one| !is_empty(one)).map(plain))
+            code_list(allowed.iter().filter(|value| !is_empty(value)).map(plain))
         }
         (_, Value::Array(types)) => types.iter().map(text).collect::<Vec<_>>().join(" or "),
-        (_, one) => text(one),
+        (_, value) => text(value),
     }
 }
 

@@ -34,7 +34,7 @@ fn documented(page: &str) -> Rights {
         all.extend(
             resources
                 .iter()
-                .flat_map(|one| rights(&holder, verbs, one, names)),
+                .flat_map(|text| rights(&holder, verbs, text, names)),
         );
     }
     all
@@ -87,7 +87,9 @@ fn granted(manifest: &str) -> Rights {
         let wanted = &binding["roleRef"];
         let role = objects
             .iter()
-            .find(|one| one["kind"] == wanted["kind"] && one["metadata"]["name"] == wanted["name"])
+            .find(|value| {
+                value["kind"] == wanted["kind"] && value["metadata"]["name"] == wanted["name"]
+            })
             .expect("the chart binds only its own roles");
         for subject in items(&binding["subjects"]) {
             let account = subject["name"].as_str().expect("a name");

@@ -144,8 +144,8 @@ fn join_under_load(bench: &Bench<'_>, servers: &mut Servers, all: &[Server]) -> 
         let within = report
             .timeline
             .iter()
-            .filter(|one| period.contains(&one.at_seconds));
-        median(within.filter_map(|one| Some(one.latency.get("ADD")?.p99_us / 1e3)))
+            .filter(|second| period.contains(&second.at_seconds));
+        median(within.filter_map(|second| Some(second.latency.get("ADD")?.p99_us / 1e3)))
     });
     let cases = ["during a join", "before it"];
     Ok(Row::new("p99", "ms", cases, p99_ms).ratio(cases[0], cases[1], AtMost(2.0)))

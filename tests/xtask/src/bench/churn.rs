@@ -8,15 +8,15 @@ use super::{Bench, berth};
 use crate::error::Result;
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
-    let one = bench.load.churn(berth::start(bench, 1, None)?.0)?;
+    let run = bench.load.churn(berth::start(bench, 1, None)?.0)?;
     let three = bench.load.churn(berth::start(bench, 3, None)?.0)?;
     let step = Step([
-        one.rounds.iter().collect(),
+        run.rounds.iter().collect(),
         three.rounds.iter().collect(),
         Vec::new(),
     ]);
     let mut rows = Vec::new();
-    for request in one.rounds.iter().flat_map(|round| round.latency.keys()) {
+    for request in run.rounds.iter().flat_map(|round| round.latency.keys()) {
         let quantile = |name, read: fn(&Latency) -> f64| {
             step.row(&format!("{request} {name}"), "ms", |round| {
                 round.latency.get(request).map_or(f64::NAN, read) / 1e3
@@ -36,9 +36,9 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
     }
     rows.extend(step.costs());
     Ok(Section::new("Churn", rows)
-        .note(format!("One replica: {}.", counts(&one)))
+        .note(format!("One replica: {}.", counts(&run)))
         .note(format!("Three replicas: {}.", counts(&three)))
-        .with_faults([one.faults(), three.faults()].concat()))
+        .with_faults([run.faults(), three.faults()].concat()))
 }
 
 fn counts(run: &Run) -> String {

@@ -70,7 +70,7 @@ impl Etcd {
         let candidates = [built, PathBuf::from("etcd"), installed.join(IN_PACKAGE)];
         let found = candidates.into_iter().filter_map(Self::look);
         found
-            .max_by(|one, other| one.version.cmp(&other.version))
+            .max_by(|etcd, other| etcd.version.cmp(&other.version))
             .ok_or(Error::new(
                 "there is no etcd: install Go, pip or Debian's etcd-server, or say --without-etcd",
             ))

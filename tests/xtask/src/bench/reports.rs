@@ -108,7 +108,7 @@ impl Round {
     pub fn by_role(&self, read: impl Fn(&Cost) -> f64) -> [f64; 3] {
         let (client, mut servers): (Vec<_>, Vec<_>) =
             self.cost.iter().partition(|cost| cost.name == "client");
-        servers.sort_by(|one, other| other.cpu_seconds.total_cmp(&one.cpu_seconds));
+        servers.sort_by(|cost, other| other.cpu_seconds.total_cmp(&cost.cpu_seconds));
         let (leader, followers) = servers.split_at(servers.len().min(1));
         [leader, followers, &client]
             .map(|costs| costs.iter().fold(0.0, |sum, cost| sum + read(cost)))

@@ -75,12 +75,12 @@ fn summarise(live: u64, restarts: &[Restart]) -> Section {
         Row::new(name, unit, ENDS, restarts.iter().map(read))
     };
     let rows = [
-        row("end", "s", &|one| one.end_seconds),
-        row("ready", "s", &|one| one.ready_seconds).target(AtMost(3.0)),
-        row("addresses bound", "", &|one| one.bound as f64),
-        row("peak", "MiB", &|one| one.peak_bytes / MIB),
-        row("peak", "bytes per allocation", &|one| {
-            one.peak_bytes / live as f64
+        row("end", "s", &|restart| restart.end_seconds),
+        row("ready", "s", &|restart| restart.ready_seconds).target(AtMost(3.0)),
+        row("addresses bound", "", &|restart| restart.bound as f64),
+        row("peak", "MiB", &|restart| restart.peak_bytes / MIB),
+        row("peak", "bytes per allocation", &|restart| {
+            restart.peak_bytes / live as f64
         })
         .target_of(ENDS[0], AtMost(ALLOCATION_BYTES)),
     ];

@@ -37,7 +37,7 @@ pub fn archive(
     for (architecture, layers) in layers {
         manifests.push(blobs.add_manifest(*architecture, settings, layers)?);
     }
-    let descriptors = Vec::from_iter(manifests.iter().map(|one| one.descriptor.clone()));
+    let descriptors = Vec::from_iter(manifests.iter().map(|manifest| manifest.descriptor.clone()));
     // A name stands for one descriptor, so several manifests need an index of their own.
     let mut image = match descriptors.as_slice() {
         [only] => only.clone(),
@@ -51,7 +51,7 @@ pub fn archive(
     let Blobs(mut files) = blobs;
     files.file("index.json", 0o644, index(&[image]));
     // Docker's format has one architecture for each name.
-    let first = manifests.first().map(|one| for_docker(name, one));
+    let first = manifests.first().map(|manifest| for_docker(name, manifest));
     files.file("manifest.json", 0o644, Value::from_iter(first).to_string());
     files.file("oci-layout", 0o644, r#"{"imageLayoutVersion":"1.0.0"}"#);
     files.tar()

@@ -36,7 +36,7 @@ pub fn all(crates: &[Crate]) -> Result<Licences> {
 /// Each text once, under the names of all that have it.
 fn of_packages(packages: &[Crate]) -> Vec<u8> {
     let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for package in packages.iter().filter(|one| one.source.is_some()) {
+    for package in packages.iter().filter(|item| item.source.is_some()) {
         let name = format!("{} {}", package.name, package.version);
         let mut found = package.manifest_path.parent().map_or(Vec::new(), texts_in);
         if found.is_empty() {

@@ -122,7 +122,7 @@ fn run(command: &mut Command) -> Result<()> {
 fn quoted(text: &str) -> String {
     if text
         .chars()
-        .all(|one| one.is_alphanumeric() || "/._-".contains(one))
+        .all(|item| item.is_alphanumeric() || "/._-".contains(item))
     {
         return text.to_owned();
     }

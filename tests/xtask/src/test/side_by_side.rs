@@ -61,10 +61,10 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
             while let Some(program) = next() {
                 let mut command = program.command(&built, threads);
                 command.envs(variables.iter().copied());
-                let one = Ran::of(&program.name, command)?;
+                let item = Ran::of(&program.name, command)?;
                 let mut ran = lock(&ran);
-                one.show(&format!("--- {} of {}:", ran.len() + 1, programs.len()))?;
-                ran.push(one);
+                item.show(&format!("--- {} of {}:", ran.len() + 1, programs.len()))?;
+                ran.push(item);
             }
             Ok(())
         };
@@ -88,23 +88,23 @@ pub fn run_one(name: &str, command: Command) -> Result<Stage> {
 
 fn sum(name: Name, ran: &[Ran], clock: Duration) -> Stage {
     let mut tally = Tally::default();
-    for one in ran {
-        tally.add(&one.tally);
+    for ran in ran {
+        tally.add(&ran.tally);
         // One that died has no test that says so.
-        if !one.success && one.tally.failed == 0 {
+        if !ran.success && ran.tally.failed == 0 {
             tally.failed += 1;
-            tally.failures.push(one.cost.name.clone());
+            tally.failures.push(ran.cost.name.clone());
         }
     }
     Stage {
         cost: Cost {
             name: name.to_string(),
             clock,
-            processor: ran.iter().map(|one| one.cost.processor).sum(),
+            processor: ran.iter().map(|ran| ran.cost.processor).sum(),
         },
-        success: ran.iter().all(|one| one.success),
+        success: ran.iter().all(|ran| ran.success),
         tally: Some(tally),
-        programs: ran.iter().map(|one| one.cost.clone()).collect(),
+        programs: ran.iter().map(|ran| ran.cost.clone()).collect(),
     }
 }
 

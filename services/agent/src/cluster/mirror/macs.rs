@@ -21,7 +21,7 @@ const FORMER_MACS_MAX: usize = 256;
 const FORMER_HOLDERS_MAX: usize = 4_096;
 /// The maximum number of node addresses to probe, when we test whether an unknown host is one of
 /// the cluster's nodes. Each address costs one probe frame.
-const ASKED_MAX: usize = 128;
+const PROBED_ADDRESSES_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub struct Former {
@@ -110,6 +110,6 @@ impl Mirror {
                 .iter()
                 .min_by_key(|own| own.is_ipv4() != like.is_ipv4())
         });
-        addresses.take(ASKED_MAX).copied().collect()
+        addresses.take(PROBED_ADDRESSES_MAX).copied().collect()
     }
 }

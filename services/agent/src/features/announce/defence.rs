@@ -19,14 +19,14 @@ const PROBE_EVERY_MS: u64 = 20_000;
 /// each one every 300 seconds. This limits the total rate of probes.
 const PROBE_EVERY_PER_ADDRESS_MS: u64 = 3_000;
 /// How long to wait for an answer to a conflict probe.
-const ANSWERED_WITHIN_MS: u64 = 2_000;
+const PROBE_TIMEOUT_MS: u64 = 2_000;
 /// The number of unanswered probes after which a conflicting host counts as gone (PROBE_NUM in RFC
 /// 5227).
 const PROBE_COUNT: u32 = 3;
 /// If several hosts claim one of our addresses, we report only one of them. We switch to another
 /// host only after the reported host has been silent this long. Otherwise the reported problem
 /// would change with every frame.
-const NAMED_FOR_MS: u64 = 3 * DEFEND_INTERVAL_MS;
+const REPORTED_HOST_SILENCE_MS: u64 = 3 * DEFEND_INTERVAL_MS;
 
 /// Tracks conflicts on the node's announced addresses, and decides when to probe and defend each
 /// address.
@@ -58,7 +58,7 @@ struct Watch {
 #[derive(Debug)]
 struct Conflict {
     host: Mac,
-    heard_ms: u64,
+    last_seen_ms: u64,
     unanswered: u32,
 }
 
@@ -96,14 +96,14 @@ impl Defence {
 
     /// Returns true if we probed the address recently. A frame in which another host claims the
     /// address may then be an answer to our probe.
-    pub fn has_asked(&self, address: IpAddr, now_ms: u64) -> bool {
+    pub fn is_awaiting_answer(&self, address: IpAddr, now_ms: u64) -> bool {
         let watch = self.addresses.get(&address);
         watch.is_some_and(|watch| now_ms < watch.answered_by_ms)
     }
 
     /// Records that a foreign host has claimed the address, and schedules an announcement to defend
     /// it. The caller must have checked that the host is not a cluster node or an ARP proxy.
-    pub fn hear_claim(&mut self, address: IpAddr, host: Mac, now_ms: u64) {
+    pub fn record_claim(&mut self, address: IpAddr, host: Mac, now_ms: u64) {
         let is_held = self.holds(address, now_ms);
         let Some(watch) = self.addresses.get_mut(&address).filter(|_| is_held) else {
             return;
@@ -114,13 +114,15 @@ impl Defence {
         watch.defend_at_ms = Some(defend_at_ms);
         watch.probe_at_ms = Some(defend_at_ms + DEFEND_INTERVAL_MS);
         match &mut watch.conflict {
-            Some(known) if known.host != host && now_ms < known.heard_ms + NAMED_FOR_MS => {
+            Some(known)
+                if known.host != host && now_ms < known.last_seen_ms + REPORTED_HOST_SILENCE_MS =>
+            {
                 known.unanswered = 0;
             }
             conflict => {
                 *conflict = Some(Conflict {
                     host,
-                    heard_ms: now_ms,
+                    last_seen_ms: now_ms,
                     unanswered: 0,
                 });
             }
@@ -144,9 +146,11 @@ impl Defence {
                 due.push((address, Action::Defend));
             }
             if watch.probe_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
-                watch.answered_by_ms = now_ms + ANSWERED_WITHIN_MS;
+                watch.answered_by_ms = now_ms + PROBE_TIMEOUT_MS;
                 watch.probe_at_ms = self.probes_regularly.then_some(now_ms + every_ms);
-                watch.conflict.take_if(|one| one.unanswered >= PROBE_COUNT);
+                watch
+                    .conflict
+                    .take_if(|conflict| conflict.unanswered >= PROBE_COUNT);
                 if let Some(conflict) = &mut watch.conflict {
                     conflict.unanswered += 1;
                     watch.probe_at_ms = Some(watch.answered_by_ms);
@@ -195,7 +199,7 @@ mod tests {
     fn sent(defence: &mut Defence, action: Action, claims_s: Range<u64>) -> Vec<u64> {
         let acts = |second: &u64| {
             if claims_s.contains(second) {
-                defence.hear_claim(ADDRESS, HOST, second * 1_000);
+                defence.record_claim(ADDRESS, HOST, second * 1_000);
             }
             defence.advance(second * 1_000).contains(&(ADDRESS, action))
         };
@@ -222,14 +226,14 @@ mod tests {
     #[test]
     fn a_conflict_lasts_as_long_as_the_host() {
         let mut defence = watching(false);
-        defence.hear_claim(ADDRESS, HOST, 0);
+        defence.record_claim(ADDRESS, HOST, 0);
         for now_ms in (0..120_000).step_by(1_000) {
             let is_asked = defence.advance(now_ms).contains(&(ADDRESS, Action::Probe));
             if now_ms < 100_000 {
                 assert_eq!(defence.conflicts(), [(ADDRESS, HOST)]);
                 if is_asked {
-                    defence.hear_claim(ADDRESS, HOST, now_ms);
-                    defence.hear_claim(ADDRESS, Mac([2; 6]), now_ms);
+                    defence.record_claim(ADDRESS, HOST, now_ms);
+                    defence.record_claim(ADDRESS, Mac([2; 6]), now_ms);
                 }
             }
         }
@@ -246,7 +250,7 @@ mod tests {
         defence.confirm_until(u64::MAX);
         assert_eq!(defence.pause_ms(60_000), Some(0), "control");
         defence.set([], 60_000);
-        defence.hear_claim(ADDRESS, HOST, 60_000);
+        defence.record_claim(ADDRESS, HOST, 60_000);
         assert_eq!(defence.advance(60_000), []);
         assert_eq!(defence.conflicts(), []);
     }

@@ -129,12 +129,12 @@ impl Defender {
                 continue;
             }
             let all = assigned.addresses.iter();
-            let live = Vec::from_iter(
-                all.filter(|(at, one)| one.subnet == subnet && observed.is_live(**at, one)),
-            );
+            let live = Vec::from_iter(all.filter(|(at, holding)| {
+                holding.subnet == subnet && observed.is_live(**at, holding)
+            }));
             if !live.is_empty()
                 && let Ok(link) =
-                    Interface::of_subnet(&self.parts.cluster.settings, &assigned.subnets, subnet)
+                    Interface::for_subnet(&self.parts.cluster.settings, &assigned.subnets, subnet)
             {
                 links.extend(live.into_iter().map(|(at, _)| (*at, link.clone())));
             }
@@ -160,7 +160,7 @@ impl Defender {
         let attachments = self.parts.pods.attachments();
         let (key, allocation) = attachments
             .iter()
-            .find(|(_, one)| one.addresses.contains(&address))?;
+            .find(|(_, candidate)| candidate.addresses.contains(&address))?;
         let holder = match &allocation.pod {
             Some(pod) if !pod.name.is_empty() => format!("pod {}/{}", pod.namespace, pod.name),
             _ => format!("container {}", key.container_id),

@@ -68,13 +68,16 @@ impl LinkAnnouncer {
 
     /// Makes the next `apply` start a new burst of announcements on the interfaces whose index
     /// matches the predicate.
-    pub fn repeat(&mut self, is_meant: impl Fn(u32) -> bool) {
-        self.schedules.retain(|(link, _), _| !is_meant(*link));
+    pub fn restart_bursts(&mut self, is_selected: impl Fn(u32) -> bool) {
+        self.schedules.retain(|(link, _), _| !is_selected(*link));
     }
 
     /// Returns the time (in ms since boot) at which `apply` next has an announcement to send.
     pub fn due_ms(&self) -> Option<u64> {
-        self.schedules.values().map(|one| one.due_ms).min()
+        self.schedules
+            .values()
+            .map(|schedule| schedule.due_ms)
+            .min()
     }
 }
 

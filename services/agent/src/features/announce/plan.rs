@@ -142,10 +142,13 @@ impl Plan {
     pub fn new(assigned: &Assigned, observed: &Observed) -> Self {
         let mut plan = Self::default();
         for (&subnet, outside) in &assigned.subnets {
-            let all = assigned.addresses.iter().map(|(at, one)| (*at, *one));
-            let live = Vec::from_iter(
-                all.filter(|(at, one)| one.subnet == subnet && observed.is_live(*at, one)),
-            );
+            let all = assigned
+                .addresses
+                .iter()
+                .map(|(at, holding)| (*at, *holding));
+            let live = Vec::from_iter(all.filter(|(at, holding)| {
+                holding.subnet == subnet && observed.is_live(*at, holding)
+            }));
             match outside.announce {
                 Announce::None => {}
                 Announce::Link => plan.add_on_link(&live, observed),
@@ -192,7 +195,10 @@ impl Plan {
             };
             self.bgp.insert(subnet, med);
         }
-        for (address, holding) in live.iter().filter(|(_, one)| one.is_static || !is_whole) {
+        for (address, holding) in live
+            .iter()
+            .filter(|(_, holding)| holding.is_static || !is_whole)
+        {
             let med = FIRST_HOLDER_MED.saturating_sub(holding.handover);
             self.bgp.insert(IpNet::from(*address), med);
         }

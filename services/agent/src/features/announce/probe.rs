@@ -68,7 +68,7 @@ pub fn reconciler(announcer: &'static Announcer, is_on: bool) -> Reconciler {
 
 impl Prober {
     fn results(&mut self, parts: Parts, addresses: &BTreeSet<IpAddr>) -> Vec<AddressProbe> {
-        self.schedule.keep(addresses);
+        self.schedule.set_addresses(addresses);
         if addresses.is_empty() {
             if self.pinger.take().is_some() {
                 remove_table();
@@ -91,7 +91,7 @@ impl Prober {
         let due = self.schedule.due(now_ms);
         // Send no pings while the servers are unreachable, because the addresses may have moved to
         // another node.
-        if due.is_empty() || parts.session.state.borrow().trouble().is_some() {
+        if due.is_empty() || parts.session.state.borrow().last_error().is_some() {
             return Ok(());
         }
         let mut hops = Hops::open()?;
@@ -112,7 +112,7 @@ fn setup(parts: Parts, hops: &mut Hops, address: IpAddr) -> Option<Setup> {
         .find(|(subnet, _)| subnet.contains(&address))?;
     let mut peers = Vec::new();
     let announced = if outside.announce == Announce::Link {
-        let link = Interface::of_subnet(&parts.cluster.settings, &subnets, subnet);
+        let link = Interface::for_subnet(&parts.cluster.settings, &subnets, subnet);
         Announced::OnLink(link.ok().map(|link| link.name().to_owned()))
     } else {
         peers = established_peers(parts, &outside.vswitch);
@@ -122,15 +122,17 @@ fn setup(parts: Parts, hops: &mut Hops, address: IpAddr) -> Option<Setup> {
             table => Announced::InTable(table),
         }
     };
-    let next_hops = hops.of_pod(address, None).into_iter();
+    let next_hops = hops.for_pod(address, None).into_iter();
     let mut targets = Vec::from_iter(next_hops.map(|hop| Target {
         is_next_hop: true,
         is_peer: peers.contains(&hop.router),
         hop,
     }));
     for peer in peers {
-        if peer.is_ipv6() == address.is_ipv6() && targets.iter().all(|one| one.hop.router != peer) {
-            let hop = hops.of_pod(address, Some(peer)).pop();
+        if peer.is_ipv6() == address.is_ipv6()
+            && targets.iter().all(|target| target.hop.router != peer)
+        {
+            let hop = hops.for_pod(address, Some(peer)).pop();
             targets.extend(hop.map(|hop| Target {
                 hop,
                 is_next_hop: false,
@@ -156,7 +158,7 @@ pub(super) fn established_peers(parts: Parts, vswitch: &String) -> Vec<IpAddr> {
     let peers = mirror.bgp_peers.iter();
     peers
         .filter(|peer| peer.vswitches.is_empty() || peer.vswitches.contains(vswitch))
-        .filter(|peer| sessions.iter().any(|one| one.peer == peer.name))
+        .filter(|peer| sessions.iter().any(|session| session.peer == peer.name))
         .filter_map(|peer| peer.peer_address.parse().ok())
         .collect()
 }

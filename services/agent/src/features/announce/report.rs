@@ -60,9 +60,12 @@ impl Announcer {
 }
 
 fn states(sessions: &[BgpSession]) -> Vec<String> {
-    sessions.iter().map(|one| one.state.clone()).collect()
+    sessions
+        .iter()
+        .map(|session| session.state.clone())
+        .collect()
 }
 
 fn texts(all: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
-    all.into_iter().map(|one| one.to_string()).collect()
+    all.into_iter().map(|item| item.to_string()).collect()
 }

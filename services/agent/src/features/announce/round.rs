@@ -15,7 +15,7 @@ use super::plan::{Assigned, Observed, Plan};
 use super::{Parts, Status};
 use crate::clock::boot_time_ms;
 use crate::runner::Cause;
-use crate::session::state::Right;
+use crate::session::state::Authority;
 use crate::watch::CURRENT_FOR_MS;
 
 /// The interval of periodic announcement updates. They are needed because no event signals an
@@ -77,14 +77,15 @@ impl Rounds {
         self.last_ms = boot_time_ms();
         let input = input?;
         if let Cause::Host(changes) = cause {
-            self.link.repeat(|link| changes.links.contains(link));
+            self.link
+                .restart_bursts(|link| changes.links.contains(link));
         }
         let status = match self.observe(&input.assigned) {
             Ok(observed) => self.apply(&input, &observed),
             Err(error) => {
                 // Clear the announcement schedules. They would otherwise stay overdue, and trigger
                 // new rounds without a pause.
-                self.link.repeat(|_| true);
+                self.link.restart_bursts(|_| true);
                 Status {
                     problems: [failure(&error)].into(),
                     ..before.clone()
@@ -123,8 +124,12 @@ impl Rounds {
         let mirror = cluster.mirror();
         (mirror.revision > 0 && attachments.is_exhaustive()).then(|| Input {
             assigned: Assigned {
-                egress: self.parts.egress_ips.announced(),
-                ..Assigned::new(&mirror, attachments.iter().map(|(_, one)| one), carried)
+                egress: self.parts.egress_claims.announced(),
+                ..Assigned::new(
+                    &mirror,
+                    attachments.iter().map(|(_, allocation)| allocation),
+                    carried,
+                )
             },
             peers: mirror.bgp_peers.clone(),
             is_synced: is_checked && mirror.is_current && attachments.is_synced(),
@@ -156,7 +161,7 @@ impl Rounds {
                 observed.leases = observed.routed.iter().map(|at| (*at, true)).collect();
             }
         }
-        observed.is_connected = session.right() != Right::None && !self.has_trouble();
+        observed.is_connected = session.authority() != Authority::None && !self.has_trouble();
         // The stream of route updates gets its confirmation time only after its first update has
         // been applied. Until then, use the current time.
         let confirmed_ms = streams.routes.confirmed_at_ms().unwrap_or(self.last_ms);
@@ -188,7 +193,7 @@ impl Rounds {
         status.announced = live.map(|(address, _)| *address).collect();
         let was_connected = std::mem::replace(&mut self.was_connected, observed.is_connected);
         if observed.is_connected && !was_connected {
-            self.link.repeat(|_| true);
+            self.link.restart_bursts(|_| true);
         }
         let mut wanted = self.interfaces(&plan, &input.assigned, &mut status.problems);
         match self.link.apply(&wanted, &plan.passive, boot_time_ms()) {
@@ -214,7 +219,7 @@ impl Rounds {
     ) -> BTreeMap<IpAddr, Interface> {
         let mut wanted = BTreeMap::new();
         for subnet in BTreeSet::from_iter(plan.on_link.values()) {
-            match Interface::of_subnet(&self.parts.cluster.settings, &assigned.subnets, *subnet) {
+            match Interface::for_subnet(&self.parts.cluster.settings, &assigned.subnets, *subnet) {
                 Ok(link) => {
                     problems.extend(link.check_up().err().as_ref().map(failure));
                     let addresses = plan.on_link.keys().filter(|at| subnet.contains(*at));
@@ -227,7 +232,7 @@ impl Rounds {
     }
 
     fn has_trouble(&self) -> bool {
-        self.parts.session.state.borrow().trouble().is_some()
+        self.parts.session.state.borrow().last_error().is_some()
     }
 }
 

@@ -11,7 +11,7 @@ use berth_conventions::reason::Reason;
 use berth_datapath::announce::routed_addresses;
 use berth_datapath::echo::{Hop, tracked_request};
 use berth_datapath::egress_claim::{Translation, router, sweep};
-use berth_datapath::{EgressIp, Error, Problem};
+use berth_datapath::{EgressClaim, Error, Problem};
 use tracing::debug;
 
 use crate::features::{Parts, ping};
@@ -40,7 +40,7 @@ struct Check {
     /// The pings sent in the previous round, whose replies are checked in this one.
     pings: Vec<Ping>,
     /// Maps each egress address to the number of rounds until it is pinged again.
-    rests: BTreeMap<IpAddr, u32>,
+    rounds_until_ping: BTreeMap<IpAddr, u32>,
     /// Maps each current fault to the number of consecutive rounds in which it was seen.
     faults: BTreeMap<Problem, u32>,
 }
@@ -57,7 +57,7 @@ struct Connections {
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
     let mut check = Check::default();
     Reconciler::new("check the egress claims", move |round| {
-        let mut claims = parts.egress_ips.claims();
+        let mut claims = parts.egress_claims.claims();
         claims.retain(|claim| !claim.pods.is_empty());
         round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
         if claims.is_empty() {
@@ -71,9 +71,9 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
 }
 
 impl Check {
-    fn run(&mut self, parts: &Parts, claims: &[EgressIp]) -> Result<Vec<Problem>, Error> {
+    fn run(&mut self, parts: &Parts, claims: &[EgressClaim]) -> Result<Vec<Problem>, Error> {
         let mut connections = Connections::default();
-        sweep(|connection| connections.note(connection, claims, &self.pings))?;
+        sweep(|connection| connections.record(connection, claims, &self.pings))?;
         let mut found = not_served(parts, claims)?;
         for ping in std::mem::take(&mut self.pings) {
             let is_answered = |source| {
@@ -84,7 +84,8 @@ impl Check {
             if !is_answered(ping.address) && is_answered(ping.hop.own) {
                 found.push(not_accepted(&ping));
             } else {
-                self.rests.insert(ping.address, PING_EVERY_ROUNDS);
+                self.rounds_until_ping
+                    .insert(ping.address, PING_EVERY_ROUNDS);
             }
         }
         if parts.probes_announced {
@@ -110,8 +111,8 @@ impl Check {
         Ok(problems)
     }
 
-    fn send_pings(&mut self, parts: &Parts, claims: &[EgressIp]) -> Result<(), Error> {
-        self.rests.retain(|_, rounds| {
+    fn send_pings(&mut self, parts: &Parts, claims: &[EgressClaim]) -> Result<(), Error> {
+        self.rounds_until_ping.retain(|_, rounds| {
             *rounds -= 1;
             *rounds > 0
         });
@@ -119,7 +120,7 @@ impl Check {
             for &address in claim
                 .addresses
                 .iter()
-                .filter(|address| !self.rests.contains_key(address))
+                .filter(|address| !self.rounds_until_ping.contains_key(address))
             {
                 let subnet = parts
                     .cluster
@@ -156,7 +157,7 @@ impl Check {
 impl Connections {
     /// Records one conntrack entry. Returns true if it belongs to one of our pings, so that the
     /// caller deletes it before the next pings are sent.
-    fn note(&mut self, connection: &Translation, claims: &[EgressIp], pings: &[Ping]) -> bool {
+    fn record(&mut self, connection: &Translation, claims: &[EgressClaim], pings: &[Ping]) -> bool {
         let seen_as = connection.seen_as;
         let is_own = pings.iter().any(|ping| {
             connection.destination == SocketAddr::new(ping.hop.router, 0)
@@ -176,7 +177,7 @@ impl Connections {
         is_own
     }
 
-    fn ports_low(&self, claim: &EgressIp) -> Option<Problem> {
+    fn ports_low(&self, claim: &EgressClaim) -> Option<Problem> {
         let size = claim.own_ports.as_ref()?.len();
         let own = self
             .ports
@@ -204,7 +205,7 @@ fn not_accepted(ping: &Ping) -> Problem {
 
 /// Reports the pods that an egress claim selects, but whose interface another plugin created. Berth
 /// only assigned their addresses, and cannot translate their traffic.
-fn not_served(parts: &Parts, claims: &[EgressIp]) -> Result<Vec<Problem>, Error> {
+fn not_served(parts: &Parts, claims: &[EgressClaim]) -> Result<Vec<Problem>, Error> {
     let routed = routed_addresses()?;
     let attachments = parts.pods.attachments();
     let mut problems = BTreeSet::new();

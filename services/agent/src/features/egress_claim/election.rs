@@ -29,7 +29,7 @@ const MISSES: usize = 3;
 /// How long a backup node keeps announcing an egress address after the preferred node answers
 /// probes again. The overlap is needed because a node that has just come back answers probes before
 /// its BGP sessions are up.
-const STANDS_IN_FOR_MS: u64 = 60_000;
+const BACKUP_OVERLAP_MS: u64 = 60_000;
 /// How long an announcer's link or BGP session may be down before the node reports that it can no
 /// longer announce the address.
 const UNABLE_AFTER_MS: u64 = 20_000;
@@ -52,7 +52,7 @@ struct Election {
 /// Creates the reconciler that determines which egress addresses this node is able to announce. The
 /// servers' leader uses the result when it chooses the nodes that announce each address.
 pub fn ability(parts: &'static Parts) -> Reconciler {
-    let egress = parts.egress_ips;
+    let egress = parts.egress_claims;
     let started_ms = boot_time_ms();
     let mut able_at_ms = BTreeMap::new();
     let reconciler = Reconciler::new(
@@ -87,7 +87,7 @@ pub fn ability(parts: &'static Parts) -> Reconciler {
 }
 
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
-    let egress = parts.egress_ips;
+    let egress = parts.egress_claims;
     let mut election = Election::default();
     let reconciler = Reconciler::new("watch the announcers of egress claims", move |round| {
         // For each claim that lists this node as an announcer, collect the announcers ranked before
@@ -106,7 +106,7 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
         let now_ms = boot_time_ms();
         let mut announcing = election.decide(&earlier, now_ms);
         let is_alone =
-            now_ms > egress.heard_at_ms.load(Ordering::Relaxed) + SERVERS_SILENT_AFTER_MS;
+            now_ms > egress.leader_answered_at_ms.load(Ordering::Relaxed) + SERVERS_SILENT_AFTER_MS;
         if !announcing.is_empty() && is_alone && is_cut_off(parts.cluster, &election.silent) {
             announcing.clear();
         }
@@ -129,7 +129,7 @@ impl Election {
             if silent.is_empty() || miss > 0 && silent.is_subset(&self.silent) {
                 break;
             }
-            let answers = peers::answers(cluster, &silent);
+            let answers = peers::probe_nodes(cluster, &silent);
             silent.retain(|node| answers.get(node) == Some(&false));
         }
         self.silent = silent;
@@ -143,7 +143,7 @@ impl Election {
         now_ms: u64,
     ) -> BTreeSet<String> {
         self.needed_at_ms.retain(|claim, at_ms| {
-            earlier.contains_key(claim) && now_ms < *at_ms + STANDS_IN_FOR_MS
+            earlier.contains_key(claim) && now_ms < *at_ms + BACKUP_OVERLAP_MS
         });
         for (claim, nodes) in earlier {
             if nodes.is_subset(&self.silent) {
@@ -171,7 +171,7 @@ fn is_cut_off(cluster: &Cluster, silent: &BTreeSet<String>) -> bool {
     let witnesses = others.iter().filter(|node| !silent.contains(*node));
     let witnesses = BTreeSet::from_iter(witnesses.take(WITNESSES_MAX).cloned());
     let all_miss = |_| {
-        let answers = peers::answers(cluster, &witnesses);
+        let answers = peers::probe_nodes(cluster, &witnesses);
         witnesses
             .iter()
             .all(|node| answers.get(node) == Some(&false))

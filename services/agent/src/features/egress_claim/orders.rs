@@ -2,13 +2,13 @@
 //! no I/O.
 
 use berth_address::parse;
-use berth_datapath::EgressIp;
+use berth_datapath::EgressClaim;
 use berth_proto::v1::{EgressAssignment, NodeEgress};
 
 use crate::pods::record;
 
 /// Converts the leader's assignments into the egress claims to configure in this node's kernel.
-pub fn decode(orders: &NodeEgress, node: &str) -> Vec<EgressIp> {
+pub fn decode(orders: &NodeEgress, node: &str) -> Vec<EgressClaim> {
     orders
         .claims
         .iter()
@@ -16,13 +16,13 @@ pub fn decode(orders: &NodeEgress, node: &str) -> Vec<EgressIp> {
         .collect()
 }
 
-fn egress_claim(assignment: &EgressAssignment, node: &str) -> EgressIp {
+fn egress_claim(assignment: &EgressAssignment, node: &str) -> EgressClaim {
     let destinations = assignment.destinations.iter();
-    let mut claim = EgressIp {
+    let mut claim = EgressClaim {
         name: assignment.claim.clone(),
         addresses: record::addresses(&assignment.addresses),
         destinations: destinations.flat_map(|text| parse::network(text)).collect(),
-        ..EgressIp::default()
+        ..EgressClaim::default()
     };
     for block in &assignment.blocks {
         let ports = block.first_port as u16..=block.last_port as u16;
@@ -50,12 +50,12 @@ pub fn rank(claim: &EgressAssignment, node: &str) -> Option<usize> {
 
 /// Returns true if the change may alter the source address or port of connections from this node's
 /// pods. Changes to other nodes' port blocks are ignored.
-pub fn translates_otherwise(before: &[EgressIp], after: &[EgressIp]) -> bool {
-    let own_part = |claims: &[EgressIp]| {
+pub fn changes_translation(before: &[EgressClaim], after: &[EgressClaim]) -> bool {
+    let own_part = |claims: &[EgressClaim]| {
         let used = claims
             .iter()
             .filter(|claim| !claim.pods.is_empty() || claim.own_ports.is_some());
-        Vec::from_iter(used.map(|claim| EgressIp {
+        Vec::from_iter(used.map(|claim| EgressClaim {
             other_ports: Default::default(),
             ..claim.clone()
         }))

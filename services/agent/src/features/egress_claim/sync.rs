@@ -16,16 +16,16 @@ use crate::features::Parts;
 
 /// The timeout of a sync request. It is a long poll, which the leader may keep open for up to five
 /// seconds.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(7);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(7);
 /// The pause before retrying after a failed sync.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Syncs the egress claims with the leader forever.
 pub async fn run(parts: &'static Parts, client: Client) {
-    let egress = parts.egress_ips;
+    let egress = parts.egress_claims;
     let client = client
         .tracking(parts.session.ledger.clone())
-        .within(ANSWERED_WITHIN);
+        .within(SYNC_TIMEOUT);
     let mut role = egress.role();
     let mut error = String::new();
     loop {
@@ -42,7 +42,7 @@ pub async fn run(parts: &'static Parts, client: Client) {
             .session
             .epoch_by(Instant::now() + RETRY_AFTER)
             .await
-            .or(has_lost_session(&applied))
+            .or(epoch_without_session(&applied))
         else {
             continue;
         };
@@ -73,8 +73,10 @@ pub async fn run(parts: &'static Parts, client: Client) {
                 without_grants(applied.clone())
             }
         };
-        egress.heard_at_ms.store(boot_time_ms(), Ordering::Relaxed);
-        let failure = follow(parts, &applied, orders)
+        egress
+            .leader_answered_at_ms
+            .store(boot_time_ms(), Ordering::Relaxed);
+        let failure = apply_assignments(parts, &applied, orders)
             .await
             .err()
             .unwrap_or_default();
@@ -94,7 +96,7 @@ pub async fn run(parts: &'static Parts, client: Client) {
 /// Returns 0, which stands for "no session", if the node still has egress settings. Such a node
 /// must keep asking the servers even without a session, to find out whether it was removed from the
 /// cluster.
-fn has_lost_session(applied: &NodeEgress) -> Option<u64> {
+fn epoch_without_session(applied: &NodeEgress) -> Option<u64> {
     (!applied.claims.is_empty()).then_some(0)
 }
 
@@ -113,12 +115,12 @@ fn without_grants(mut orders: NodeEgress) -> NodeEgress {
 
 /// Applies the egress settings that the leader sent. After this returns, the node's next request
 /// can tell the leader that they are in effect.
-async fn follow(
+async fn apply_assignments(
     parts: &'static Parts,
     applied: &NodeEgress,
     orders: NodeEgress,
 ) -> Result<(), String> {
-    let egress = parts.egress_ips;
+    let egress = parts.egress_claims;
     if orders.claims == applied.claims && applied.revision != 0 {
         egress.applied.send_if_modified(|applied| {
             applied.revision = orders.revision;

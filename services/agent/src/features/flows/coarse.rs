@@ -70,7 +70,7 @@ pub fn merge_next(
             add_gap(&mut merged.gaps, gap);
         }
         let records = window.records.into_iter();
-        let mut sums = Vec::from_iter(records.map(|one| Sum::new(one, merged.until_wall_ms)));
+        let mut sums = Vec::from_iter(records.map(|record| Sum::new(record, merged.until_wall_ms)));
         sums.sort_unstable_by_key(|sum| sum.first_wall_ms);
         sums.into_iter().for_each(|sum| merger.add(sum, length_ms));
         next = windows.next_if(|next| {
@@ -93,8 +93,10 @@ impl Merger {
     /// So a query that ends on a slot boundary gives the same counts before and after the merge.
     fn add(&mut self, new: Sum, length_ms: u64) {
         let record = &new.record;
-        let source_since_ms = self.note(&record.source, &new);
-        let present_since_ms = self.note(&record.destination, &new).max(source_since_ms);
+        let source_since_ms = self.record_presence(&record.source, &new);
+        let present_since_ms = self
+            .record_presence(&record.destination, &new)
+            .max(source_since_ms);
         let group = [
             record.calls > 0,
             record.open > 0,
@@ -127,7 +129,7 @@ impl Merger {
 
     /// Records that the address appears in this flow. Returns the time since which the address has
     /// appeared without a long pause.
-    fn note(&mut self, address: &Bytes, sum: &Sum) -> u64 {
+    fn record_presence(&mut self, address: &Bytes, sum: &Sum) -> u64 {
         let presence = self.addresses.entry(address.clone()).or_default();
         if sum.first_wall_ms >= presence.until_wall_ms + SILENCE_MS {
             presence.from_wall_ms = sum.first_wall_ms;

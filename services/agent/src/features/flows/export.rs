@@ -33,7 +33,7 @@ const DELAY_MS: u64 = 7_000;
 /// would not have fewer flows.
 const PERIOD_MIN_MS: u64 = 5_000;
 /// The timeout for requesting one period's flows from the servers' leader.
-const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const LISTING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the final export may take at shutdown. The Helm chart gives the agent only 10 s in
 /// total to stop.
 const STOP_WITHIN: Duration = Duration::from_secs(3);
@@ -63,7 +63,7 @@ impl Export {
         session: &'static Session,
     ) -> Self {
         let exporter = Exporter {
-            client: client.within(ANSWER_WITHIN),
+            client: client.within(LISTING_TIMEOUT),
             session,
             spool: Spool::new(state_dir),
             interval: INTERVAL_MIN,
@@ -151,7 +151,7 @@ impl Exporter {
         from_wall_ms: u64,
         until_wall_ms: u64,
     ) -> Result<ListFlowsResponse, String> {
-        if !self.session.outbox.none_within(ANSWER_WITHIN).await {
+        if !self.session.outbox.wait_until_empty(LISTING_TIMEOUT).await {
             return Err("the servers do not know all of this node's pods yet".into());
         }
         let request = ExportFlowsRequest {

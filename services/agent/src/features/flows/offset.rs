@@ -14,7 +14,7 @@ pub struct ClockOffset {
 }
 
 impl ClockOffset {
-    pub fn hear(&mut self, leader_wall_ms: u64, boot_time_ms: u64) {
+    pub fn record_leader_time(&mut self, leader_wall_ms: u64, boot_time_ms: u64) {
         self.booted_wall_ms = [
             self.booted_wall_ms[1],
             leader_wall_ms.checked_sub(boot_time_ms),

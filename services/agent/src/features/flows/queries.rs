@@ -84,7 +84,10 @@ async fn receive_all(
             .map_err(|status| status.message().to_owned())?;
         let query = query.ok_or("the server closed the stream")?;
         if query.now_wall_ms > 0 {
-            flows.offset.lock().hear(query.now_wall_ms, boot_time_ms());
+            flows
+                .offset
+                .lock()
+                .record_leader_time(query.now_wall_ms, boot_time_ms());
         }
         let timeout_ms = match query.timeout_ms {
             0 => USUAL_TIMEOUT_MS,
@@ -112,7 +115,7 @@ async fn answer_all(
         if query
             .selectors
             .iter()
-            .any(|one| one.until_wall_ms > settled_ms)
+            .any(|selector| selector.until_wall_ms > settled_ms)
         {
             report::count_denials(policy).await;
         }

@@ -61,10 +61,12 @@ impl<'a> Search<'a> {
         let selectors = query.selectors.iter();
         let until_ms = selectors
             .clone()
-            .map(|one| one.until_wall_ms)
+            .map(|selector| selector.until_wall_ms)
             .max()
             .unwrap_or(0);
-        let seeks_callers = selectors.clone().any(|one| !one.seen_as.is_empty());
+        let seeks_callers = selectors
+            .clone()
+            .any(|selector| !selector.seen_as.is_empty());
         Self {
             query,
             slack_max_ms: if seeks_callers { CLOCKS_DIFFER_MS } else { 0 },
@@ -74,7 +76,10 @@ impl<'a> Search<'a> {
                 .map(|(wanted, place)| Selector::new(wanted, place))
                 .collect(),
             changes,
-            from_wall_ms: selectors.map(|one| one.from_wall_ms).min().unwrap_or(0),
+            from_wall_ms: selectors
+                .map(|selector| selector.from_wall_ms)
+                .min()
+                .unwrap_or(0),
             until_wall_ms: until_ms.saturating_add(LATE_MS),
             needed_until_ms: until_ms.min(now_wall_ms),
             sums: HashMap::new(),
@@ -134,9 +139,10 @@ impl<'a> Search<'a> {
         let slack_ms = slack_ms(&window).min(self.slack_max_ms);
         let earliest_ms = window.from_wall_ms.saturating_sub(LATE_MS);
         let selectors = self.selectors.iter();
-        let selectors = Vec::from_iter(
-            selectors.filter(|one| one.overlaps(earliest_ms, window.until_wall_ms + slack_ms)),
-        );
+        let selectors =
+            Vec::from_iter(selectors.filter(|selector| {
+                selector.overlaps(earliest_ms, window.until_wall_ms + slack_ms)
+            }));
         for record in window.records {
             let mut new = Sum::new(record, window.until_wall_ms + slack_ms);
             new.first_wall_ms = new.first_wall_ms.saturating_sub(2 * slack_ms);

@@ -170,18 +170,20 @@ pub fn coarsen(folder: &Path, size_bytes: u64, exported_ms: u64) -> io::Result<(
     let shares_bytes = [2 * step_bytes, step_bytes, size_bytes / 4 * 3];
     for (level, share_bytes) in (0..LAST_LEVEL).zip(shares_bytes) {
         let mut sources = segments(folder)?;
-        let of_level = sources.iter().filter(|one| one.level == level);
-        if of_level.map(|one| one.bytes).sum::<u64>() <= share_bytes {
+        let of_level = sources.iter().filter(|segment| segment.level == level);
+        if of_level.map(|segment| segment.bytes).sum::<u64>() <= share_bytes {
             continue;
         }
         // Never merge the newest segment, because the store is still appending to it.
         sources.pop();
         let mut bytes = 0;
-        let sources = sources.into_iter().skip_while(|one| one.level != level);
-        let sources = Vec::from_iter(sources.take_while(|one| {
+        let sources = sources
+            .into_iter()
+            .skip_while(|segment| segment.level != level);
+        let sources = Vec::from_iter(sources.take_while(|segment| {
             let has_room = bytes < step_bytes / 4 * 3;
-            bytes += one.bytes;
-            has_room && one.level == level
+            bytes += segment.bytes;
+            has_room && segment.level == level
         }));
         check_room(folder, bytes)?;
         merge(folder, &sources, level + 1, exported_ms)?;
@@ -200,7 +202,7 @@ fn merge(folder: &Path, sources: &[Segment], level: u8, exported_ms: u64) -> io:
     let mut windows = encoded
         .into_iter()
         .flatten()
-        .flat_map(|one| FlowWindow::decode(one.as_slice()))
+        .flat_map(|bytes| FlowWindow::decode(bytes.as_slice()))
         .peekable();
     let merged = std::iter::from_fn(|| merge_next(&mut windows, level, exported_ms));
     let draft = folder.join("merging");
@@ -249,7 +251,7 @@ fn segments(folder: &Path) -> io::Result<Vec<Segment>> {
             segments.extend(Segment::at(entry?.path()));
         }
     }
-    segments.sort_by_key(|one| (one.from_wall_ms, Reverse(one.level)));
+    segments.sort_by_key(|segment| (segment.from_wall_ms, Reverse(segment.level)));
     segments.dedup_by(|later, earlier| {
         let is_replaced = later.last_name <= earlier.last_name;
         if is_replaced {
@@ -279,17 +281,17 @@ pub fn windows(
     // after the clock was set back, a new file is named after the previous file plus one. Such a
     // name is not a real time, so keep that file.
     let mut next_name = 0;
-    segments.retain(|one| {
-        let only_follows = one.from_wall_ms == next_name;
-        next_name = one.last_name + 1;
-        only_follows || one.from_wall_ms <= until_ms
+    segments.retain(|segment| {
+        let only_follows = segment.from_wall_ms == next_name;
+        next_name = segment.last_name + 1;
+        only_follows || segment.from_wall_ms <= until_ms
     });
-    let earlier = segments.partition_point(|one| one.from_wall_ms < from_ms);
+    let earlier = segments.partition_point(|segment| segment.from_wall_ms < from_ms);
     let segments = segments.split_off(earlier.saturating_sub(1));
-    let encoded = segments.into_iter().rev().flat_map(|one| {
-        let encoded = one
+    let encoded = segments.into_iter().rev().flat_map(|segment| {
+        let encoded = segment
             .read()
-            .unwrap_or_else(|error| unreadable(&one.path, &error));
+            .unwrap_or_else(|error| unreadable(&segment.path, &error));
         encoded.into_iter().rev()
     });
     let wanted = encoded.filter(move |bytes| {

@@ -25,7 +25,7 @@ fn is_limit(problem: &Problem) -> bool {
 pub fn as_notes_if(cost_only_speed: bool, mut problems: Vec<Problem>) -> Vec<Problem> {
     for problem in problems
         .iter_mut()
-        .filter(|one| cost_only_speed && is_limit(one))
+        .filter(|problem| cost_only_speed && is_limit(problem))
     {
         problem.reason = Reason::DataPathLimited;
     }
@@ -33,8 +33,8 @@ pub fn as_notes_if(cost_only_speed: bool, mut problems: Vec<Problem>) -> Vec<Pro
 }
 
 pub fn save(state_dir: &Path, problems: &[Problem]) {
-    let limits = problems.iter().filter(|one| is_limit(one));
-    let text = String::from_iter(limits.map(|one| format!("Note: {}\n", one.message)));
+    let limits = problems.iter().filter(|problem| is_limit(problem));
+    let text = String::from_iter(limits.map(|problem| format!("Note: {}\n", problem.message)));
     if text != saved(state_dir) {
         // Ignore a failure. The log and the servers also have these messages, and the next round
         // tries again.

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 use super::probes::{Outcome, Probes, Target};
 
 /// A snapshot of the other nodes and the paths to them, taken before a round of probes.
-pub struct Facts<'a> {
+pub struct PeerSnapshot<'a> {
     settings: &'a Settings,
     uplink: &'a Uplink,
     /// The other nodes that should be reachable from this one. A node is included if the overlay
@@ -26,7 +26,7 @@ pub struct Facts<'a> {
     paths: Option<BTreeMap<NodeId, Path>>,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> PeerSnapshot<'a> {
     pub fn new(
         state: &ClusterState,
         settings: &'a Settings,
@@ -35,7 +35,7 @@ impl<'a> Facts<'a> {
     ) -> Self {
         let holders = subnets
             .into_iter()
-            .map(|subnet| (subnet, state.holders(subnet)));
+            .map(|subnet| (subnet, state.nodes_with_addresses_in(subnet)));
         let holders: BTreeMap<_, _> = holders.collect();
         let mut peers = state.nodes.clone();
         peers.retain(|node, peer| {
@@ -53,7 +53,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Creates a snapshot for exactly the given nodes, without any subnets.
-    pub fn of_peers(
+    pub fn for_peers(
         peers: BTreeMap<NodeId, Peer>,
         settings: &'a Settings,
         uplink: &'a Uplink,
@@ -137,8 +137,8 @@ impl<'a> Facts<'a> {
         };
         let peers = self.peers.iter().filter(|(node, _)| !is_routed_away(node));
         let found = peers.filter_map(|(node, peer)| {
-            let found = self.of_settings(*node, peer);
-            let (reason, message) = found.or_else(|| self.of_probes(*node, peer, probes))?;
+            let found = self.settings_problem(*node, peer);
+            let (reason, message) = found.or_else(|| self.probe_problem(*node, peer, probes))?;
             let peer = Some(peer.name.clone());
             Some(Problem {
                 reason,
@@ -149,7 +149,7 @@ impl<'a> Facts<'a> {
         found.collect()
     }
 
-    fn of_settings(&self, node: NodeId, peer: &Peer) -> Option<(Reason, String)> {
+    fn settings_problem(&self, node: NodeId, peer: &Peer) -> Option<(Reason, String)> {
         let (name, uplink, own) = (&peer.name, self.uplink.name(), &self.uplink.addresses);
         if let Some(same) = peer.addresses.iter().find(|ip| own.contains(ip)) {
             return Some((
@@ -197,7 +197,12 @@ impl<'a> Facts<'a> {
 
     /// Returns the problem that the probes of a node show, if any. A failure counts only if it
     /// occurs twice in a row, because a new node may not have routes to this one yet.
-    fn of_probes(&self, node: NodeId, peer: &Peer, probes: &Probes) -> Option<(Reason, String)> {
+    fn probe_problem(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        probes: &Probes,
+    ) -> Option<(Reason, String)> {
         let (outcome, _) = probes
             .outcomes
             .get(&node)

@@ -53,7 +53,7 @@ impl Probes {
 
     /// Probes every target once, and treats each outcome as confirmed. A target that cannot be
     /// probed counts as not answering.
-    pub fn of_all(targets: &BTreeMap<NodeId, Target>, mtu: u32) -> Self {
+    pub fn probe_all(targets: &BTreeMap<NodeId, Target>, mtu: u32) -> Self {
         let mut probes = Self::default();
         probes.probe(targets.keys().copied().collect(), targets, Some(mtu));
         for node in targets.keys() {
@@ -65,18 +65,18 @@ impl Probes {
 
     fn probe(&mut self, chosen: Vec<NodeId>, targets: &BTreeMap<NodeId, Target>, mtu: Option<u32>) {
         for ((interface, source), nodes) in by_link(chosen, targets) {
-            let asked = questions(&nodes, targets);
-            match ask(interface, source, asked, mtu) {
+            let asked = probe_addresses(&nodes, targets);
+            match probe_link(interface, source, asked, mtu) {
                 Ok(outcomes) => nodes
                     .into_iter()
                     .zip(outcomes)
-                    .for_each(|(node, outcome)| self.note(node, outcome)),
+                    .for_each(|(node, outcome)| self.record(node, outcome)),
                 Err(reason) => debug!(%reason, interface, "cannot probe the other nodes"),
             }
         }
     }
 
-    pub fn note(&mut self, node: NodeId, outcome: Outcome) {
+    pub fn record(&mut self, node: NodeId, outcome: Outcome) {
         let is_repeated = self.last(node) == Some(outcome);
         self.outcomes.insert(node, (outcome, is_repeated));
     }
@@ -116,10 +116,10 @@ impl Probes {
 
 /// Sends one small probe to each target, and returns the MAC that answered, if any. Targets whose
 /// probe could not be sent are left out.
-pub fn senders(targets: &BTreeMap<NodeId, Target>) -> Vec<(NodeId, Option<Mac>)> {
+pub fn probe_responders(targets: &BTreeMap<NodeId, Target>) -> Vec<(NodeId, Option<Mac>)> {
     let mut found = Vec::new();
     for ((interface, source), nodes) in by_link(targets.keys().copied(), targets) {
-        let answers = neighbour::ping(interface, source, &questions(&nodes, targets), 0);
+        let answers = neighbour::ping(interface, source, &probe_addresses(&nodes, targets), 0);
         found.extend(nodes.into_iter().zip(answers.unwrap_or_default()));
     }
     found
@@ -138,12 +138,15 @@ fn by_link(
     by_link
 }
 
-fn questions(nodes: &[NodeId], targets: &BTreeMap<NodeId, Target>) -> Vec<(Ipv4Addr, Option<Mac>)> {
+fn probe_addresses(
+    nodes: &[NodeId],
+    targets: &BTreeMap<NodeId, Target>,
+) -> Vec<(Ipv4Addr, Option<Mac>)> {
     let question = |node| (targets[node].address, targets[node].mac);
     nodes.iter().map(question).collect()
 }
 
-fn ask(
+fn probe_link(
     interface: &str,
     source: Ipv4Addr,
     asked: Vec<(Ipv4Addr, Option<Mac>)>,

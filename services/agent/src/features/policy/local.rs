@@ -26,7 +26,7 @@ pub async fn run(policy: &'static Policy) {
         sleep(RETRY_EVERY).await;
         let found = look_up(policy, round == 0).await;
         if (round == 0 || !found.is_empty()) && update(policy, found).await {
-            super::change(policy, Node::keep_up_filters).await;
+            super::change(policy, Node::repair_filters).await;
         }
     }
 }
@@ -39,10 +39,12 @@ async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodPol
     });
     let mut found = HashMap::new();
     for pod in pods.await.unwrap_or_default() {
-        let answer = policy.lookup.ask(&pod).await;
+        let answer = policy.lookup.fetch(&pod).await;
         // Skip a pod that was deleted from Kubernetes, if its namespace has policies. Such a pod
         // keeps its current rules until it terminates.
-        if let Some(answer) = answer.filter(|one| one.pod.is_some() || one.policies.is_empty()) {
+        if let Some(answer) =
+            answer.filter(|lookup| lookup.pod.is_some() || lookup.policies.is_empty())
+        {
             let rules = local_rules(&pod, answer);
             found.insert(pod, rules);
         }
@@ -66,7 +68,7 @@ async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodPolicy>) -
                 .pods
                 .attachments()
                 .iter()
-                .filter_map(|(_, one)| super::pod(one.pod.as_ref())),
+                .filter_map(|(_, allocation)| super::pod(allocation.pod.as_ref())),
         );
         let mut all = node.local_rules().clone();
         all.retain(|pod, _| living.contains(pod));

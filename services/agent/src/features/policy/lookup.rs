@@ -19,10 +19,10 @@ use crate::clock::boot_time_ms;
 /// network_policy.proto describes the protocol.
 const SOCKET: &str = "pods.sock";
 /// The timeout for one lookup of a pod, which an ADD may have to wait for.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to skip lookups after one has timed out, so that a hanging API server does not delay
 /// every ADD.
-const REST_MS: u64 = 5_000;
+const BACKOFF_MS: u64 = 5_000;
 
 pub struct Lookup {
     socket: PathBuf,
@@ -41,11 +41,11 @@ impl Lookup {
 
     /// Looks up the pod and its namespace's NetworkPolicies. Returns `None` if the lookup fails, or
     /// is skipped after a recent timeout.
-    pub async fn ask(&self, pod: &PolicyPod) -> Option<PodLookup> {
+    pub async fn fetch(&self, pod: &PolicyPod) -> Option<PodLookup> {
         if boot_time_ms() < self.retry_at_ms.load(Ordering::Relaxed) {
             return None;
         }
-        let (reason, rest_ms) = match timeout(ANSWER_WITHIN, self.exchange(pod)).await {
+        let (reason, rest_ms) = match timeout(LOOKUP_TIMEOUT, self.exchange(pod)).await {
             Ok(Ok(answer)) if answer.error.is_empty() => {
                 self.retry_at_ms.store(0, Ordering::Relaxed);
                 return Some(answer);
@@ -55,7 +55,7 @@ impl Lookup {
             // is installed without the Helm chart.
             Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => return None,
             Ok(Err(error)) => (error.to_string(), 0),
-            Err(_) => ("timed out".to_owned(), REST_MS),
+            Err(_) => ("timed out".to_owned(), BACKOFF_MS),
         };
         if self
             .retry_at_ms

@@ -27,7 +27,7 @@ pub async fn look_up_rules(policy: &Policy, pod: Option<&PolicyPod>) -> Option<P
     if policy.state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some()) {
         return None;
     }
-    Some(local_rules(pod, policy.lookup.ask(pod).await?))
+    Some(local_rules(pod, policy.lookup.fetch(pod).await?))
 }
 
 /// Waits until the servers' NetworkPolicy rules for the pod are installed. If they do not arrive in
@@ -51,7 +51,8 @@ pub async fn wait_for_rules(
         return;
     }
     let can_do_without = local.is_some() || has_no_policies;
-    let skips_wait = session.is_alone() || can_do_without && policy.is_late.load(Ordering::Relaxed);
+    let skips_wait =
+        session.is_leader_unreachable() || can_do_without && policy.is_late.load(Ordering::Relaxed);
     if !skips_wait
         && policy
             .wait_for_stream(pod, generation, local.as_ref())

@@ -13,7 +13,7 @@ use tracing::{debug, warn};
 
 /// How often to read the denied connections from the kernel, which keeps each one for only ten
 /// seconds.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// How often to report even if nothing has changed. network_policy.proto guarantees a report at
 /// least every 30 s.
 const REPORT_EVERY: Duration = Duration::from_secs(20);
@@ -29,25 +29,27 @@ pub async fn run(
     count: impl Fn(&Denials),
     mode: PolicyMode,
 ) {
-    let client = session.client.within(LOOK_EVERY);
-    let (mut told, mut told_at) = (None, Instant::now());
+    let client = session.client.within(READ_INTERVAL);
+    let (mut last_sent, mut sent_at) = (None, Instant::now());
     let mut wanted = policy.are_denials_wanted.subscribe();
     loop {
-        let is_wanted = timeout(LOOK_EVERY, wanted.wait_for(|is| *is)).await.is_ok();
-        let report = look(policy, session, &count, mode).await;
+        let is_wanted = timeout(READ_INTERVAL, wanted.wait_for(|is| *is))
+            .await
+            .is_ok();
+        let report = collect_report(policy, session, &count, mode).await;
         if is_wanted {
             policy.are_denials_wanted.send_replace(false);
         }
-        let news = Some((
+        let status = Some((
             report.unenforced.clone(),
             report.error.clone(),
             report.applied_serial,
         ));
-        if report.denials.is_empty() && news == told && told_at.elapsed() < REPORT_EVERY {
+        if report.denials.is_empty() && status == last_sent && sent_at.elapsed() < REPORT_EVERY {
             continue;
         }
         match client.report_policies(report).await {
-            Ok(_) => (told, told_at) = (news, Instant::now()),
+            Ok(_) => (last_sent, sent_at) = (status, Instant::now()),
             Err(reason) => debug!(%reason, "cannot send the NetworkPolicy report to the servers"),
         }
     }
@@ -59,27 +61,27 @@ pub async fn count_denials(policy: &Policy) {
     if policy.mode.is_some() {
         policy.are_denials_wanted.send_replace(true);
         let mut wanted = policy.are_denials_wanted.subscribe();
-        drop(timeout(2 * LOOK_EVERY, wanted.wait_for(|is| !is)).await);
+        drop(timeout(2 * READ_INTERVAL, wanted.wait_for(|is| !is)).await);
     }
 }
 
-async fn look(
+async fn collect_report(
     policy: &'static Policy,
     session: &Session,
     count: impl Fn(&Denials),
     mode: PolicyMode,
 ) -> PolicyReport {
-    let looked = policy.links.with(move |node| {
-        super::tell_bound_pods(policy, node);
+    let read = policy.links.with(move |node| {
+        super::update_bound_pods(policy, node);
         Ok((node.take_denials()?, node.unenforced_pods()))
     });
-    let (denials, mut unenforced) = looked.await.unwrap_or_else(|reason| {
+    let (denials, mut unenforced) = read.await.unwrap_or_else(|reason| {
         warn!(%reason, "cannot read the connections that NetworkPolicies denied; `berthctl denials` may be incomplete, but enforcement \
             is not affected by this. The agent retries by itself");
         (Denials::default(), Vec::new())
     });
     count(&denials);
-    let mut denials = listed(&denials);
+    let mut denials = to_wire_denials(&denials);
     denials.sort_by_key(|denial| std::cmp::Reverse(denial.packets));
     denials.truncate(LISTED_MAX);
     unenforced.truncate(LISTED_MAX);
@@ -97,7 +99,7 @@ async fn look(
     }
 }
 
-fn listed(denials: &Denials) -> Vec<Denial> {
+fn to_wire_denials(denials: &Denials) -> Vec<Denial> {
     let denial = |flow: &CountedFlow, egress| Denial {
         source: flow.source.to_string(),
         destination: flow.destination.to_string(),

@@ -21,7 +21,7 @@ const NAMED_MAX: usize = 3;
 /// The results of earlier rounds, which are used to report only problems that persist or recur.
 #[derive(Default)]
 struct Findings {
-    closed: Vec<PolicyPod>,
+    blocked_pods: Vec<PolicyPod>,
     lost_at_ms: Option<u64>,
     unfiltered: Option<Problem>,
 }
@@ -32,9 +32,9 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
     let filters = Reconciler::new("check the NetworkPolicy filters", move |round| {
         // Record any error in `policy`, instead of failing the round. Updates from the servers can
         // cause or resolve the same error, so it is tracked in one place.
-        policy.note(policy.links.change(|node| {
-            super::tell_bound_pods(policy, node);
-            node.keep_up_filters()
+        policy.record_outcome(policy.links.change(|node| {
+            super::update_bound_pods(policy, node);
+            node.repair_filters()
         }));
         match policy.mode {
             Some(PolicyMode::Enforce) => round.problems = problems(policy, &mut findings),
@@ -53,11 +53,11 @@ fn problems(policy: &Policy, findings: &mut Findings) -> Vec<Problem> {
     if !unfiltered.is_empty() && policy.error().is_none() {
         warn!(
             "restored the NetworkPolicy filter of {}; keep other programs from changing the nftables table berth-policy",
-            named(&unfiltered)
+            format_pod_names(&unfiltered)
         );
     }
-    let unfiltered = findings.unfiltered(&unfiltered, policy.error(), boot_time_ms());
-    let closed = findings.closed(policy.links.read(Node::closed_pods));
+    let unfiltered = findings.unfiltered_pods_problem(&unfiltered, policy.error(), boot_time_ms());
+    let closed = findings.blocked_pods_problem(policy.links.read(Node::closed_pods));
     unfiltered.into_iter().chain(closed).collect()
 }
 
@@ -65,19 +65,19 @@ impl Findings {
     /// Reports the pods that are blocked because their rules have not arrived. A pod counts only if
     /// it was also blocked in the previous round, because a late update or a deletion can block it
     /// briefly.
-    fn closed(&mut self, mut pods: Vec<PolicyPod>) -> Option<Problem> {
-        let before = std::mem::replace(&mut self.closed, pods.clone());
+    fn blocked_pods_problem(&mut self, mut pods: Vec<PolicyPod>) -> Option<Problem> {
+        let before = std::mem::replace(&mut self.blocked_pods, pods.clone());
         pods.retain(|pod| before.contains(pod));
         pods.first()?;
         let message = format!(
             "{} started closed: the NetworkPolicy rules have not reached this node, so allowed traffic may be denied. Make sure that \
              berth-operator and the servers run; the rules then arrive by themselves",
-            named(&pods)
+            format_pod_names(&pods)
         );
         Some(Problem::new(Reason::PodClosed, message))
     }
 
-    fn unfiltered(
+    fn unfiltered_pods_problem(
         &mut self,
         pods: &[PolicyPod],
         error: Option<String>,
@@ -96,7 +96,7 @@ impl Findings {
             };
             let message = format!(
                 "the kernel lacks the NetworkPolicy filter of {}, so forbidden traffic may pass: {cause}",
-                named(pods)
+                format_pod_names(pods)
             );
             self.unfiltered =
                 (was_lost || error.is_some()).then(|| Problem::new(Reason::PodUnfiltered, message));
@@ -105,7 +105,7 @@ impl Findings {
     }
 }
 
-fn named(pods: &[PolicyPod]) -> String {
+fn format_pod_names(pods: &[PolicyPod]) -> String {
     let names = pods
         .iter()
         .take(NAMED_MAX)
@@ -126,13 +126,25 @@ mod tests {
     #[test]
     fn only_a_lasting_loss_is_a_problem() {
         let (mut findings, pods) = (Findings::default(), [PolicyPod::default()]);
-        assert!(findings.unfiltered(&pods, None, 0).is_none());
-        assert!(findings.unfiltered(&pods, None, 10_000).is_some());
-        assert!(findings.unfiltered(&[], None, 15_000).is_some());
-        assert!(findings.unfiltered(&[], None, 40_000).is_none());
+        assert!(findings.unfiltered_pods_problem(&pods, None, 0).is_none());
         assert!(
             findings
-                .unfiltered(&pods, Some("refused".into()), 90_000)
+                .unfiltered_pods_problem(&pods, None, 10_000)
+                .is_some()
+        );
+        assert!(
+            findings
+                .unfiltered_pods_problem(&[], None, 15_000)
+                .is_some()
+        );
+        assert!(
+            findings
+                .unfiltered_pods_problem(&[], None, 40_000)
+                .is_none()
+        );
+        assert!(
+            findings
+                .unfiltered_pods_problem(&pods, Some("refused".into()), 90_000)
                 .is_some()
         );
     }

@@ -14,7 +14,7 @@ use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use crate::watch::CURRENT_FOR_MS;
 
 /// How often to check for kube-proxy, and for traffic that must be left to it.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check for TCP connections to deleted backends, which are then reset.
 const RESET_EVERY: Duration = Duration::from_millis(200);
 
@@ -37,8 +37,8 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
     vec![
         upkeep(parts, kernel),
         find_kube_proxy(kernel),
-        node_rules.every(LOOK_EVERY),
-        pod_rules.every(LOOK_EVERY).on_host(Topic::Namespaces),
+        node_rules.every(CHECK_INTERVAL),
+        pod_rules.every(CHECK_INTERVAL).on_host(Topic::Namespaces),
         disconnect_udp(parts, kernel),
         reset_tcp(parts, kernel),
     ]
@@ -97,7 +97,9 @@ fn find_kube_proxy(kernel: &'static Services) -> Reconciler {
     });
     // Delay the first round, so that a normal start, where the Services arrive promptly, logs no
     // switch to kube-proxy.
-    reconciler.every(LOOK_EVERY).after(sleep(LOOK_EVERY))
+    reconciler
+        .every(CHECK_INTERVAL)
+        .after(sleep(CHECK_INTERVAL))
 }
 
 /// Creates the reconciler that disconnects UDP sockets from deleted Service backends. It runs twice

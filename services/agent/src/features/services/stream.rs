@@ -13,7 +13,7 @@ use crate::watch::{Batch, CURRENT_FOR_MS, Handler, Resource};
 /// How long the eBPF programs keep handling Services after the last message from the servers. The
 /// servers send a message every second. The kernel's copy of this deadline is rounded down to whole
 /// seconds.
-const SILENT_AT_MOST: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct ServiceHandler(pub &'static Parts);
 
@@ -34,7 +34,7 @@ impl Handler for ServiceHandler {
     }
 
     fn confirmed(&self, sent_at_ms: u64, confirmed_at_ms: Option<u64>) {
-        let silent_at_ms = sent_at_ms + fail_open_limit(SILENT_AT_MOST).as_millis() as u64;
+        let silent_at_ms = sent_at_ms + fail_open_limit(SILENCE_TIMEOUT).as_millis() as u64;
         let outdated_at_ms = confirmed_at_ms.map_or(0, |at_ms| at_ms + CURRENT_FOR_MS);
         self.0
             .services

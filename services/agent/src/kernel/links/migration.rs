@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::thread;
 
-use berth_datapath::{Held, Mode, Node, Owner, node_hop};
+use berth_datapath::{HeldAttachments, Mode, Node, Owner, gateway_for};
 use berth_proto::v1::{AllocateResponse, Refusal, RefusalCode};
 use tracing::info;
 
-use super::options::Asked;
+use super::options::AddDetails;
 use crate::kernel::neighbour;
 use crate::mutex::Mutex;
 use crate::refusal::refusal;
@@ -35,12 +35,12 @@ struct Rounds {
 /// announces its new location itself.
 pub fn obstacle(
     follows_routes: bool,
-    asked: &Asked,
+    asked: &AddDetails,
     given: &AllocateResponse,
 ) -> Option<Box<Refusal>> {
     let why = match asked.options.vlan_only {
         _ if !given.standby => return None,
-        true if asked.key.owner().is_first() => {
+        true if asked.key.owner().is_primary() => {
             "another CNI plugin manages the pod network's routes; restart the virtual machine on the other node instead"
         }
         false if !follows_routes => {
@@ -58,12 +58,15 @@ pub fn obstacle(
 impl Arrivals {
     /// Announces the addresses of pods that have just become active on this node. Such a pod is the
     /// target of a live migration that has finished, or the source of one that has failed.
-    pub fn announce(&self, node: &Node, held: Option<&Held>) {
+    pub fn announce(&self, node: &Node, held: Option<&HeldAttachments>) {
         let Some(held) = held else { return };
         let mut rounds = self.rounds.lock();
         let last = std::mem::take(&mut *rounds);
-        for one in node.attachments().filter(|one| one.request.is_static) {
-            let (request, owner) = (&one.request, one.request.owner.clone());
+        for attachment in node
+            .attachments()
+            .filter(|attachment| attachment.request.is_static)
+        {
+            let (request, owner) = (&attachment.request, attachment.request.owner.clone());
             if held.get(&owner) != Some(&true) {
                 rounds.silent.insert(owner);
                 continue;
@@ -73,10 +76,10 @@ impl Arrivals {
                 // The VM still has the MAC of its gateway on the other node in its cache. Announce
                 // the gateway's MAC on this node.
                 if let Some((veth, _)) = request.node_link() {
-                    send(veth, request.ips().map(node_hop).collect());
+                    send(veth, request.ips().map(gateway_for).collect());
                 }
                 if request.mode == Mode::Routed {
-                    send(one.uplink.clone(), request.ips().collect());
+                    send(attachment.uplink.clone(), request.ips().collect());
                 }
             }
             rounds.sending.insert(owner);

@@ -17,7 +17,7 @@ const OVERLAY: &str = "overlay";
 
 /// The details of an ADD that come from the CNI call itself, rather than from the servers'
 /// response.
-pub struct Asked {
+pub struct AddDetails {
     pub key: Key,
     /// The pod's namespace and name, such as "shop/web-0", or the container ID if there is no pod.
     pub pod: String,
@@ -27,7 +27,7 @@ pub struct Asked {
     pub options: LinkOptions,
 }
 
-impl Asked {
+impl AddDetails {
     pub fn request(
         &self,
         defaults: &LinkOptions,
@@ -45,7 +45,10 @@ impl Asked {
         };
         let addresses = addresses(given, stack)?;
         let mode = mode(options, given)?;
-        let mut carriers = given.addresses.iter().flat_map(|one| &one.carrier);
+        let mut carriers = given
+            .addresses
+            .iter()
+            .flat_map(|assigned| &assigned.carrier);
         Ok(Request {
             owner: self.key.owner(),
             network: self.key.network.clone(),
@@ -54,7 +57,7 @@ impl Asked {
             eni: given
                 .addresses
                 .first()
-                .map(|one| one.eni.clone())
+                .map(|assigned| assigned.eni.clone())
                 .unwrap_or_default(),
             netns: self.netns.clone(),
             invoked_at_ms: self.invoked_at_ms,
@@ -62,7 +65,7 @@ impl Asked {
             routes: self.routes(defaults, &addresses, mode)?,
             addresses,
             is_static: !given.claim.is_empty(),
-            mac: (!given.claim.is_empty()).then(|| Mac::of_claim(&given.claim)),
+            mac: (!given.claim.is_empty()).then(|| Mac::for_claim(&given.claim)),
             is_standby: given.standby,
             adopted_veth: None,
             has_own_groups: carriers.any(|carrier| carrier.has_own_groups),
@@ -87,13 +90,13 @@ impl Asked {
         addresses: &[Address],
         mode: Mode,
     ) -> Result<Vec<Route>, Error> {
-        let is_first = self.key.owner().is_first();
+        let is_first = self.key.owner().is_primary();
         let mut routes = Vec::new();
-        for one in addresses.iter().filter(|_| self.options.routes.is_empty()) {
+        for assigned in addresses.iter().filter(|_| self.options.routes.is_empty()) {
             let to = if is_first {
-                IpNet::new_assert(one.address.addr(), 0)
+                IpNet::new_assert(assigned.address.addr(), 0)
             } else {
-                one.address
+                assigned.address
             };
             routes.push(Route {
                 to: to.trunc(),
@@ -122,7 +125,7 @@ impl Asked {
         }
         // A pod that is attached directly to an ENI needs a route through the node to reach the
         // node-local DNS cache. Other pods reach it through their default route.
-        if is_first && mode.direct().is_some() && !self.options.vlan_only {
+        if is_first && mode.direct_mac().is_some() && !self.options.vlan_only {
             routes.push(Route {
                 to: NODE_LOCAL_DNS.into(),
                 metric: 0,
@@ -132,7 +135,7 @@ impl Asked {
         routes.retain(|route| {
             addresses
                 .iter()
-                .any(|one| one.address.addr().is_ipv6() == route.to.addr().is_ipv6())
+                .any(|assigned| assigned.address.addr().is_ipv6() == route.to.addr().is_ipv6())
         });
         Ok(routes)
     }
@@ -168,28 +171,31 @@ fn network(text: &str) -> Result<IpNet, Error> {
 }
 
 fn addresses(given: &AllocateResponse, stack: &str) -> Result<Vec<Address>, Error> {
-    let one = |one: &AssignedAddress| {
-        let address = network(&format!("{}/{}", one.address, one.prefix_length))?;
+    let assigned = |assigned: &AssignedAddress| {
+        let address = network(&format!("{}/{}", assigned.address, assigned.prefix_length))?;
         Ok(Address {
             address,
-            gateway: parse::address(&one.gateway).ok(),
+            gateway: parse::address(&assigned.gateway).ok(),
         })
     };
     let mut all: Vec<Address> = given
         .addresses
         .iter()
-        .map(one)
+        .map(assigned)
         .collect::<Result<_, Error>>()?;
-    all.retain(|one| {
+    all.retain(|assigned| {
         stack
-            != if one.address.addr().is_ipv6() {
+            != if assigned.address.addr().is_ipv6() {
                 "ipv4"
             } else {
                 "ipv6"
             }
     });
     if all.len() < if stack == "dual" { 2 } else { 1 } {
-        let vswitch = given.addresses.first().map_or("", |one| &one.vswitch);
+        let vswitch = given
+            .addresses
+            .first()
+            .map_or("", |assigned| &assigned.vswitch);
         return Err(Error::Config(format!(
             "ip_stack is {stack:?}, but vSwitch {vswitch} lacks a CIDR of a required IP family; add one with `berthctl vswitch set \
              {vswitch}` and --cidr or --ipv6-cidr (on Kubernetes: in the Helm value subnets or the VSwitch object)"
@@ -199,7 +205,10 @@ fn addresses(given: &AllocateResponse, stack: &str) -> Result<Vec<Address>, Erro
 }
 
 fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> {
-    let carrier = given.addresses.first().and_then(|one| one.carrier.as_ref());
+    let carrier = given
+        .addresses
+        .first()
+        .and_then(|assigned| assigned.carrier.as_ref());
     let name = carrier.map_or(ROUTED, |carrier| &carrier.mode);
     if carrier.is_none() && given.fencing == CLOUD {
         return Err(Error::Config("the pod's address is in a VPC, but the servers returned no ENI for it; register the node with --pool, and \
@@ -214,7 +223,7 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
         "shared" | "trunk" => shares(name),
         "ipvlan" => shares(name) && name != "shared",
         OVERLAY => carrier.is_none(),
-        said => said == name,
+        configured => configured == name,
     };
     if !fits {
         let pool = if carrier.is_some() {
@@ -266,16 +275,16 @@ fn on_eni(carrier: &berth_proto::v1::Carrier, vlan_id: u32) -> Option<Mode> {
 }
 
 /// Describes the created interface for the CNI plugin's result.
-pub fn made(attachment: &Attachment) -> PodLink {
+pub fn to_pod_link(attachment: &Attachment) -> PodLink {
     let request = &attachment.request;
     let (node_link, node_mac) = request
         .node_link()
         .map(|(name, mac)| (name, mac.to_string()))
         .unwrap_or_default();
-    let address = |one: &Address| AssignedAddress {
-        address: one.address.addr().to_string(),
-        prefix_length: one.address.max_prefix_len().into(),
-        gateway: request.next_hop(one).to_string(),
+    let address = |assigned: &Address| AssignedAddress {
+        address: assigned.address.addr().to_string(),
+        prefix_length: assigned.address.max_prefix_len().into(),
+        gateway: request.next_hop(assigned).to_string(),
         ..AssignedAddress::default()
     };
     let routes = request.routes.iter().filter(|route| !route.via_node);

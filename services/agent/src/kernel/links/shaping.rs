@@ -19,9 +19,9 @@ const PODS_MAX: usize = 1_000;
 
 /// The bandwidth limits that the last periodic repair found on each pod's interface.
 #[derive(Default)]
-pub struct Observed(Mutex<BTreeMap<Owner, Look>>);
+pub struct Observed(Mutex<BTreeMap<Owner, Observation>>);
 
-struct Look {
+struct Observation {
     first_ms: u64,
     /// The limits found on the interface. `None` while the pod is too new for them to be
     /// meaningful.
@@ -32,19 +32,21 @@ impl Observed {
     pub fn update(&self, found: BTreeMap<Owner, Shaping>) {
         let now_ms = boot_time_ms();
         let mut known = self.0.lock();
-        let looks = found.into_iter().map(|(owner, shaping)| {
-            let first_ms = known.get(&owner).map_or(now_ms, |look| look.first_ms);
+        let observations = found.into_iter().map(|(owner, shaping)| {
+            let first_ms = known
+                .get(&owner)
+                .map_or(now_ms, |observation| observation.first_ms);
             let shaping = (now_ms >= first_ms + SETTLES_MS).then_some(shaping);
-            (owner, Look { first_ms, shaping })
+            (owner, Observation { first_ms, shaping })
         });
-        *known = looks.collect();
+        *known = observations.collect();
     }
 
     pub fn for_renewal(&self, attachments: &Attachments) -> UnshapedPods {
         let known = self.0.lock();
-        let binds = attachments
-            .iter()
-            .filter_map(|(key, one)| Some((one.generation, known.get(&key.owner())?.shaping?)));
+        let binds = attachments.iter().filter_map(|(key, allocation)| {
+            Some((allocation.generation, known.get(&key.owner())?.shaping?))
+        });
         let mut pods = UnshapedPods::default();
         for (bind, shaping) in binds.take(PODS_MAX) {
             pods.ingress

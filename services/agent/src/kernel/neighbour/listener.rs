@@ -12,7 +12,7 @@ use nix::libc::{
 use nix::sys::socket::{LinkAddr, bind, recvfrom};
 use socket2::{SockFilter, SockRef};
 
-use super::{FRAME_BYTES, Heard, Link, packet, protocol};
+use super::{FRAME_BYTES, Link, NeighbourMessage, packet, protocol};
 
 /// The maximum number of frames that one call of `receive` reads.
 const BATCH_FRAMES: usize = 32;
@@ -60,7 +60,7 @@ impl Listener {
 
     /// Reads one batch of the frames that have arrived, and returns their claims and probes without
     /// duplicates.
-    pub fn receive(&self) -> Vec<Heard> {
+    pub fn receive(&self) -> Vec<NeighbourMessage> {
         let mut all = Vec::new();
         let mut frame = [0; FRAME_BYTES];
         for _ in 0..BATCH_FRAMES {
@@ -73,7 +73,7 @@ impl Listener {
             // to other networks. Also skip our own frames and duplicates.
             if from.ifindex() == self.link.interface.ifindex()
                 && from.pkttype() != PACKET_OTHERHOST
-                && let Some(heard) = packet::hear(&frame[..length])
+                && let Some(heard) = packet::parse(&frame[..length])
                 && heard.host != self.link.own
                 && !all.contains(&heard)
             {
@@ -102,7 +102,7 @@ impl Listener {
 
     /// Replies to an ARP probe, to show that the address is in use. Does nothing for IPv6, where
     /// the kernel's ND proxy replies.
-    pub fn answer(&self, probe: Heard) -> io::Result<()> {
+    pub fn answer(&self, probe: NeighbourMessage) -> io::Result<()> {
         let IpAddr::V4(address) = probe.address else {
             return Ok(());
         };
@@ -185,7 +185,7 @@ mod tests {
                 sender.send(&frame)?;
                 assert_eq!(receiver.recv(&mut [0]).is_ok(), passes, "{frame:x?}");
                 assert_eq!(
-                    packet::hear(&frame).is_some_and(|heard| heard.address == own),
+                    packet::parse(&frame).is_some_and(|heard| heard.address == own),
                     passes
                 );
             }

@@ -8,8 +8,8 @@ use std::ops::Range;
 
 pub type Mac = [u8; 6];
 
-const EVERYBODY: Mac = [0xff; 6];
-const NOBODY: Mac = [0; 6];
+const BROADCAST_MAC: Mac = [0xff; 6];
+const ZERO_MAC: Mac = [0; 6];
 const ARP: [u8; 2] = [0x08, 0x06];
 const IPV6: [u8; 2] = [0x86, 0xdd];
 /// The fixed start of an ARP packet: hardware type Ethernet, protocol IPv4, and the lengths of
@@ -41,7 +41,7 @@ const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// A received ARP or ND message in which a host claims or probes an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Heard {
+pub struct NeighbourMessage {
     pub address: IpAddr,
     pub host: Mac,
     /// True if the host is asking whether the address is free, and false if it claims to have the
@@ -91,7 +91,7 @@ pub fn probe_reply(own: Mac, address: Ipv4Addr, host: Mac) -> Vec<u8> {
 /// Builds an ordinary ARP request. It is sent to `host`, or broadcast if `host` is `None`.
 pub fn request(own: Mac, source: Ipv4Addr, address: Ipv4Addr, host: Option<Mac>) -> Vec<u8> {
     let mut frame = arp(own, source, address);
-    frame[..6].copy_from_slice(&host.unwrap_or(EVERYBODY));
+    frame[..6].copy_from_slice(&host.unwrap_or(BROADCAST_MAC));
     frame
 }
 
@@ -160,7 +160,7 @@ pub fn replier(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
 ///
 /// A neighbour advertisement does not count if it comes from a proxy, or if it has passed through a
 /// router (RFC 4861 §7.1.2).
-pub fn hear(frame: &[u8]) -> Option<Heard> {
+pub fn parse(frame: &[u8]) -> Option<NeighbourMessage> {
     let claimed = if bytes_at(frame, 12)? == ARP {
         IpAddr::from(bytes_at::<4>(frame, ARP_SENDER)?)
     } else if is_from_proxy(frame) || frame.get(HOP_LIMIT) != Some(&u8::MAX) {
@@ -175,7 +175,7 @@ pub fn hear(frame: &[u8]) -> Option<Heard> {
     } else {
         claimed
     };
-    Some(Heard {
+    Some(NeighbourMessage {
         address,
         host,
         is_probe,
@@ -189,14 +189,14 @@ fn bytes_at<const N: usize>(frame: &[u8], place: usize) -> Option<[u8; N]> {
 fn arp(own: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     let request = [0, 1];
     [
-        &EVERYBODY[..],
+        &BROADCAST_MAC[..],
         &own,
         &ARP,
         &ARP_KIND,
         &request,
         &own,
         &sender.octets(),
-        &NOBODY,
+        &ZERO_MAC,
         &target.octets(),
     ]
     .concat()

@@ -120,7 +120,7 @@ impl Contents {
 }
 
 impl Bind {
-    fn of(allocation: &Allocation) -> Self {
+    fn from_allocation(allocation: &Allocation) -> Self {
         Self {
             generation: allocation.generation,
             addresses: allocation
@@ -168,7 +168,7 @@ pub fn record(key: &Key, record: &Record) -> io::Result<Vec<u8>> {
         key: Some(AttachmentKey::from(key)),
         sandbox: record.sandbox().cloned(),
         is_whole: true,
-        bind: record.allocation.as_ref().map(Bind::of),
+        bind: record.allocation.as_ref().map(Bind::from_allocation),
         link: link.unwrap_or_default(),
         header: None,
     };

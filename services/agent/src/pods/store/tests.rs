@@ -121,7 +121,7 @@ fn the_folder_of_0_3_0_opens() {
     assert_eq!(summary(&store), [RUNNING[0], offline, RUNNING[2]]);
     assert!(store.attachments().is_exhaustive());
     let outbox = Outbox::open(&folder.path().join("releases")).expect("it opens");
-    assert!(outbox.concern(&Key::of_container("queued"), 0));
+    assert!(outbox.affects(&Key::of_container("queued"), 0));
     let mirror = crate::cluster::mirror::Mirror::load(&folder.path().join("cluster"), "worker-1");
     assert!(mirror.is_announced([10, 88, 0, 50].into()));
     let policies = crate::features::policy::load(&folder.path().join("policies"));
@@ -168,7 +168,7 @@ fn the_folder_of_0_8_0_opens() {
     open_recorded_folder("c32fae33");
 
     let folder = Path::new(GOLDEN).with_file_name("c32fae33");
-    let egress = crate::features::egress_claim::EgressIps::open(&folder, "worker-1");
+    let egress = crate::features::egress_claim::EgressClaims::open(&folder, "worker-1");
     let orders = egress.applied().borrow().clone();
     let claim = &orders.claims[0];
     assert_eq!(claim.claim, "default/billing/egress=partner");
@@ -188,7 +188,7 @@ fn open_recorded_folder(commit: &str) -> crate::cluster::mirror::Mirror {
     assert_eq!(summary(&store), [RUNNING[0], offline, RUNNING[2]]);
     assert!(store.attachments().is_exhaustive());
     let outbox = Outbox::open(&folder.path().join("releases")).expect("it opens");
-    assert!(outbox.concern(&Key::of_container("queued"), 0));
+    assert!(outbox.affects(&Key::of_container("queued"), 0));
     let mirror = crate::cluster::mirror::Mirror::load(&folder.path().join("cluster"), "worker-1");
     let db = [10, 88, 0, 50].into();
     assert!(mirror.is_announced(db));

@@ -1,6 +1,6 @@
 use proptest::prelude::*;
 
-use super::{Grant, News, Right, State, Step};
+use super::{Authority, Grant, RenewalOutcome, State, Step};
 
 const GRANT: Grant = Grant {
     epoch: 7,
@@ -20,7 +20,7 @@ fn open(sent_ms: u64) -> State {
 fn it_is_kept_by_renewals() {
     let mut session = open(1_000);
     assert_eq!(session.step(false, 1_002), Step::Renew(GRANT));
-    session.renewed(1_002, News::default());
+    session.renewed(1_002, RenewalOutcome::default());
     assert_eq!(session.step(false, 1_003), Step::Wait(14_999));
     assert_eq!(session.step(false, 16_002), Step::Renew(GRANT));
     assert_eq!(
@@ -36,13 +36,13 @@ fn an_extra_renewal_keeps_the_schedule() {
     for (is_extra, wait_ms) in [(true, 4_000), (false, 15_000)] {
         let mut session = open(0);
         assert!(!session.is_early(0));
-        session.renewed(0, News::default());
+        session.renewed(0, RenewalOutcome::default());
         assert!(session.is_early(11_000) && !session.is_early(15_000));
         session.renewed(
             11_000,
-            News {
+            RenewalOutcome {
                 is_extra,
-                ..News::default()
+                ..RenewalOutcome::default()
             },
         );
         assert_eq!(session.step(false, 11_000), Step::Wait(wait_ms));
@@ -52,9 +52,9 @@ fn an_extra_renewal_keeps_the_schedule() {
 /// Promise: a `fenced_revision` that the servers refused is not sent again, and the next list's is. Control: an unanswered one is.
 #[test]
 fn a_refused_revision_is_dropped() {
-    let fenced = News {
+    let fenced = RenewalOutcome {
         all_fenced: true,
-        ..News::default()
+        ..RenewalOutcome::default()
     };
     let mut session = State::default();
     session.opened(GRANT, 0, 900, true);
@@ -72,9 +72,9 @@ fn a_refused_revision_is_dropped() {
 #[test]
 fn it_counts_from_the_sending() {
     let mut session = open(1_000);
-    session.renewed(5_000, News::default()); // answered at 9,000, say
-    assert_eq!(session.right(64_999), Right::Session(7));
-    assert_eq!(session.right(65_000), Right::None);
+    session.renewed(5_000, RenewalOutcome::default()); // answered at 9,000, say
+    assert_eq!(session.authority(64_999), Authority::Session(7));
+    assert_eq!(session.authority(65_000), Authority::None);
     assert_eq!(session.step(false, 65_000), Step::Open(0));
 }
 
@@ -82,17 +82,17 @@ fn it_counts_from_the_sending() {
 #[test]
 fn what_is_granted_outlives_a_lost_renewal() {
     let mut session = open(0);
-    session.renewed(0, News::default());
+    session.renewed(0, RenewalOutcome::default());
     session.unanswered("nobody".into(), 15_000);
-    assert_eq!(session.right(59_999), Right::Session(7));
+    assert_eq!(session.authority(59_999), Authority::Session(7));
     assert_eq!(session.step(true, 15_100), Step::Wait(900));
-    assert_eq!(session.trouble(), Some("nobody"));
-    assert!(session.is_alone());
+    assert_eq!(session.last_error(), Some("nobody"));
+    assert!(session.is_leader_unreachable());
     session.ended(6, "an older one".into(), 20_000);
-    assert_eq!(session.right(20_000), Right::Session(7));
+    assert_eq!(session.authority(20_000), Authority::Session(7));
     session.ended(7, "another boot".into(), 20_000);
-    assert!(!session.is_alone(), "a leader has said so");
-    assert_eq!(session.right(20_000), Right::None);
+    assert!(!session.is_leader_unreachable(), "a leader has said so");
+    assert_eq!(session.authority(20_000), Authority::None);
     assert_eq!(session.step(false, 21_000), Step::Open(0));
 }
 
@@ -100,8 +100,8 @@ fn what_is_granted_outlives_a_lost_renewal() {
 #[test]
 fn older_servers_are_served() {
     let mut session = State::default();
-    session.unknown(0);
-    assert_eq!(session.right(1_000_000), Right::Shim);
+    session.unsupported(0);
+    assert_eq!(session.authority(1_000_000), Authority::Shim);
     assert_eq!(session.step(false, 1_000), Step::Wait(59_000));
     assert_eq!(
         session.step(true, 1_000),
@@ -115,7 +115,7 @@ fn older_servers_are_served() {
 /// for and answered in the same way, and a list that cannot be dealt with is no reason to ask without a pause.
 #[test]
 fn the_servers_hear_what_is_fenced() {
-    let news = |open_again, all_fenced| News {
+    let news = |open_again, all_fenced| RenewalOutcome {
         open_again,
         all_fenced,
         has_reply: false,
@@ -176,7 +176,7 @@ proptest! {
                 Event::Renewed { took_ms } => {
                     let sent_ms = now_ms;
                     now_ms += took_ms;
-                    session.renewed(sent_ms, News::default());
+                    session.renewed(sent_ms, RenewalOutcome::default());
                     last_confirmed = last_confirmed.map(|last| last.max(sent_ms));
                 }
                 Event::Unanswered => session.unanswered(String::new(), now_ms),
@@ -186,7 +186,7 @@ proptest! {
                 }
             }
             let granted = last_confirmed.is_some_and(|last| now_ms < last + GRANT.ttl_ms);
-            prop_assert_eq!(session.right(now_ms) == Right::Session(7), granted);
+            prop_assert_eq!(session.authority(now_ms) == Authority::Session(7), granted);
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::pods::record::{addresses, is_on_link};
 const UNLOCKED_MAX: usize = 8;
 /// How long an address stays unused after it was offered to the leader in an ADD that failed. A
 /// delayed copy of that request can still allocate the address for up to two minutes.
-const REST_MS: u64 = 150_000;
+const QUARANTINE_MS: u64 = 150_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
@@ -31,9 +31,9 @@ pub struct Inventory {
     /// The address sets that are being moved from `locked` to `open`, while the file is written.
     unlocking: Vec<LentSet>,
     /// The addresses that running ADDs have reserved, and those in `unlocking`.
-    out: BTreeSet<String>,
+    reserved: BTreeSet<String>,
     /// Maps each address whose ADD failed to the time until which it must stay unused.
-    resting: BTreeMap<String, u64>,
+    quarantined: BTreeMap<String, u64>,
     /// The addresses that changed while we were waiting for the servers' list of warm addresses.
     /// For these, our own state is newer than that list. `None` if we are not waiting for a list.
     changed: Option<BTreeSet<String>>,
@@ -41,7 +41,7 @@ pub struct Inventory {
     /// servers asked, and whether we have already sent the addresses back.
     returned: (Vec<String>, u64, bool),
     /// The number of usable address sets in the servers' last list.
-    listed: usize,
+    last_list_len: usize,
     /// Until this time, we use an address from the servers' list only if it was also in the pool's
     /// file. An earlier run may have offered the other addresses to the leader, and those requests
     /// may still take effect.
@@ -75,7 +75,7 @@ impl Inventory {
             boot_id: boot_id.to_owned(),
             terms,
             locked: sets.into_iter().filter(is_free).collect(),
-            unsure_until_ms: earlier_ms.map_or(0, |at_ms| at_ms + REST_MS),
+            unsure_until_ms: earlier_ms.map_or(0, |at_ms| at_ms + QUARANTINE_MS),
             ..Self::default()
         }
     }
@@ -91,7 +91,7 @@ impl Inventory {
     /// Returns true if more than half of the addresses in the servers' last list have been used. At
     /// that point the servers lend more addresses.
     pub fn is_low(&self) -> bool {
-        2 * self.len() < self.listed
+        2 * self.len() < self.last_list_len
     }
 
     pub fn on_links(&self) -> Vec<IpAddr> {
@@ -112,21 +112,21 @@ impl Inventory {
 
     pub fn expect_list(&mut self) -> (Vec<String>, u64) {
         self.changed = Some(BTreeSet::new());
-        let (addresses, revision, is_said) = &mut self.returned;
-        *is_said = true;
+        let (addresses, revision, is_sent) = &mut self.returned;
+        *is_sent = true;
         (addresses.clone(), *revision)
     }
 
     /// Applies the servers' list of warm addresses. Returns whether the file must be rewritten, and
     /// whether there are new addresses to give back to the servers.
-    pub fn listed(
+    pub fn apply_list(
         &mut self,
         list: List,
         now_ms: u64,
         is_used: impl Fn(&str) -> bool,
     ) -> (bool, bool) {
         let before = self.recorded();
-        self.resting.retain(|_, until_ms| *until_ms > now_ms);
+        self.quarantined.retain(|_, until_ms| *until_ms > now_ms);
         let changed = self.changed.take().unwrap_or_default();
         let mut terms = list.lending.unwrap_or_default();
         let sets = std::mem::take(&mut terms.sets);
@@ -138,8 +138,8 @@ impl Inventory {
         let is_away = |at: &String| {
             let is_known = open.contains(at) || locked.contains(at);
             changed.contains(at)
-                || self.out.contains(at)
-                || self.resting.contains_key(at)
+                || self.reserved.contains(at)
+                || self.quarantined.contains_key(at)
                 || is_used(at)
                 || is_unsure && !is_known
         };
@@ -150,24 +150,25 @@ impl Inventory {
             .filter(|set| !texts(set).iter().any(is_away));
         let is_open = |set: &LentSet| texts(set).iter().all(|at| open.contains(at));
         let (opened, closed) = kept.partition(is_open);
-        let is_busy = |at: &String| changed.contains(at) || self.out.contains(at) || is_used(at);
+        let is_busy =
+            |at: &String| changed.contains(at) || self.reserved.contains(at) || is_used(at);
         let back = back.iter().filter(|set| !texts(set).iter().any(is_busy));
         let back: Vec<String> = back.flat_map(texts).collect();
         let is_news = !back.is_empty() && back != self.returned.0;
         self.returned = (back, list.revision, false);
         (self.open, self.locked, self.terms) = (opened, closed, terms);
-        self.listed = self.len();
+        self.last_list_len = self.len();
         (self.recorded() != before, is_news)
     }
 
     /// Cancels the pending return of addresses to the servers.
-    pub fn keep_all(&mut self) {
+    pub fn cancel_return(&mut self) {
         self.returned = Default::default();
     }
 
     pub fn offer(&mut self) -> Option<LentSet> {
         let set = self.open.pop_front()?;
-        self.out.extend(texts(&set));
+        self.reserved.extend(texts(&set));
         Some(set)
     }
 
@@ -178,13 +179,13 @@ impl Inventory {
     pub fn begin_unlock(&mut self) {
         let count = self.locked.len().div_ceil(2).min(UNLOCKED_MAX);
         self.unlocking = self.locked.drain(..count).collect();
-        self.out.extend(self.unlocking.iter().flat_map(texts));
+        self.reserved.extend(self.unlocking.iter().flat_map(texts));
     }
 
     pub fn end_unlock(&mut self, is_saved: bool) {
         for set in std::mem::take(&mut self.unlocking) {
             texts(&set).iter().for_each(|at| {
-                self.out.remove(at);
+                self.reserved.remove(at);
             });
             match is_saved {
                 true => self.open.push_back(set),
@@ -206,7 +207,7 @@ impl Inventory {
         self.lock_all();
         let place = self.locked.iter().position(fits)?;
         let set = self.locked.remove(place)?;
-        self.out.extend(texts(&set));
+        self.reserved.extend(texts(&set));
         Some(set)
     }
 
@@ -218,15 +219,15 @@ impl Inventory {
 
     pub fn settle(&mut self, set: &LentSet) {
         for at in texts(set) {
-            self.out.remove(&at);
+            self.reserved.remove(&at);
             self.touch([at]);
         }
     }
 
-    pub fn rest(&mut self, set: &LentSet, now_ms: u64) {
+    pub fn quarantine(&mut self, set: &LentSet, now_ms: u64) {
         self.settle(set);
-        let until_ms = now_ms + REST_MS;
-        self.resting
+        let until_ms = now_ms + QUARANTINE_MS;
+        self.quarantined
             .extend(texts(set).into_iter().map(|at| (at, until_ms)));
     }
 }

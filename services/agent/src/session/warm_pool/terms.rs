@@ -2,7 +2,7 @@
 //! unreachable. A pod that might have a static address must wait for the leader, because it must
 //! never start with a different address.
 
-use berth_conventions::annotations::{OWN, is_of_peer};
+use berth_conventions::annotations::{OWN, is_from_other_ipam};
 use berth_proto::v1::{AllocateRequest, Lending, ReservedNamespace};
 
 /// The annotation that selects a pod's vSwitch. Unlike Berth's other annotations, it cannot make
@@ -11,7 +11,7 @@ pub const VSWITCH_ANNOTATION: &str = "berth.io/vswitch";
 
 /// Returns the reason why this ADD needs the leader, as a clause for an error message. Returns
 /// `None` if the pod can certainly take an ordinary address.
-pub fn why_not(terms: &Lending, request: &AllocateRequest) -> Option<String> {
+pub fn why_leader_is_needed(terms: &Lending, request: &AllocateRequest) -> Option<String> {
     if !request.requested_addresses.is_empty() {
         return Some("the pod requests a specific address".to_owned());
     }
@@ -25,24 +25,29 @@ pub fn why_not(terms: &Lending, request: &AllocateRequest) -> Option<String> {
     }
     let attachment = request.attachment.as_ref();
     let cluster = attachment.map_or("", |key| key.cluster.as_str());
-    let is_here = |of: &str| of.is_empty() || of == cluster;
+    let is_here = |name: &str| name.is_empty() || name == cluster;
     let mut reserved = terms.reserved.iter();
-    if reserved
-        .any(|one| is_here(&one.cluster) && one.namespace == pod.namespace && names(one, &pod.name))
-    {
+    if reserved.any(|entry| {
+        is_here(&entry.cluster) && entry.namespace == pod.namespace && covers_pod(entry, &pod.name)
+    }) {
         return Some(format!(
             "a pod with this name in namespace {} may have a static address, which only the servers can assign",
             pod.namespace
         ));
     }
     let Some(annotations) = &request.annotations else {
-        let matters = terms.annotated_clusters.iter().any(|one| one == cluster);
+        let matters = terms
+            .annotated_clusters
+            .iter()
+            .any(|annotated| annotated == cluster);
         return matters.then(|| "the pod may request a static address, but the runtime did not pass its annotations; add \"capabilities\": \
             {\"io.kubernetes.cri.pod-annotations\": true} to the main plugin in the CNI configuration".to_owned());
     };
-    let honours_peers = { request.definition.as_ref() }.is_some_and(|one| one.peer_annotations);
+    let honours_peers =
+        { request.definition.as_ref() }.is_some_and(|definition| definition.peer_annotations);
     let asks = annotations.own.keys().find(|key| {
-        key.starts_with(OWN) && *key != VSWITCH_ANNOTATION || honours_peers && is_of_peer(key)
+        key.starts_with(OWN) && *key != VSWITCH_ANNOTATION
+            || honours_peers && is_from_other_ipam(key)
     });
     asks.map(|key| {
         format!(
@@ -53,7 +58,7 @@ pub fn why_not(terms: &Lending, request: &AllocateRequest) -> Option<String> {
 
 /// Returns true if the entry covers a pod with this name. A pattern may end in `*`, and an entry
 /// without patterns covers all pods.
-fn names(reserved: &ReservedNamespace, pod: &str) -> bool {
+fn covers_pod(reserved: &ReservedNamespace, pod: &str) -> bool {
     let mut patterns = reserved.pods.iter();
     reserved.pods.is_empty()
         || patterns.any(|pattern| match pattern.strip_suffix('*') {

@@ -57,7 +57,7 @@ fn what_was_offered_is_not_trusted_after_a_crash() {
     let (folder, all) = (folder(), ["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     let path = folder.path().join("lent");
     let lent = open(&path, BOOT, &[]);
-    lent.listed(list(&all, 1), |_| false);
+    lent.apply_list(list(&all, 1), |_| false);
     assert_eq!(given(&open(&path, BOOT, &[])), all);
     let used = ["10.0.0.2".to_owned()];
     assert_eq!(given(&open(&path, BOOT, &used)), ["10.0.0.1", "10.0.0.3"]);
@@ -68,10 +68,10 @@ fn what_was_offered_is_not_trusted_after_a_crash() {
     assert_eq!(texts(offer.set()), ["10.0.0.1"]);
     let crashed = open(&path, BOOT, &[]);
     assert_eq!(given(&crashed), ["10.0.0.3"]);
-    crashed.listed(list(&all, 2), |_| false);
+    crashed.apply_list(list(&all, 2), |_| false);
     assert_eq!(given(&crashed), [""; 0], "a late call may still bind it");
     let rebooted = open(&path, "boot-2", &[]);
-    rebooted.listed(list(&all, 2), |_| false);
+    rebooted.apply_list(list(&all, 2), |_| false);
     assert_eq!(given(&rebooted), all);
 }
 
@@ -81,7 +81,7 @@ fn what_was_not_offered_outlives_a_stop() {
     let (folder, all) = (folder(), ["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
     let path = folder.path().join("lent");
     let lent = open(&path, BOOT, &[]);
-    lent.listed(list(&all, 1), |_| false);
+    lent.apply_list(list(&all, 1), |_| false);
     lent.unlock();
     let _under_way = lent.offer().expect("one");
     lent.close().expect("it is written");
@@ -95,18 +95,18 @@ fn a_list_is_older_than_what_happened_since() {
     let folder = folder();
     let lent = open(&folder.path().join("lent"), BOOT, &[]);
     let all = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5"];
-    lent.listed(list(&all, 1), |_| false);
+    lent.apply_list(list(&all, 1), |_| false);
     lent.unlock();
     let under_way = lent.offer().expect("one");
     drop(lent.offer().expect("one that fails"));
     lent.expect_list();
     lent.offer().expect("one that is bound").settle();
-    lent.listed(list(&all, 2), |address| address == "10.0.0.4");
+    lent.apply_list(list(&all, 2), |address| address == "10.0.0.4");
     assert_eq!(given(&lent), ["10.0.0.5"]);
     under_way.settle();
     // Negative control: once nothing speaks against them they are there again.
     lent.expect_list();
-    lent.listed(list(&all, 3), |_| false);
+    lent.apply_list(list(&all, 3), |_| false);
     assert_eq!(
         given(&lent),
         ["10.0.0.1", "10.0.0.3", "10.0.0.4", "10.0.0.5"]
@@ -125,10 +125,10 @@ fn what_is_wanted_back_is_returned() {
         .iter_mut()
         .flat_map(|lending| &mut lending.sets);
     sets.skip(1).for_each(|set| set.wanted_back = true);
-    assert!(lent.listed(wanted.clone(), |address| address == "10.0.0.3"));
+    assert!(lent.apply_list(wanted.clone(), |address| address == "10.0.0.3"));
     assert_eq!(given(&open(&path, BOOT, &[])), ["10.0.0.1"]);
     assert_eq!(lent.expect_list(), (vec!["10.0.0.2".to_owned()], 7));
-    let again = lent.listed(wanted, |address| address == "10.0.0.3");
+    let again = lent.apply_list(wanted, |address| address == "10.0.0.3");
     assert!(
         !again,
         "they have heard it, and there is no hurry to repeat it"
@@ -141,16 +141,16 @@ fn more_is_asked_for_in_time() {
     let folder = folder();
     let lent = open(&folder.path().join("lent"), BOOT, &[]);
     let use_one = || lent.give(|_| true).expect("one").settle();
-    lent.listed(list(&["10.0.0.1", "10.0.0.2", "10.0.0.3"], 1), |_| false);
+    lent.apply_list(list(&["10.0.0.1", "10.0.0.2", "10.0.0.3"], 1), |_| false);
     use_one();
     assert!(!lent.is_low());
     use_one();
     assert!(lent.is_low());
-    lent.listed(list(&["10.0.0.3"], 2), |_| false);
+    lent.apply_list(list(&["10.0.0.3"], 2), |_| false);
     assert!(!lent.is_low());
     use_one();
     assert!(lent.is_low());
-    lent.listed(list(&[], 3), |_| false);
+    lent.apply_list(list(&[], 3), |_| false);
     assert!(!lent.is_low());
 }
 
@@ -186,14 +186,14 @@ fn only_certainly_ordinary_pods_are_served() {
         let mut terms = Lending::default();
         change(&mut terms);
         let lending = Some(terms);
-        lent.listed(
+        lent.apply_list(
             List {
                 lending,
                 revision: 1,
             },
             |_| false,
         );
-        lent.why_not(&request)
+        lent.why_leader_is_needed(&request)
     };
     let annotated: &dyn Fn(&mut Lending) =
         &|terms| terms.annotated_clusters = vec!["one".to_owned()];
@@ -260,10 +260,10 @@ fn a_restore_voids_offers() {
         }),
         revision: 1,
     };
-    pool.listed(one_set(), |_| false);
+    pool.apply_list(one_set(), |_| false);
     let offer = pool.give(|_| true).expect("one");
-    pool.listed(one_set(), |_| false);
+    pool.apply_list(one_set(), |_| false);
     assert!(!offer.is_void());
-    pool.listed(List::default(), |_| false);
+    pool.apply_list(List::default(), |_| false);
     assert!(offer.is_void());
 }

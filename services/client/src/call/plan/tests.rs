@@ -19,7 +19,10 @@ fn the_next_is_dialled_soon() {
     assert_eq!(started(&mut plan, at(start, 1)), [1]);
     assert!(started(&mut plan, at(start, 150)).is_empty());
     assert_eq!(started(&mut plan, at(start, 151)), [2]);
-    assert_eq!(plan.standing(1), Some("did not accept the connection"));
+    assert_eq!(
+        plan.describe_pending(1),
+        Some("did not accept the connection")
+    );
 }
 
 /// Promise: with one request sent no other follows for a second, though a second connection came through meanwhile;
@@ -35,7 +38,7 @@ fn a_frozen_server_is_asked_beside() {
     assert!(started(&mut plan, at(start, 1_159)).is_empty());
     assert_eq!(started(&mut plan, at(start, 1_160)), [1]);
     assert!(plan.may_send(1, true, at(start, 1_160)));
-    assert_eq!(plan.standing(0), Some("did not answer"));
+    assert_eq!(plan.describe_pending(0), Some("did not answer"));
 }
 
 /// Promise: what must not be repeated is never sent while another one is unanswered, however long that takes.
@@ -101,7 +104,7 @@ fn pauses_grow() {
         assert_eq!(plan.start(now), None);
         now += pause;
     }
-    assert!(plan.nobody_listens());
+    assert!(plan.is_unreachable());
 }
 
 /// Promise: a busy leader is asked again, not before what it advised, and at most half as long again after.
@@ -111,11 +114,11 @@ fn busy_is_waited_for() {
     let mut plan = Plan::new(3, true, start);
     assert_eq!(started(&mut plan, start), [0]);
     assert!(plan.may_send(0, true, start));
-    plan.told_to_wait(0, Some(Duration::from_millis(400)), start);
+    plan.retry_later(0, Some(Duration::from_millis(400)), start);
     let due = plan.due().unwrap();
     assert!(due >= at(start, 400) && due <= at(start, 600));
     assert_eq!(plan.start(due), Some(0));
-    assert!(!plan.nobody_listens(), "somebody answered");
+    assert!(!plan.is_unreachable(), "somebody answered");
 }
 
 /// Promise: with too little time left nothing is sent any more.

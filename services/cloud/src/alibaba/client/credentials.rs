@@ -34,7 +34,7 @@ pub struct Key {
     /// The security token, which only temporary credentials have.
     pub security_token: Option<String>,
     /// The time at which the key expires, or `None` if it is valid until it is revoked.
-    pub ends: Option<SystemTime>,
+    pub expires_at: Option<SystemTime>,
 }
 
 /// Describes where the client gets its access keys.
@@ -55,7 +55,7 @@ pub enum Base {
         /// The role's name, or `None` to ask the metadata service for it.
         role: Option<String>,
         /// Whether to fall back to requests without a token (IMDSv1) if no token can be obtained.
-        old_way: bool,
+        allow_imdsv1: bool,
     },
     /// The RAM role of a Kubernetes service account (RRSA, RAM Roles for Service Accounts).
     ServiceAccount(Oidc),
@@ -84,21 +84,21 @@ pub struct Role {
 /// Caches the current access key, and renews it from its source when needed.
 pub(super) struct Credentials {
     source: Source,
-    kept: Mutex<Option<Key>>,
+    cached: Mutex<Option<Key>>,
 }
 
 // === impl Key ===
 
 impl Key {
     fn is_good(&self, until: SystemTime) -> bool {
-        self.ends.is_none_or(|ends| until < ends)
+        self.expires_at.is_none_or(|ends| until < ends)
     }
 }
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("Key");
-        shown.field("id", &self.id).field("ends", &self.ends);
+        shown.field("id", &self.id).field("ends", &self.expires_at);
         shown.finish_non_exhaustive()
     }
 }
@@ -108,18 +108,21 @@ impl fmt::Debug for Key {
 impl Credentials {
     pub fn new(source: Source) -> Self {
         let kept = Mutex::new(None);
-        Self { source, kept }
+        Self {
+            source,
+            cached: kept,
+        }
     }
 
     /// Returns the key to sign a call with, and fetches a new one if necessary. Concurrent callers
     /// wait for the same fetch.
     pub async fn key(&self, client: &Client) -> Result<Key, Error> {
-        let mut kept = self.kept.lock().await;
+        let mut kept = self.cached.lock().await;
         let now = client.now();
         if let Some(key) = kept.as_ref().filter(|key| key.is_good(now + RENEW_BEFORE)) {
             return Ok(key.clone());
         }
-        match self.fetched(client).await {
+        match self.fetch(client).await {
             Ok(key) => Ok(kept.insert(key).clone()),
             // If the renewal fails, keep using the old key until it expires. Keys are renewed early
             // so that a brief failure of the credentials service causes no outage.
@@ -132,21 +135,21 @@ impl Credentials {
 
     /// Discards the cached key with this ID, because the cloud has rejected it. The next call
     /// fetches a new key, unless the key is a fixed one.
-    pub async fn refused(&self, id: &str) {
-        let mut kept = self.kept.lock().await;
+    pub async fn discard_rejected_key(&self, id: &str) {
+        let mut kept = self.cached.lock().await;
         kept.take_if(|key| key.id == id);
     }
 
-    async fn fetched(&self, client: &Client) -> Result<Key, Error> {
+    async fn fetch(&self, client: &Client) -> Result<Key, Error> {
         let base = match &self.source.base {
             Base::Given(key) => key.clone(),
-            Base::Machine { role, old_way } => {
-                metadata::key(client, role.as_deref(), *old_way).await?
+            Base::Machine { role, allow_imdsv1 } => {
+                metadata::key(client, role.as_deref(), *allow_imdsv1).await?
             }
-            Base::ServiceAccount(oidc) => oidc::assumed(client, oidc).await?,
+            Base::ServiceAccount(oidc) => oidc::assume_role(client, oidc).await?,
         };
         match &self.source.role {
-            Some(role) => role::assumed(client, &base, role).await,
+            Some(role) => role::assume_role(client, &base, role).await,
             None => Ok(base),
         }
     }
@@ -174,7 +177,7 @@ impl Document {
             id: self.access_key_id,
             secret: self.access_key_secret,
             security_token: Some(self.security_token),
-            ends: Some(ends),
+            expires_at: Some(ends),
         })
     }
 }

@@ -135,9 +135,9 @@ impl Endpoints {
     ) -> Result<Self, NotAnEndpoint> {
         let inside = variable("ALIBABA_CLOUD_VPC_ENDPOINT_ENABLED");
         let inside = inside.is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        let said = |name: &str| variable(name).filter(|text| !text.is_empty());
+        let non_empty = |name: &str| variable(name).filter(|text| !text.is_empty());
         let of = |name: &str, product: Product| {
-            let text = said(name).unwrap_or_else(|| standard(product, region, inside));
+            let text = non_empty(name).unwrap_or_else(|| default_host(product, region, inside));
             Endpoint::parse(&text)
         };
         Ok(Self {
@@ -163,7 +163,7 @@ impl Endpoints {
 
 /// Returns a product's default host name. It follows the official SDK's pattern,
 /// `<product>[-vpc].<region>.aliyuncs.com`.
-fn standard(product: Product, region: &RegionId, inside: bool) -> String {
+fn default_host(product: Product, region: &RegionId, inside: bool) -> String {
     let mut exceptions = EXCEPTIONS.iter();
     let exception =
         exceptions.find(|(of, at, _)| *of == product && *at == region.as_str() && !inside);

@@ -35,8 +35,8 @@ pub(super) struct ResourceGroup {
 pub fn resource_group(
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<ResourceGroupId>, SetupError> {
-    let typed = variable("ALIBABA_CLOUD_RESOURCE_GROUP_ID").unwrap_or_default();
-    let text = typed.trim().to_ascii_lowercase();
+    let raw = variable("ALIBABA_CLOUD_RESOURCE_GROUP_ID").unwrap_or_default();
+    let text = raw.trim().to_ascii_lowercase();
     if text.is_empty() {
         return Ok(None);
     }
@@ -44,7 +44,7 @@ pub fn resource_group(
         !rest.is_empty() && rest.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     });
     let id = ResourceGroupId::new(text).filter(|_| is_id);
-    id.map(Some).ok_or(SetupError::ResourceGroup(typed))
+    id.map(Some).ok_or(SetupError::ResourceGroup(raw))
 }
 
 impl ResourceGroup {

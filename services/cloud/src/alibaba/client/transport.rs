@@ -31,10 +31,10 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 /// The longest time for which an idle connection is reused. After that, the server may have closed
 /// it.
-const REST_LIMIT: Duration = Duration::from_secs(10);
+const IDLE_LIMIT: Duration = Duration::from_secs(10);
 /// The maximum number of idle connections per server. The rate limiter allows only a few concurrent
 /// calls anyway.
-const KEPT: usize = 16;
+const IDLE_CONNECTIONS_MAX: usize = 16;
 /// The maximum size of a response body, in bytes. The largest real response is about 8 MB, for 500
 /// ENIs with 50 addresses of each IP family.
 const BODY_MAX: usize = 16 << 20;
@@ -45,10 +45,10 @@ pub(super) type Outgoing = Request<Full<Bytes>>;
 /// Sends HTTP requests, and keeps idle connections for reuse.
 pub(super) struct Transport {
     tls: TlsConnector,
-    resting: Mutex<BTreeMap<Endpoint, Vec<Resting>>>,
+    idle: Mutex<BTreeMap<Endpoint, Vec<IdleConnection>>>,
 }
 
-struct Resting {
+struct IdleConnection {
     connection: SendRequest<Full<Bytes>>,
     since: Instant,
 }
@@ -77,7 +77,7 @@ impl Transport {
         let config = config.with_root_certificates(roots).with_no_client_auth();
         Ok(Self {
             tls: TlsConnector::from(Arc::new(config)),
-            resting: Mutex::default(),
+            idle: Mutex::default(),
         })
     }
 
@@ -100,7 +100,7 @@ impl Transport {
                 continue;
             }
             if !still_wanted() {
-                self.rest(endpoint, connection);
+                self.keep_idle(endpoint, connection);
                 return Err(Failure::NotSent(
                     "Berth cancelled the cloud API call because it is no longer needed; you can ignore this".to_owned(),
                 ));
@@ -112,7 +112,7 @@ impl Transport {
                     return Err(Failure::Unknown(format!("no response within {seconds} s")));
                 }
                 Ok(Ok(answer)) => {
-                    self.rest(endpoint, connection);
+                    self.keep_idle(endpoint, connection);
                     return Ok(answer);
                 }
                 Ok(Err((Some(unsent), _))) if !is_new => request = *unsent,
@@ -127,7 +127,7 @@ impl Transport {
         &self,
         endpoint: &Endpoint,
     ) -> Result<(SendRequest<Full<Bytes>>, bool), Failure> {
-        if let Some(connection) = self.rested(endpoint) {
+        if let Some(connection) = self.take_idle(endpoint) {
             return Ok((connection, false));
         }
         let not_sent = |why: String| {
@@ -144,33 +144,33 @@ impl Transport {
         Ok((connected.map_err(not_sent)?, true))
     }
 
-    fn rested(&self, endpoint: &Endpoint) -> Option<SendRequest<Full<Bytes>>> {
-        let mut resting = self.resting.lock().unwrap_or_else(PoisonError::into_inner);
+    fn take_idle(&self, endpoint: &Endpoint) -> Option<SendRequest<Full<Bytes>>> {
+        let mut resting = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = resting.get_mut(endpoint)?;
-        kept.retain(|kept| !kept.connection.is_closed() && kept.since.elapsed() < REST_LIMIT);
+        kept.retain(|kept| !kept.connection.is_closed() && kept.since.elapsed() < IDLE_LIMIT);
         kept.pop().map(|kept| kept.connection)
     }
 
-    fn rest(&self, endpoint: &Endpoint, connection: SendRequest<Full<Bytes>>) {
-        let mut resting = self.resting.lock().unwrap_or_else(PoisonError::into_inner);
+    fn keep_idle(&self, endpoint: &Endpoint, connection: SendRequest<Full<Bytes>>) {
+        let mut resting = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = resting.entry(endpoint.clone()).or_default();
-        if kept.len() < KEPT && !connection.is_closed() {
+        if kept.len() < IDLE_CONNECTIONS_MAX && !connection.is_closed() {
             let since = Instant::now();
-            kept.push(Resting { connection, since });
+            kept.push(IdleConnection { connection, since });
         }
     }
 
     async fn connect(&self, endpoint: &Endpoint) -> Result<SendRequest<Full<Bytes>>, String> {
-        let said = |error: std::io::Error| error.to_string();
+        let describe = |error: std::io::Error| error.to_string();
         let stream = TcpStream::connect((endpoint.host(), endpoint.port())).await;
-        let stream = stream.map_err(said)?;
-        stream.set_nodelay(true).map_err(said)?;
+        let stream = stream.map_err(describe)?;
+        stream.set_nodelay(true).map_err(describe)?;
         if !endpoint.is_tls() {
             return handshake(Box::new(stream)).await;
         }
         let name = ServerName::try_from(endpoint.host().to_owned());
         let name = name.map_err(|error| error.to_string())?;
-        let stream = self.tls.connect(name, stream).await.map_err(said)?;
+        let stream = self.tls.connect(name, stream).await.map_err(describe)?;
         handshake(Box::new(stream)).await
     }
 }
@@ -203,13 +203,13 @@ async fn exchange(
         (unsent, chain(&error.into_error()))
     })?;
     let status = response.status().as_u16();
-    match whole(response.into_body()).await {
+    match read_body(response.into_body()).await {
         Ok(body) => Ok(Answer { status, body }),
         Err(why) => Err((None, why)),
     }
 }
 
-async fn whole(body: Incoming) -> Result<Vec<u8>, String> {
+async fn read_body(body: Incoming) -> Result<Vec<u8>, String> {
     let body = Limited::new(body, BODY_MAX).collect().await;
     let body = body.map_err(|error| chain(error.as_ref()))?;
     Ok(body.to_bytes().to_vec())
@@ -218,6 +218,6 @@ async fn whole(body: Incoming) -> Result<Vec<u8>, String> {
 /// Formats an error together with all its sources.
 fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
-    let words: Vec<String> = causes.map(ToString::to_string).collect();
-    words.join(": ")
+    let messages: Vec<String> = causes.map(ToString::to_string).collect();
+    messages.join(": ")
 }

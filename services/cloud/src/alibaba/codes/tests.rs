@@ -1,6 +1,6 @@
 //! The table against the API reference.
 
-use super::{cause, known, table};
+use super::{cause, look_up_code, table};
 use crate::error::Cause;
 use std::collections::BTreeSet;
 
@@ -13,12 +13,12 @@ const DOCUMENTED: &str = include_str!("documented.txt");
 fn every_documented_code_is_known() {
     let mut count = 0;
     for code in DOCUMENTED.lines() {
-        assert!(known(code).is_some(), "{code}");
+        assert!(look_up_code(code).is_some(), "{code}");
         count += 1;
     }
     assert!(count > 50, "{count}");
-    assert_eq!(known("InvalidEniId.Purple"), None);
-    assert_eq!(known(""), None);
+    assert_eq!(look_up_code("InvalidEniId.Purple"), None);
+    assert_eq!(look_up_code(""), None);
 }
 
 /// Promise: no code stands twice, and no row is one that its family would give anyway.

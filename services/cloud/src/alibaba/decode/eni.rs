@@ -1,7 +1,7 @@
 //! Converts the cloud's responses about ENIs and their addresses into Berth's types.
 
 use super::Unreadable;
-use super::read::{address, filled, list, may, must};
+use super::read::{address, list, non_empty, optional, required};
 use crate::alibaba::documents::*;
 use crate::eni::{Eni, EniAttachment, EniKind, EniStatus};
 use crate::id::*;
@@ -14,11 +14,11 @@ use std::time::UNIX_EPOCH;
 const VLANS: std::ops::RangeInclusive<u16> = 1..=4094;
 
 /// A decoded response: the cloud's request ID, and the response's content.
-type Said = (Option<String>, Body);
+type Decoded = (Option<String>, Body);
 
 /// Decodes the response to CreateNetworkInterface. Returns `None` if the response shows that no ENI
 /// was created.
-pub fn created(document: EniDocument) -> Result<Option<Said>, Unreadable> {
+pub fn created(document: EniDocument) -> Result<Option<Decoded>, Unreadable> {
     let id = document.network_interface_id.as_ref();
     if id.is_none_or(|id| id.is_empty()) {
         return Ok(None);
@@ -27,22 +27,22 @@ pub fn created(document: EniDocument) -> Result<Option<Said>, Unreadable> {
     Ok(Some((call, Body::Created(Box::new(eni(document)?)))))
 }
 
-pub fn one(document: EniDocument) -> Result<Said, Unreadable> {
+pub fn single(document: EniDocument) -> Result<Decoded, Unreadable> {
     let call = document.request_id.clone();
     Ok((call, Body::Eni(Box::new(eni(document)?))))
 }
 
-pub fn page(document: EnisDocument) -> Result<Said, Unreadable> {
+pub fn page(document: EnisDocument) -> Result<Decoded, Unreadable> {
     let enis = list("NetworkInterfaceSets", document.network_interface_sets)?;
     let items = enis.0.into_iter().map(eni);
     let page = Page {
         items: items.collect::<Result<_, _>>()?,
-        next: filled(document.next_token),
+        next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::Enis(page)))
 }
 
-pub fn assigned4(document: Assigned4Document) -> Result<Said, Unreadable> {
+pub fn assigned4(document: Assigned4Document) -> Result<Decoded, Unreadable> {
     let set = document.assigned_private_ip_addresses_set;
     let set = list("AssignedPrivateIpAddressesSet", set)?;
     let addresses = list("PrivateIpSet", set.private_ip_set)?;
@@ -51,7 +51,7 @@ pub fn assigned4(document: Assigned4Document) -> Result<Said, Unreadable> {
     Ok((document.request_id, Body::Assigned4(addresses)))
 }
 
-pub fn assigned6(document: Assigned6Document) -> Result<Said, Unreadable> {
+pub fn assigned6(document: Assigned6Document) -> Result<Decoded, Unreadable> {
     let addresses = list("Ipv6Sets", document.ipv6_sets)?;
     let addresses = addresses.0.into_iter().map(|text| address(Some(text)));
     let addresses = addresses.collect::<Result<_, _>>()?;
@@ -60,7 +60,7 @@ pub fn assigned6(document: Assigned6Document) -> Result<Said, Unreadable> {
 
 fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
     let eips = eips(&document);
-    let id = must(
+    let id = required(
         "NetworkInterfaceId",
         document.network_interface_id,
         EniId::new,
@@ -71,20 +71,20 @@ fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
         .0
         .into_iter()
         .chain(document.ipv6_prefix_sets.0);
-    let prefixes = prefixes.map(|one| address(one.prefix));
+    let prefixes = prefixes.map(|entry| address(entry.prefix));
     let groups = document.security_group_ids.0.into_iter();
-    let groups = groups.map(|group| must("SecurityGroupId", Some(group), SecurityGroupId::new));
+    let groups = groups.map(|group| required("SecurityGroupId", Some(group), SecurityGroupId::new));
     let ipv6 = document.ipv6_sets.0.into_iter();
-    let ipv6 = ipv6.map(|one| address(one.ipv6_address));
+    let ipv6 = ipv6.map(|entry| address(entry.ipv6_address));
     let (primary, secondary) =
         addresses4(document.private_ip_address, document.private_ip_sets.0).map_err(of)?;
     Ok(Eni {
         mac: document.mac_address.unwrap_or_default(),
         kind: EniKind::named(&document.kind.unwrap_or_default()).unwrap_or(EniKind::Other),
         status: status(&document.status.unwrap_or_default()),
-        vpc: may("VpcId", document.vpc_id, VpcId::new).map_err(of)?,
-        vswitch: must("VSwitchId", document.vswitch_id, CloudVSwitchId::new).map_err(of)?,
-        zone: must("ZoneId", document.zone_id, ZoneId::new).map_err(of)?,
+        vpc: optional("VpcId", document.vpc_id, VpcId::new).map_err(of)?,
+        vswitch: required("VSwitchId", document.vswitch_id, CloudVSwitchId::new).map_err(of)?,
+        zone: required("ZoneId", document.zone_id, ZoneId::new).map_err(of)?,
         attachment: attachment(document.instance_id, document.attachment).map_err(of)?,
         primary,
         secondary,
@@ -102,12 +102,12 @@ fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
 
 fn eips(document: &EniDocument) -> BTreeMap<IpAddr, String> {
     let pair = |private: &Option<String>, eip: &Option<EipDocument>| {
-        let public = filled(eip.as_ref()?.public_ip_address.clone())?;
+        let public = non_empty(eip.as_ref()?.public_ip_address.clone())?;
         Some((private.as_ref()?.parse().ok()?, public))
     };
     let listed = document.private_ip_sets.0.iter();
     listed
-        .filter_map(|one| pair(&one.private_ip_address, &one.associated_public_ip))
+        .filter_map(|entry| pair(&entry.private_ip_address, &entry.associated_public_ip))
         .chain(pair(
             &document.private_ip_address,
             &document.associated_public_ip,
@@ -132,9 +132,9 @@ fn addresses4(
 ) -> Result<(Ipv4Addr, Vec<Ipv4Addr>), Unreadable> {
     let mut primary = None;
     let mut secondary = Vec::new();
-    for one in set {
-        let address: Ipv4Addr = address(one.private_ip_address)?;
-        match one.primary {
+    for entry in set {
+        let address: Ipv4Addr = address(entry.private_ip_address)?;
+        match entry.primary {
             Some(true) => primary = Some(address),
             _ => secondary.push(address),
         }
@@ -154,12 +154,12 @@ fn attachment(
     document: Option<AttachmentDocument>,
 ) -> Result<Option<EniAttachment>, Unreadable> {
     let document = document.unwrap_or_default();
-    let instance = filled(document.instance_id).or(beside);
-    let Some(instance) = may("InstanceId", instance, InstanceId::new)? else {
+    let instance = non_empty(document.instance_id).or(beside);
+    let Some(instance) = optional("InstanceId", instance, InstanceId::new)? else {
         return Ok(None);
     };
     let trunk = document.trunk_network_interface_id;
-    let trunk = may("TrunkNetworkInterfaceId", trunk, EniId::new)?;
+    let trunk = optional("TrunkNetworkInterfaceId", trunk, EniId::new)?;
     // The device index is a VLAN ID only for a trunk member. For other ENIs, it is their position
     // on the instance.
     let index = document.device_index.filter(|_| trunk.is_some());

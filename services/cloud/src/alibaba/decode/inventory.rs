@@ -2,7 +2,7 @@
 //! into Berth's types.
 
 use super::Unreadable;
-use super::read::{address, filled, list, may, must, number};
+use super::read::{address, list, non_empty, number, optional, required};
 use crate::alibaba::documents::*;
 use crate::alibaba::product::ENI_QUOTA;
 use crate::id::*;
@@ -11,14 +11,14 @@ use crate::reply::{Body, Page};
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
 
 /// A decoded response: the cloud's request ID, and the response's content.
-type Said = (Option<String>, Body);
+type Decoded = (Option<String>, Body);
 
-pub fn instance_types(document: InstanceTypesDocument) -> Result<Said, Unreadable> {
+pub fn instance_types(document: InstanceTypesDocument) -> Result<Decoded, Unreadable> {
     let types = list("InstanceTypes", document.instance_types)?;
     let items = types.0.into_iter().map(instance_type);
     let page = Page {
         items: items.collect::<Result<_, _>>()?,
-        next: filled(document.next_token),
+        next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::InstanceTypes(page)))
 }
@@ -26,7 +26,7 @@ pub fn instance_types(document: InstanceTypesDocument) -> Result<Said, Unreadabl
 fn instance_type(document: InstanceTypeDocument) -> Result<InstanceTypeFacts, Unreadable> {
     let name = document.instance_type_id;
     Ok(InstanceTypeFacts {
-        name: must("InstanceTypeId", name, InstanceTypeName::new)?,
+        name: required("InstanceTypeId", name, InstanceTypeName::new)?,
         enis: number("EniQuantity", document.eni_quantity)?,
         total_enis: document.eni_total_quantity.unwrap_or(0),
         addresses_per_eni: number(
@@ -39,7 +39,7 @@ fn instance_type(document: InstanceTypeDocument) -> Result<InstanceTypeFacts, Un
     })
 }
 
-pub fn instances(document: InstancesDocument) -> Result<Said, Unreadable> {
+pub fn instances(document: InstancesDocument) -> Result<Decoded, Unreadable> {
     let instances = list("Instances", document.instances)?;
     let instances = instances.0.into_iter().map(instance);
     let instances = instances.collect::<Result<_, _>>()?;
@@ -50,23 +50,23 @@ fn instance(document: InstanceDocument) -> Result<Instance, Unreadable> {
     let vpc = document.vpc_attributes.unwrap_or_default().vpc_id;
     let kind = document.instance_type;
     let groups = document.security_group_ids.0.into_iter();
-    let groups = groups.map(|group| must("SecurityGroupId", Some(group), SecurityGroupId::new));
+    let groups = groups.map(|group| required("SecurityGroupId", Some(group), SecurityGroupId::new));
     Ok(Instance {
-        id: must("InstanceId", document.instance_id, InstanceId::new)?,
-        instance_type: must("InstanceType", kind, InstanceTypeName::new)?,
-        zone: must("ZoneId", document.zone_id, ZoneId::new)?,
-        vpc: may("VpcId", vpc, VpcId::new)?,
+        id: required("InstanceId", document.instance_id, InstanceId::new)?,
+        instance_type: required("InstanceType", kind, InstanceTypeName::new)?,
+        zone: required("ZoneId", document.zone_id, ZoneId::new)?,
+        vpc: optional("VpcId", vpc, VpcId::new)?,
         security_groups: groups.collect::<Result<_, _>>()?,
         status: document.status.unwrap_or_default(),
     })
 }
 
-pub fn security_groups(document: SecurityGroupsDocument) -> Result<Said, Unreadable> {
+pub fn security_groups(document: SecurityGroupsDocument) -> Result<Decoded, Unreadable> {
     let groups = list("SecurityGroups", document.security_groups)?;
     let items = groups.0.into_iter().map(security_group);
     let page = Page {
         items: items.collect::<Result<_, _>>()?,
-        next: filled(document.next_token),
+        next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::SecurityGroups(page)))
 }
@@ -74,13 +74,13 @@ pub fn security_groups(document: SecurityGroupsDocument) -> Result<Said, Unreada
 fn security_group(document: SecurityGroupDocument) -> Result<SecurityGroup, Unreadable> {
     let id = document.security_group_id;
     Ok(SecurityGroup {
-        id: must("SecurityGroupId", id, SecurityGroupId::new)?,
-        is_advanced: filled(document.security_group_type).map(|kind| kind == "enterprise"),
-        vpc: may("VpcId", document.vpc_id, VpcId::new)?,
+        id: required("SecurityGroupId", id, SecurityGroupId::new)?,
+        is_advanced: non_empty(document.security_group_type).map(|kind| kind == "enterprise"),
+        vpc: optional("VpcId", document.vpc_id, VpcId::new)?,
     })
 }
 
-pub fn eni_quota(document: AccountAttributesDocument) -> Result<Said, Unreadable> {
+pub fn eni_quota(document: AccountAttributesDocument) -> Result<Decoded, Unreadable> {
     let items = list("AccountAttributeItems", document.account_attribute_items)?;
     let mut items = items.0.into_iter();
     let found = items.find(|item| item.attribute_name.as_deref() == Some(ENI_QUOTA));
@@ -96,7 +96,7 @@ pub fn eni_quota(document: AccountAttributesDocument) -> Result<Said, Unreadable
     Ok((document.request_id, Body::EniQuota(quota)))
 }
 
-pub fn vswitches(document: VSwitchesDocument) -> Result<Said, Unreadable> {
+pub fn vswitches(document: VSwitchesDocument) -> Result<Decoded, Unreadable> {
     let next = next_page(&document);
     let vswitches = list("VSwitches", document.vswitches)?;
     let items = vswitches.0.into_iter().map(vswitch);
@@ -116,14 +116,14 @@ fn next_page(document: &VSwitchesDocument) -> Option<String> {
 }
 
 fn vswitch(document: VSwitchDocument) -> Result<CloudVSwitch, Unreadable> {
-    let cidr = filled(document.cidr_block);
+    let cidr = non_empty(document.cidr_block);
     Ok(CloudVSwitch {
-        id: must("VSwitchId", document.vswitch_id, CloudVSwitchId::new)?,
+        id: required("VSwitchId", document.vswitch_id, CloudVSwitchId::new)?,
         name: document.vswitch_name.unwrap_or_default(),
-        vpc: must("VpcId", document.vpc_id, VpcId::new)?,
-        zone: must("ZoneId", document.zone_id, ZoneId::new)?,
+        vpc: required("VpcId", document.vpc_id, VpcId::new)?,
+        zone: required("ZoneId", document.zone_id, ZoneId::new)?,
         cidr: cidr.ok_or("CidrBlock is missing")?,
-        ipv6_cidr: filled(document.ipv6_cidr_block),
+        ipv6_cidr: non_empty(document.ipv6_cidr_block),
         available: number(
             "AvailableIpAddressCount",
             document.available_ip_address_count,
@@ -131,14 +131,14 @@ fn vswitch(document: VSwitchDocument) -> Result<CloudVSwitch, Unreadable> {
     })
 }
 
-pub fn reservations(document: ReservationsDocument) -> Result<Said, Unreadable> {
+pub fn reservations(document: ReservationsDocument) -> Result<Decoded, Unreadable> {
     let all = document.reservations.into_iter().flatten();
-    let current = all.filter(|one| one.status.as_deref() != Some("Released"));
+    let current = all.filter(|reservation| reservation.status.as_deref() != Some("Released"));
     let page = Page {
         items: current
-            .map(|one| address(one.cidr))
+            .map(|reservation| address(reservation.cidr))
             .collect::<Result<_, _>>()?,
-        next: filled(document.next_token),
+        next: non_empty(document.next_token),
     };
     Ok((document.request_id, Body::Reservations(page)))
 }

@@ -4,7 +4,7 @@ use super::Unreadable;
 use std::str::FromStr;
 
 /// Parses a required ID or name. `what` is the field's name for the error message.
-pub fn must<T>(
+pub fn required<T>(
     what: &str,
     text: Option<String>,
     name: fn(String) -> Option<T>,
@@ -15,7 +15,7 @@ pub fn must<T>(
 
 /// Parses an optional ID or name. A missing or empty field yields `None`, but an invalid value is
 /// an error.
-pub fn may<T>(
+pub fn optional<T>(
     what: &str,
     text: Option<String>,
     name: fn(String) -> Option<T>,
@@ -23,7 +23,7 @@ pub fn may<T>(
     match text {
         None => Ok(None),
         Some(text) if text.is_empty() => Ok(None),
-        Some(text) => must(what, Some(text), name).map(Some),
+        Some(text) => required(what, Some(text), name).map(Some),
     }
 }
 
@@ -45,6 +45,6 @@ pub fn list<T>(what: &str, list: Option<T>) -> Result<T, Unreadable> {
 }
 
 /// Returns the text if it is present and not empty.
-pub fn filled(text: Option<String>) -> Option<String> {
+pub fn non_empty(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }

@@ -1,6 +1,6 @@
 //! Encodes the parameters of the calls that modify cloud resources.
 
-use super::{Refusal, at_most, some};
+use super::{Refusal, at_most, non_empty_and_at_most};
 use crate::alibaba::parameters::Parameters;
 use crate::call::{ADDRESSES_PER_CALL, Attachment, CreateNetworkInterface};
 use crate::eni::{EniKind, Tags};
@@ -15,7 +15,7 @@ pub(super) const TAGS: usize = 20;
 
 pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refusal> {
     let (groups, all4) = (create.security_groups.len(), create.secondary.len() + 1);
-    some("security group", groups, SECURITY_GROUPS)?;
+    non_empty_and_at_most("security group", groups, SECURITY_GROUPS)?;
     at_most("IPv4 address", all4, ADDRESSES_PER_CALL)?;
     at_most("IPv6 address", create.ipv6.len(), ADDRESSES_PER_CALL)?;
     at_most("tag", create.tags.len(), TAGS)?;
@@ -50,14 +50,14 @@ pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refu
 }
 
 pub(super) fn attachment(attachment: &Attachment) -> Parameters {
-    let mut parameters = one(&attachment.eni);
+    let mut parameters = eni_parameters(&attachment.eni);
     parameters.set("InstanceId", &attachment.instance);
     // Despite its name, this parameter takes the ID of the trunk ENI, and not of an instance.
     parameters.set_if_some("TrunkNetworkInstanceId", attachment.trunk.as_ref());
     parameters
 }
 
-pub(super) fn one(eni: &EniId) -> Parameters {
+pub(super) fn eni_parameters(eni: &EniId) -> Parameters {
     let mut parameters = Parameters::default();
     parameters.set("NetworkInterfaceId", eni);
     parameters
@@ -70,8 +70,8 @@ pub(super) fn assign<A: Display>(
     most: usize,
     token: &ClientToken,
 ) -> Result<Parameters, Refusal> {
-    some("address", addresses.len(), most)?;
-    let mut parameters = one(eni);
+    non_empty_and_at_most("address", addresses.len(), most)?;
+    let mut parameters = eni_parameters(eni);
     parameters.list(name, addresses);
     parameters.set("ClientToken", token);
     Ok(parameters)
@@ -82,8 +82,8 @@ pub(super) fn unassign<A: Display>(
     name: &str,
     addresses: &[A],
 ) -> Result<Parameters, Refusal> {
-    some("address", addresses.len(), ADDRESSES_PER_CALL)?;
-    let mut parameters = one(eni);
+    non_empty_and_at_most("address", addresses.len(), ADDRESSES_PER_CALL)?;
+    let mut parameters = eni_parameters(eni);
     parameters.list(name, addresses);
     Ok(parameters)
 }
@@ -94,23 +94,23 @@ pub(super) fn modify(
     delete_on_release: Option<bool>,
 ) -> Result<Parameters, Refusal> {
     if delete_on_release.is_none() || !groups.is_empty() {
-        some("security group", groups.len(), SECURITY_GROUPS)?;
+        non_empty_and_at_most("security group", groups.len(), SECURITY_GROUPS)?;
     }
-    let mut parameters = one(eni);
+    let mut parameters = eni_parameters(eni);
     parameters.list("SecurityGroupId", groups);
     parameters.set_if_some("DeleteOnRelease", delete_on_release);
     Ok(parameters)
 }
 
 pub(super) fn tag(eni: &EniId, tags: &Tags) -> Result<Parameters, Refusal> {
-    some("tag", tags.len(), TAGS)?;
+    non_empty_and_at_most("tag", tags.len(), TAGS)?;
     let mut parameters = resource(eni);
     parameters.tags(tags);
     Ok(parameters)
 }
 
 pub(super) fn untag(eni: &EniId, keys: &[String]) -> Result<Parameters, Refusal> {
-    some("tag", keys.len(), TAGS)?;
+    non_empty_and_at_most("tag", keys.len(), TAGS)?;
     let mut parameters = resource(eni);
     parameters.list("TagKey", keys);
     Ok(parameters)

@@ -1,6 +1,6 @@
 //! Encodes the parameters of the read-only API calls.
 
-use super::{Refusal, at_most, change, some};
+use super::{Refusal, at_most, change, non_empty_and_at_most};
 use crate::alibaba::parameters::Parameters;
 use crate::alibaba::product::ENI_QUOTA;
 use crate::call::{DescribeNetworkInterfaces, DescribeVSwitches, ENIS_PER_CALL};
@@ -56,7 +56,7 @@ pub(super) fn instance_types(
 }
 
 pub(super) fn instances(instances: &[InstanceId]) -> Result<Parameters, Refusal> {
-    some("instance", instances.len(), INSTANCES_PER_CALL)?;
+    non_empty_and_at_most("instance", instances.len(), INSTANCES_PER_CALL)?;
     let mut parameters = Parameters::default();
     parameters.json_list("InstanceIds", instances);
     // Set the page size to the maximum number of instances per call, so that the result always fits

@@ -18,7 +18,7 @@ pub fn read(ipam: &Section<'_>) -> Result<Option<Value>, Error> {
         (None, None) => Ok(None),
         (Some(dns), None) => check(&dns).map(|()| ipam.value("dns").cloned()),
         (None, Some(path)) => match text_file(Path::new(&path)) {
-            Ok(text) => Ok(Some(of_resolv_conf(&text))),
+            Ok(text) => Ok(Some(parse_resolv_conf(&text))),
             Err(error) => Err(Error::config(format!(
                 "ipam.resolvConf: cannot read {path}: {error}; correct the path, or set ipam.dns instead"
             ))),
@@ -40,7 +40,7 @@ fn check(dns: &Section<'_>) -> Result<(), Error> {
     })
 }
 
-fn of_resolv_conf(text: &str) -> Value {
+fn parse_resolv_conf(text: &str) -> Value {
     let mut dns = Map::new();
     for line in text.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();

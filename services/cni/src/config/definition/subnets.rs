@@ -42,10 +42,10 @@ struct Subnet {
 /// Returns the subnets that `ipam` defines, IPv4 first. Fails if there is more than one subnet per
 /// IP family.
 pub fn read(ipam: &Section<'_>) -> Result<Vec<DefinedSubnet>, Error> {
-    let mut subnets = Vec::from_iter(one(ipam)?);
+    let mut subnets = Vec::from_iter(parse_subnet(ipam)?);
     let is_named_above = !subnets.is_empty();
     for (path, entry) in items(&ipam.path_of("ipRanges"), ipam.value("ipRanges"))? {
-        subnets.push(listed(&path, entry)?);
+        subnets.push(parse_list_entry(&path, entry)?);
     }
     for (path, set) in items(&ipam.path_of("ranges"), ipam.value("ranges"))? {
         subnets.extend(range_set(&path, set)?);
@@ -84,7 +84,7 @@ fn items<'a>(path: &str, list: Option<&'a Value>) -> Result<Vec<(String, &'a Val
 fn range_set(path: &str, set: &Value) -> Result<Option<Subnet>, Error> {
     let mut whole: Option<Subnet> = None;
     for (path, entry) in items(path, Some(set))? {
-        let next = listed(&path, entry)?;
+        let next = parse_list_entry(&path, entry)?;
         match &mut whole {
             None => whole = Some(next),
             Some(first) if (first.cidr, first.gateway) == (next.cidr, next.gateway) => {
@@ -102,7 +102,7 @@ fn range_set(path: &str, set: &Value) -> Result<Option<Subnet>, Error> {
     Ok(whole)
 }
 
-fn listed(path: &str, entry: &Value) -> Result<Subnet, Error> {
+fn parse_list_entry(path: &str, entry: &Value) -> Result<Subnet, Error> {
     let section = Section::new(path, entry)?;
     if let Some(key) = section.keys().find(|key| !KEYS.contains(key)) {
         let known = KEYS.join(", ");
@@ -111,7 +111,7 @@ fn listed(path: &str, entry: &Value) -> Result<Subnet, Error> {
         )));
     }
     let missing = || Error::config(format!("{path} has no subnet; add the key range or subnet"));
-    one(&section)?.ok_or_else(missing)
+    parse_subnet(&section)?.ok_or_else(missing)
 }
 
 /// Handles range keys that appear directly in `ipam`, when the subnets are defined in a list.
@@ -129,7 +129,9 @@ fn apply_shared_keys(ipam: &Section<'_>, subnets: &mut [Subnet]) -> Result<(), E
         )));
     }
     if let Some((path, gateway)) = gateway {
-        let own = subnets.iter_mut().find(|one| one.cidr.contains(&gateway));
+        let own = subnets
+            .iter_mut()
+            .find(|subnet| subnet.cidr.contains(&gateway));
         let outside = format!(
             "{path} is {gateway}, which is outside all configured ranges; use an address in the subnet of one of them"
         );
@@ -140,7 +142,7 @@ fn apply_shared_keys(ipam: &Section<'_>, subnets: &mut [Subnet]) -> Result<(), E
 
 /// Parses the subnet and range keys of one JSON object. Returns `None` if the object has neither
 /// `range` nor `subnet`.
-fn one(section: &Section<'_>) -> Result<Option<Subnet>, Error> {
+fn parse_subnet(section: &Section<'_>) -> Result<Option<Subnet>, Error> {
     let Some((key, text)) = text(section, &["range", "subnet"])? else {
         return Ok(None);
     };

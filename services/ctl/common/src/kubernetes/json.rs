@@ -24,6 +24,6 @@ pub fn name(object: &Value) -> &str {
 /// Returns the status of the object's condition `kind`: "True", "False" or "Unknown". Returns an
 /// empty string if there is no such condition.
 pub fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
-    let found = items(&object["status"]["conditions"]).find(|one| one["type"] == kind);
-    found.map_or("", |one| text(&one["status"]))
+    let found = items(&object["status"]["conditions"]).find(|condition| condition["type"] == kind);
+    found.map_or("", |condition| text(&condition["status"]))
 }

@@ -31,8 +31,8 @@ impl Kubectl {
 
     /// Runs kubectl with `--output json`, and parses its output.
     pub fn json(&self, arguments: &[&str]) -> Result<Value, Error> {
-        let said = self.run(&[arguments, &["--output", "json"]].concat())?;
-        serde_json::from_slice(&said).map_err(|error| {
+        let output = self.run(&[arguments, &["--output", "json"]].concat())?;
+        serde_json::from_slice(&output).map_err(|error| {
             let command = arguments.join(" ");
             Error::with_remedy(
                 format!("kubectl's output is not JSON: {error}"),
@@ -89,7 +89,7 @@ impl Kubectl {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let next = "install kubectl, or add it to PATH";
-        let refused = |error| refused(arguments, &format!("{error}; {next}"));
+        let refused = |error| kubectl_error(arguments, &format!("{error}; {next}"));
         command.spawn().map_err(refused)
     }
 
@@ -98,7 +98,10 @@ impl Kubectl {
         if output.status.success() {
             Ok(output.stdout)
         } else {
-            Err(refused(arguments, &String::from_utf8_lossy(&output.stderr)))
+            Err(kubectl_error(
+                arguments,
+                &String::from_utf8_lossy(&output.stderr),
+            ))
         }
     }
 
@@ -111,13 +114,13 @@ impl Kubectl {
             let _ = stdin.write_all(input);
         }
         let output = child.wait_with_output();
-        output.map_err(|error| refused(arguments, &error.to_string()))
+        output.map_err(|error| kubectl_error(arguments, &error.to_string()))
     }
 }
 
 /// Builds the error for a failed kubectl command. It includes only the first two arguments, which
 /// are enough to identify the command.
-fn refused(arguments: &[&str], reason: &str) -> Error {
+fn kubectl_error(arguments: &[&str], reason: &str) -> Error {
     let command: Vec<&str> = arguments.iter().take(2).copied().collect();
     Error::Kubectl {
         command: command.join(" "),

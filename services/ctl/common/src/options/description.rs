@@ -36,7 +36,7 @@ pub fn text(text: &str) -> Result<String, String> {
 
 impl Description {
     /// Sets the vSwitch's description if the option was given, and returns the updated vSwitch.
-    pub async fn of_vswitch(
+    pub async fn apply_to_vswitch(
         self,
         session: &Session,
         mut row: v1::VSwitch,
@@ -54,7 +54,7 @@ impl Description {
     }
 
     /// Sets the claim's description if the option was given, and returns the updated claim.
-    pub async fn of_claim(
+    pub async fn apply_to_claim(
         self,
         session: &Session,
         mut row: v1::Claim,
@@ -95,7 +95,7 @@ async fn send(
         Err(error) => Err(Error::with_remedy(
             format!(
                 "{noun} {name} was saved, but setting its description failed: {}",
-                Error::from(error).sentence()
+                Error::from(error).to_full_message()
             ),
             format!("to retry, run `berthctl {noun} set {name} --description TEXT`"),
         )),

@@ -22,7 +22,7 @@ impl Period {
 
     /// Returns an error message if the period is empty because it ends before it starts, or if it
     /// starts in the future.
-    pub fn mistake(&self) -> Option<String> {
+    pub fn validation_error(&self) -> Option<String> {
         let future = self.since.filter(|since| *since > Moment::now());
         let future = future.map(|since| {
             format!(
@@ -30,7 +30,7 @@ impl Period {
                 moment(since.0)
             )
         });
-        self.reversal().or(future)
+        self.reversed_error().or(future)
     }
 
     /// Returns an error message if the period ends before it starts.
@@ -38,7 +38,7 @@ impl Period {
     /// This can happen by accident, because a time without a date means its most recent occurrence.
     /// At noon, `--since 9:00 --until 17:00` therefore means from this morning until yesterday
     /// afternoon.
-    pub fn reversal(&self) -> Option<String> {
+    pub fn reversed_error(&self) -> Option<String> {
         let since = self.since?;
         let until = self.until.filter(|until| *until < since)?;
         Some(format!(

@@ -15,10 +15,10 @@ pub use filter::Filter;
 pub use sheet::Rows;
 use sheet::Sheet;
 
-const LISTS: [&str; 8] = [
+const LIST_COMMANDS: [&str; 8] = [
     "list", "holdings", "sessions", "forecast", "top", "flows", "denials", "refusals",
 ];
-const LOOKS: [&str; 5] = ["show", "status", "explain", "whohas", "trace"];
+const SHOW_COMMANDS: [&str; 5] = ["show", "status", "explain", "whohas", "trace"];
 
 /// The user's options for filtering, sorting, limiting and displaying a list.
 #[derive(Clone, Debug, Default)]
@@ -97,17 +97,17 @@ pub fn with_options(command: Command) -> Command {
         .short('w');
     match command.get_name() {
         "history" => command.args(shared),
-        name if LISTS.contains(&name) => command.args(shared).args([limit, watch]),
-        name if LOOKS.contains(&name) => command.arg(watch),
+        name if LIST_COMMANDS.contains(&name) => command.args(shared).args([limit, watch]),
+        name if SHOW_COMMANDS.contains(&name) => command.arg(watch),
         _ => command.mut_subcommands(with_options),
     }
 }
 
 impl Listing {
     /// Reads the listing options of the innermost subcommand from the parsed command line.
-    pub fn of(matches: &ArgMatches) -> Self {
+    pub fn from_matches(matches: &ArgMatches) -> Self {
         if let Some((_, verb)) = matches.subcommand() {
-            return Self::of(verb);
+            return Self::from_matches(verb);
         }
         let flag = |id| matches.try_get_one::<bool>(id).ok().flatten().copied();
         let filters = matches.try_get_many::<Vec<Filter>>("filter").ok().flatten();
@@ -154,7 +154,7 @@ impl Listing {
 
     /// Applies the filters to the list in `document`. Returns one boolean per item, which is true
     /// if the item passes all filters.
-    pub fn verdicts(&self, document: &dyn Document) -> Result<Vec<bool>, Error> {
+    pub fn filter_results(&self, document: &dyn Document) -> Result<Vec<bool>, Error> {
         let rows = document.listed().unwrap_or_default();
         let mut verdicts = vec![self.filters.is_empty(); rows.items.len()];
         if !self.filters.is_empty() {

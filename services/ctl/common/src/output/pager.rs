@@ -11,8 +11,8 @@ const NOT_FOUND: i32 = 127;
 /// Shows `text` in a pager if it is long and stdout is a terminal. Returns false if no pager was
 /// used, so that the caller must print the text itself.
 pub fn show(text: &str) -> bool {
-    let said = std::env::var("BERTH_PAGER").or_else(|_| std::env::var("PAGER"));
-    let pager = said.unwrap_or_else(|_| "less -FSX 2>/dev/null".into());
+    let configured = std::env::var("BERTH_PAGER").or_else(|_| std::env::var("PAGER"));
+    let pager = configured.unwrap_or_else(|_| "less -FSX 2>/dev/null".into());
     if pager.trim().is_empty()
         || !std::io::stdout().is_terminal()
         || text.lines().count() < LINES_MIN

@@ -104,7 +104,7 @@ pub struct List<T> {
 
 impl<T> List<T> {
     /// Creates a list from a single page of items.
-    pub fn of(items: Vec<T>, revision: u64) -> Self {
+    pub fn new(items: Vec<T>, revision: u64) -> Self {
         Self {
             items,
             revision,
@@ -120,7 +120,7 @@ impl<T> List<T> {
         request: impl PagedRequest<Item = T>,
     ) -> Result<Self, CallError> {
         let rows = client.list_all(request).await?;
-        Ok(Self::of(rows.items, rows.revision))
+        Ok(Self::new(rows.items, rows.revision))
     }
 
     /// Appends a page of items, and updates the revision.

@@ -1,6 +1,6 @@
 //! Parses a point in time from the formats that users type or copy from logs.
 
-use berth_conventions::input::length_of_time;
+use berth_conventions::input::parse_duration;
 use jiff::civil::{Date, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, ToSpan};
@@ -13,7 +13,7 @@ const FORMS: &str =
 /// The date, time of day and time zone that were found in a text. Each part may appear at most
 /// once.
 #[derive(Default)]
-struct Said {
+struct TimeParts {
     date: Option<Date>,
     clock: Option<Time>,
     zone: Option<TimeZone>,
@@ -29,8 +29,8 @@ pub(super) fn read(text: &str, now: Moment, here: &TimeZone) -> Result<Moment, S
     if let Some(moment) = since_1970(text) {
         return moment;
     }
-    if let Some(said) = Said::read(text, now, here) {
-        return said.moment(text, now, here);
+    if let Some(parts) = TimeParts::read(text, now, here) {
+        return parts.moment(text, now, here);
     }
     let distance = distance(text)?;
     let distance_ms = u64::try_from(distance.as_millis()).unwrap_or(u64::MAX);
@@ -51,7 +51,7 @@ fn distance(text: &str) -> Result<std::time::Duration, String> {
     let is_length = unit.len() < length.len() && unit.starts_with(char::is_alphabetic);
     match is_length {
         true => {
-            length_of_time(length).map_err(|why| format!("{why}; for a point in time, {FORMS}"))
+            parse_duration(length).map_err(|why| format!("{why}; for a point in time, {FORMS}"))
         }
         false => Err(format!("{text:?} is not a valid time; {FORMS}")),
     }
@@ -86,11 +86,11 @@ fn since_1970(text: &str) -> Option<Result<Moment, String>> {
 
 // === impl Said ===
 
-impl Said {
+impl TimeParts {
     /// Parses a date, a time of day, or both, with an optional zone. Returns `None` if any part of
     /// `text` is something else.
     fn read(text: &str, now: Moment, here: &TimeZone) -> Option<Self> {
-        let mut said = Self::default();
+        let mut parts = Self::default();
         let mut words: Vec<&str> = text.split_whitespace().collect();
         // Split a value such as `2026-01-31T14:02` into its date and its time of day.
         if let Some((date, rest)) = words.first()?.split_once(['T', 't'])
@@ -102,17 +102,17 @@ impl Said {
         for word in words {
             let lower = word.to_ascii_lowercase();
             let is_new = match lower.as_str() {
-                "today" => said.date.replace(day(now, here, 0)?).is_none(),
-                "yesterday" => said.date.replace(day(now, here, 1)?).is_none(),
+                "today" => parts.date.replace(day(now, here, 0)?).is_none(),
+                "yesterday" => parts.date.replace(day(now, here, 1)?).is_none(),
                 "am" | "pm" => half.replace(lower == "pm").is_none(),
                 _ if lower.contains(':') && lower.starts_with(|c: char| c.is_ascii_digit()) => {
                     let (clock, rest) = split_clock(word);
-                    let is_first = said.clock.replace(clock_time(clock)?).is_none();
-                    is_first && said.rest_of_clock(rest, &mut half)?
+                    let is_first = parts.clock.replace(clock_time(clock)?).is_none();
+                    is_first && parts.rest_of_clock(rest, &mut half)?
                 }
                 _ => match date(word) {
-                    Some(date) => said.date.replace(date).is_none(),
-                    None => said.zone.replace(zone(word)?).is_none(),
+                    Some(date) => parts.date.replace(date).is_none(),
+                    None => parts.zone.replace(zone(word)?).is_none(),
                 },
             };
             if !is_new {
@@ -120,11 +120,11 @@ impl Said {
             }
         }
         if let Some(is_afternoon) = half {
-            said.clock = Some(of_half(said.clock?, is_afternoon)?);
+            parts.clock = Some(to_24_hour(parts.clock?, is_afternoon)?);
         }
         // Accept a time zone only together with a time of day. A zone alone, or with just a date,
         // is not a valid time.
-        (said.clock.is_some() || (said.date.is_some() && said.zone.is_none())).then_some(said)
+        (parts.clock.is_some() || (parts.date.is_some() && parts.zone.is_none())).then_some(parts)
     }
 
     /// Parses the text that directly follows a time of day. It can be an offset such as `+08:00` or
@@ -218,7 +218,7 @@ fn clock_time(text: &str) -> Option<Time> {
 }
 
 /// Converts a 12-hour time to a 24-hour time. 12 am becomes hour 0, and 12 pm hour 12.
-fn of_half(clock: Time, is_afternoon: bool) -> Option<Time> {
+fn to_24_hour(clock: Time, is_afternoon: bool) -> Option<Time> {
     let hour = match clock.hour() {
         hour @ 1..=12 => hour % 12 + if is_afternoon { 12 } else { 0 },
         _ => return None,

@@ -71,7 +71,7 @@ pub fn parse(name: &str) -> Result<String, String> {
 
 /// Returns the selected time zone, in which times without an offset are interpreted. Fails if its
 /// name is unknown.
-pub fn here() -> Result<TimeZone, String> {
+pub fn selected_zone() -> Result<TimeZone, String> {
     ZONE.get()
         .map_or(Ok(TimeZone::UTC), |chosen| chosen.zone.clone())
 }
@@ -111,7 +111,7 @@ pub(super) fn note_difference(text: &str, used: &TimeZone, machine: &TimeZone) {
 /// Converts an RFC 3339 time in UTC to the selected time zone, with its offset. This is for
 /// human-readable output only, since JSON always uses UTC.
 pub fn shown(utc: &str) -> String {
-    match here() {
+    match selected_zone() {
         Ok(zone) => shown_in(utc, &zone),
         Err(_) => utc.to_owned(),
     }

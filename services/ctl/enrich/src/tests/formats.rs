@@ -2,7 +2,7 @@
 
 use jiff::tz::TimeZone;
 
-use super::super::calendar::{Calendar, DateOrder, Doubt};
+use super::super::calendar::{Calendar, DateOrder, LogWarning};
 use super::super::event_time;
 use super::super::parser::Layout;
 use super::{Run, calendar};
@@ -113,7 +113,10 @@ fn fields_can_be_named() {
     );
     let mut mistyped = Run::new(layout("1", "src,dts"));
     mistyped.text("1769868131 src=10.0.3.7 dst=192.0.2.1");
-    assert_eq!(mistyped.parser.calendar.doubts, [Doubt::MissingField(1)]);
+    assert_eq!(
+        mistyped.parser.calendar.doubts,
+        [LogWarning::MissingField(1)]
+    );
     let refused = Run::new(layout("time", "scr"))
         .parser
         .record(b"time,src\n", true)
@@ -147,7 +150,7 @@ fn addresses_have_many_spellings() {
 }
 
 fn read(calendar: &mut Calendar, line: &str) -> String {
-    let period = event_time::of_text(line.as_bytes(), calendar);
+    let period = event_time::from_text(line.as_bytes(), calendar);
     period.map_or_else(String::new, |period| {
         Moment(period.from_ms).rfc3339()[..16].to_owned()
     })
@@ -162,20 +165,24 @@ fn every_assumption_is_recorded() {
         (
             "2025-10-26 02:30:00",
             "2025-10-26T00:30",
-            &[Doubt::Zone, Doubt::ClockChange],
+            &[LogWarning::Zone, LogWarning::ClockChange],
         ),
         (
             "Dec  1 23:00:00 fw",
             "2025-12-01T22:00",
-            &[Doubt::Year(2025), Doubt::Zone],
+            &[LogWarning::Year(2025), LogWarning::Zone],
         ),
         (
             "23:00:00.1 IP",
             "2026-01-30T22:00",
-            &[Doubt::Date(yesterday), Doubt::Zone],
+            &[LogWarning::Date(yesterday), LogWarning::Zone],
         ),
-        ("2026-01-31 14:02 CST", "", &[Doubt::Abbreviation("CST")]),
-        ("01/02/2026 14:02", "", &[Doubt::DateOrder]),
+        (
+            "2026-01-31 14:02 CST",
+            "",
+            &[LogWarning::Abbreviation("CST")],
+        ),
+        ("01/02/2026 14:02", "", &[LogWarning::DateOrder]),
     ] {
         let mut calendar = calendar();
         calendar.zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();

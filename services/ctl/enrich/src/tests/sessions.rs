@@ -2,7 +2,7 @@
 
 use berth_proto::v1;
 
-use super::super::calendar::Doubt;
+use super::super::calendar::LogWarning;
 use super::super::parser::Layout;
 use super::{Run, THEN_MS, pod};
 
@@ -59,8 +59,8 @@ fn a_late_line_names_the_pod_that_began_its_session() {
 #[test]
 fn the_user_gives_an_unknown_unit() {
     for (unit_ns, doubt) in [
-        (Some(1_000_000), Doubt::SessionKey("elapsed".into())),
-        (None, Doubt::UnusedDuration("elapsed".into())),
+        (Some(1_000_000), LogWarning::SessionKey("elapsed".into())),
+        (None, LogWarning::UnusedDuration("elapsed".into())),
     ] {
         let mut run = Run::new(Layout::default());
         run.parser.calendar.duration_unit_ns = unit_ns;

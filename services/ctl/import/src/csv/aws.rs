@@ -5,11 +5,11 @@ use serde::Deserialize;
 
 /// Returns the range of the two addresses after the gateway, which AWS reserves in each subnet.
 /// Returns `None` if `cidr` is invalid or has fewer than 16 addresses.
-pub(super) fn kept_addresses(cidr: &str) -> Option<String> {
+pub(super) fn reserved_addresses(cidr: &str) -> Option<String> {
     let cidr = parse::network(cidr).ok()?;
     let first = number(cidr.network());
     (cidr.max_prefix_len() - cidr.prefix_len() >= 4)
-        .then(|| AddressRange::of(first + 2, first + 3).to_string())
+        .then(|| AddressRange::from_numbers(first + 2, first + 3).to_string())
 }
 
 /// Extracts the zone name from text such as `use1-az1 (us-east-1a)`. The AWS console shows both the

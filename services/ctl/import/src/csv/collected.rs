@@ -124,7 +124,7 @@ impl Collected {
         }
         self.add_mentions(file, &mut sheet, &mut places);
         if self.rows_read == rows_before
-            && let Some(subnet) = implied::of_title(&sheet.titles)
+            && let Some(subnet) = implied::from_title(&sheet.titles)
         {
             self.add_row(file, 1, self.within.select(Ok(vec![subnet]), &[]));
         }
@@ -338,16 +338,17 @@ fn merge(first: &mut Entry, second: Entry) -> bool {
             true
         }
         (Entry::Reservation(first), Entry::Reservation(second)) => {
-            let (one, other) = (&mut first.request, second.request);
-            let is_disputed = first.is_exclusive && second.is_exclusive && one.owner != other.owner;
+            let (merged, other) = (&mut first.request, second.request);
+            let is_disputed =
+                first.is_exclusive && second.is_exclusive && merged.owner != other.owner;
             if is_disputed
-                || one.until_wall_ms != other.until_wall_ms
-                || one.vswitch != other.vswitch
+                || merged.until_wall_ms != other.until_wall_ms
+                || merged.vswitch != other.vswitch
             {
                 return false;
             }
-            append(&mut one.owner, ", ", &other.owner);
-            append(&mut one.comment, "; ", &other.comment);
+            append(&mut merged.owner, ", ", &other.owner);
+            append(&mut merged.comment, "; ", &other.comment);
             first.is_dns_record &= second.is_dns_record;
             first.is_bare &= second.is_bare;
             true

@@ -154,7 +154,7 @@ impl Mapping {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mapping = |header: &str, field: &str| {
             let field = match Heading::new(field.trim()) {
-                _ if letters(field) == "ignore" => Heading::of(Column::Derived, field),
+                _ if normalized_header(field) == "ignore" => Heading::of(Column::Derived, field),
                 Heading {
                     column: Column::Unknown | Column::Derived,
                     ..
@@ -186,12 +186,12 @@ pub(super) fn comparable(text: &str) -> String {
 
 /// Normalizes a header for comparison, and drops anything from an opening parenthesis on. For
 /// example, "IP address (v4)" becomes "ipaddress" and "Owner *" becomes "owner".
-pub(super) fn letters(text: &str) -> String {
+pub(super) fn normalized_header(text: &str) -> String {
     comparable(text.split('(').next().unwrap_or_default())
 }
 
 fn named(table: &[(Column, &str)], text: &str) -> Option<Column> {
-    let letters = letters(text);
+    let letters = normalized_header(text);
     let found = table
         .iter()
         .find(|(_, names)| names.split(' ').any(|name| name == letters));
@@ -208,7 +208,7 @@ pub(super) fn header(
     let heading = |text: &String| {
         let mapping = mappings
             .iter()
-            .rfind(|one| comparable(&one.header) == comparable(text));
+            .rfind(|mapping| comparable(&mapping.header) == comparable(text));
         match (mapping, object) {
             (Some(Mapping { field, .. }), _) => Heading {
                 mapped_to: Some(field.text.clone()),
@@ -219,15 +219,18 @@ pub(super) fn header(
         }
     };
     let mut header: Vec<Heading> = cells.iter().map(heading).collect();
-    let present: HashSet<Column> = header.iter().map(|one| one.column).collect();
+    let present: HashSet<Column> = header.iter().map(|heading| heading.column).collect();
     let mapped: HashSet<Column> = header
         .iter()
-        .filter(|one| one.mapped_to.is_some())
-        .map(|one| one.column)
+        .filter(|heading| heading.mapped_to.is_some())
+        .map(|heading| heading.column)
         .collect();
-    for one in header.iter_mut().filter(|one| one.mapped_to.is_none()) {
-        one.column = match one.column {
-            Column::Unknown => named(OTHER_NAMES, &one.text)
+    for heading in header
+        .iter_mut()
+        .filter(|heading| heading.mapped_to.is_none())
+    {
+        heading.column = match heading.column {
+            Column::Unknown => named(OTHER_NAMES, &heading.text)
                 .filter(|column| !present.contains(column))
                 .unwrap_or(Column::Unknown),
             // The fields listed here can come from several columns at once. Any other field comes
@@ -238,7 +241,7 @@ pub(super) fn header(
             | Column::Tag
             | Column::Tags
             | Column::Exclusions
-            | Column::Derived => one.column,
+            | Column::Derived => heading.column,
             column if mapped.contains(&column) => Column::Unknown,
             column => column,
         };
@@ -288,7 +291,7 @@ impl Heading {
         // each time would be slow.
         self.mapped_to.is_none()
             && self.text.len() <= 64
-            && names.contains(&letters(&self.text).as_str())
+            && names.contains(&normalized_header(&self.text).as_str())
     }
 
     /// Returns the tag key for this column, such as "team" for the header `TAGS.TEAM` or "site" for

@@ -20,7 +20,7 @@ use crate::report::csv::Row;
 pub(super) fn keep_existing(rows: &mut Rows, existing: &[v1::VSwitch]) -> Vec<String> {
     let by_prefix: HashMap<_, _> = existing
         .iter()
-        .flat_map(|one| existing_spans(one).map(move |prefix| (prefix, one)))
+        .flat_map(|subnet| existing_spans(subnet).map(move |prefix| (prefix, subnet)))
         .collect();
     let mut warnings = Vec::new();
     for (row, entry) in rows {
@@ -97,16 +97,24 @@ impl ImpliedValues {
         let new = rows
             .iter()
             .filter_map(|(_, entry)| entry.as_ref()?.settings());
-        let new = new.flat_map(|one| {
+        let new = new.flat_map(|settings| {
             [
-                [&one.ipv4_cidr, &one.ipv4_gateway, &one.zone],
-                [&one.ipv6_cidr, &one.ipv6_gateway, &one.zone],
+                [&settings.ipv4_cidr, &settings.ipv4_gateway, &settings.zone],
+                [&settings.ipv6_cidr, &settings.ipv6_gateway, &settings.zone],
             ]
         });
-        let old = existing.iter().flat_map(|one| {
+        let old = existing.iter().flat_map(|existing_subnet| {
             [
-                [&one.ipv4_cidr, &one.ipv4_gateway, &one.zone],
-                [&one.ipv6_cidr, &one.ipv6_gateway, &one.zone],
+                [
+                    &existing_subnet.ipv4_cidr,
+                    &existing_subnet.ipv4_gateway,
+                    &existing_subnet.zone,
+                ],
+                [
+                    &existing_subnet.ipv6_cidr,
+                    &existing_subnet.ipv6_gateway,
+                    &existing_subnet.zone,
+                ],
             ]
         });
         // Insert the existing subnets last, so that their settings override those of an imported

@@ -12,12 +12,12 @@ use berth_address::{AddressRange, parse};
 use berth_proto::v1;
 use prost::Message;
 
-use super::columns::{Column, Heading, letters};
+use super::columns::{Column, Heading, normalized_header};
 use super::infoblox::Object;
 use super::prefixes::spans;
 use super::titles::Titles;
 use cells::Cells;
-use implied::{Around, Origin};
+use implied::{InferredSubnet, Origin};
 use reservation::reservations;
 use subnet::{label, subnet};
 
@@ -86,8 +86,12 @@ pub(super) struct Reader {
 
 impl Reader {
     pub fn new(header: Vec<Heading>, object: Option<Object>, cluster: &str) -> Self {
-        let has = |column| header.iter().any(|one| one.column == column);
-        let names = |name: &str| header.iter().any(|one| letters(&one.text) == name);
+        let has = |column| header.iter().any(|heading| heading.column == column);
+        let names = |name: &str| {
+            header
+                .iter()
+                .any(|heading| normalized_header(&heading.text) == name)
+        };
         let source = match object {
             Some(object) => Source::Infoblox(object),
             None if has(Column::Name) && names("revision") => Source::Berth,
@@ -125,7 +129,7 @@ impl Reader {
             for heading in self
                 .header
                 .iter_mut()
-                .filter(|one| one.column == Column::Address)
+                .filter(|heading| heading.column == Column::Address)
             {
                 heading.column = Column::Cidr;
             }
@@ -154,7 +158,7 @@ impl Reader {
             claim(&mut cells, &self.cluster, self.is_claim_export)?
         } else if cells
             .peek(Column::Address)
-            .is_some_and(|text| letters(text) == "dhcp")
+            .is_some_and(|text| normalized_header(text) == "dhcp")
         {
             let cause = "its address comes from DHCP; reserve that server's range";
             vec![skipped("reservation", String::new(), cause.into())]
@@ -176,7 +180,7 @@ impl Reader {
             for (left, _) in cells.left {
                 self.unused.extend(
                     header
-                        .find(|(_, one)| std::ptr::eq(*one, left))
+                        .find(|(_, heading)| std::ptr::eq(*heading, left))
                         .map(|(place, _)| place),
                 );
             }
@@ -186,18 +190,18 @@ impl Reader {
 
     pub fn unused_columns(&self) -> Vec<String> {
         let unused = self.unused.iter().map(|place| &self.header[*place]);
-        let name = |one: &Heading| match one.text.as_str() {
+        let name = |heading: &Heading| match heading.text.as_str() {
             "" => "(unnamed column)".to_owned(),
             name => name.to_owned(),
         };
         unused
-            .filter(|one| one.column != Column::Derived)
+            .filter(|heading| heading.column != Column::Derived)
             .map(name)
             .collect()
     }
 }
 
-fn listed(text: &str) -> Vec<String> {
+fn split_list(text: &str) -> Vec<String> {
     let items = text.split([',', ';', ' ']).filter(|item| !item.is_empty());
     items.map(str::to_owned).collect()
 }
@@ -214,7 +218,7 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>
         pod
     };
     let cluster = Some(cells.one(Column::Cluster)?)
-        .filter(|said| !said.is_empty())
+        .filter(|name| !name.is_empty())
         .unwrap_or(cluster);
     let name = match (pod.matches('/').count(), namespace) {
         (0, "") => {
@@ -231,14 +235,14 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>
             "pod {pod} is not in namespace {namespace}; correct the row's pod or its namespace"
         ));
     }
-    let written = listed(&cells.all(Column::Address).join(","));
+    let written = split_list(&cells.all(Column::Address).join(","));
     let addresses =
         parse::addresses(written.iter().map(String::as_str)).map_err(|why| why.to_string())?;
     let mut entries = Vec::new();
     // Infer a subnet only for a single address. Two addresses need a dual-stack subnet, which only
     // a subnet row can describe.
     if let [first] = addresses[..]
-        && let Around::Subnet(subnet) = implied::around(
+        && let InferredSubnet::Subnet(subnet) = implied::infer_subnet(
             cells,
             AddressRange { first, last: first },
             &written[0],
@@ -253,7 +257,7 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>
         vswitch: cells.vswitch()?,
         addresses: addresses.iter().map(ToString::to_string).collect(),
         policy: cells.one(Column::Policy)?.to_lowercase(),
-        security_groups: listed(cells.one(Column::SecurityGroups)?),
+        security_groups: split_list(cells.one(Column::SecurityGroups)?),
         description: cells.all(Column::Description).join("; "),
     }));
     Ok(entries)
@@ -275,8 +279,8 @@ impl Entry {
             Self::Subnet { .. } | Self::Implied(..) => {
                 ("subnet", self.settings().map(label).unwrap_or_default())
             }
-            Self::Reservation(one) => ("reservation", one.request.range.clone()),
-            Self::Claim(one) => ("claim", one.name.clone()),
+            Self::Reservation(inner) => ("reservation", inner.request.range.clone()),
+            Self::Claim(inner) => ("claim", inner.name.clone()),
             Self::Skipped { kind, name, .. } => (kind, name.clone()),
         }
     }
@@ -284,7 +288,9 @@ impl Entry {
     /// Returns the subnet's settings, or `None` if this entry is not a subnet or was skipped.
     pub fn settings(&self) -> Option<&v1::CreateVSwitchRequest> {
         match self {
-            Self::Subnet { request: one, .. } => one.settings.as_ref(),
+            Self::Subnet {
+                request: subnet, ..
+            } => subnet.settings.as_ref(),
             Self::Implied(settings, _) => Some(settings),
             _ => None,
         }
@@ -307,18 +313,19 @@ impl Entry {
 
     pub fn add_to(self, request: &mut v1::ImportRowsRequest, row: u32) {
         match self {
-            Self::Subnet { request: one, .. } => request
+            Self::Subnet { request: inner, .. } => request
                 .subnets
-                .push(v1::ImportSubnetRequest { row, ..*one }),
+                .push(v1::ImportSubnetRequest { row, ..*inner }),
             Self::Implied(settings, _) => request.subnets.push(v1::ImportSubnetRequest {
                 row,
                 settings: Some(*settings),
                 ..Default::default()
             }),
-            Self::Reservation(one) => request
-                .reservations
-                .push(v1::ImportReservationRequest { row, ..one.request }),
-            Self::Claim(one) => request.claims.push(v1::ImportClaimRequest { row, ..one }),
+            Self::Reservation(inner) => request.reservations.push(v1::ImportReservationRequest {
+                row,
+                ..inner.request
+            }),
+            Self::Claim(inner) => request.claims.push(v1::ImportClaimRequest { row, ..inner }),
             Self::Skipped { .. } => {}
         }
     }

@@ -28,8 +28,8 @@ fn refusal(file: &str, why: Unreadable) -> Error {
     Error::with_remedy(format!("{file} {why}"), why.remedy)
 }
 
-fn is_same_sheet(one: &str, other: &str) -> bool {
-    one.trim().to_lowercase() == other.trim().to_lowercase()
+fn is_same_sheet(left: &str, right: &str) -> bool {
+    left.trim().to_lowercase() == right.trim().to_lowercase()
 }
 
 impl Csv {
@@ -73,7 +73,10 @@ impl Csv {
         for (name, is_visible) in book.sheets() {
             let label = format!("{file}[{name}]");
             let refused = |why| refusal(&label, why);
-            let is_named = self.sheets.iter().any(|one| is_same_sheet(one, &name));
+            let is_named = self
+                .sheets
+                .iter()
+                .any(|wanted| is_same_sheet(wanted, &name));
             if !is_named && !self.sheets.is_empty() {
                 continue;
             }
@@ -122,7 +125,7 @@ impl Csv {
     /// Fails if a `--sheet`, `--column` or `--within` option matched nothing, since that is
     /// probably a typo.
     fn check_options(&self, all: &Collected, sheets: &[String]) -> Result<(), Error> {
-        let is_unknown = |name: &&String| !sheets.iter().any(|one| is_same_sheet(one, name));
+        let is_unknown = |name: &&String| !sheets.iter().any(|sheet| is_same_sheet(sheet, name));
         if let Some(name) = self.sheets.iter().find(is_unknown) {
             let remedy = if sheets.is_empty() {
                 "leave it out, because only workbooks have sheets".to_owned()
@@ -134,8 +137,10 @@ impl Csv {
                 remedy,
             ));
         }
-        let mut headers = self.columns.iter().map(|one| &one.header);
-        if let Some(header) = headers.find(|one| !all.headers.contains(&columns::comparable(one))) {
+        let mut headers = self.columns.iter().map(|mapping| &mapping.header);
+        if let Some(header) =
+            headers.find(|header| !all.headers.contains(&columns::comparable(header)))
+        {
             return Err(Error::with_remedy(
                 format!("--column names the header {header:?}, which no file has"),
                 "write --column 'HEADER=FIELD', with the header as the file spells it",

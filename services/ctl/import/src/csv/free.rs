@@ -45,15 +45,18 @@ pub(super) fn skip(
     for (place, (row, entry)) in rows.iter().enumerate() {
         subnets.extend(entry.iter().filter_map(Entry::settings).flat_map(spans));
         let table = tables.entry(row.file.clone()).or_default();
-        let Some(Entry::Reservation(one)) = entry else {
+        let Some(Entry::Reservation(reservation)) = entry else {
             table.listed.extend(parse::address(&row.name).ok());
             continue;
         };
-        if !one.is_exported_as_used {
-            table.listed.push(one.range.first);
+        if !reservation.is_exported_as_used {
+            table.listed.push(reservation.range.first);
         }
-        if one.is_bare && one.request.owner.is_empty() && one.request.comment.is_empty() {
-            table.bare.push((place, one.range));
+        if reservation.is_bare
+            && reservation.request.owner.is_empty()
+            && reservation.request.comment.is_empty()
+        {
+            table.bare.push((place, reservation.range));
         } else {
             table.has_host = true;
         }
@@ -94,8 +97,8 @@ fn whole_subnets(mut listed: Vec<IpAddr>, subnets: &[AddressRange]) -> Vec<Addre
     listed.sort_unstable();
     listed.dedup();
     let is_whole = |subnet: &&AddressRange| {
-        let count = listed.partition_point(|one| *one <= subnet.last)
-            - listed.partition_point(|one| *one < subnet.first);
+        let count = listed.partition_point(|address| *address <= subnet.last)
+            - listed.partition_point(|address| *address < subnet.first);
         count > 1 && count as u128 + UNLISTED_MAX >= subnet.size()
     };
     subnets.iter().filter(is_whole).copied().collect()

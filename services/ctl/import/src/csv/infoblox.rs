@@ -1,7 +1,7 @@
 //! Supports the CSV format of Infoblox NIOS. Each row starts with its object type, and each type
 //! has its own header row, such as `header-network`.
 
-use super::columns::{Column, Heading, letters};
+use super::columns::{Column, Heading, normalized_header};
 
 /// The Infoblox object types that contain addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Object {
     /// different meaning in Infoblox than in other files.
     pub fn heading(self, text: &str) -> Heading {
         let is_network = matches!(self, Self::Network | Self::Container);
-        let (lower, name) = (text.to_lowercase(), letters(text));
+        let (lower, name) = (text.to_lowercase(), normalized_header(text));
         let column = match name.as_str() {
             "address" if is_network => Column::Cidr,
             "netmask" | "cidr" if is_network => Column::Mask,

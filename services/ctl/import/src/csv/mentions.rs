@@ -16,7 +16,7 @@ use berthctl_common::addresses;
 pub(super) const MENTIONS_MAX: usize = 500_000;
 /// The tolerance for deciding that a range in a cell just describes a whole subnet. The range may
 /// be shorter than the subnet by this many addresses. Such a range causes no warning.
-const ENDS: u128 = 4;
+const SUBNET_SLACK: u128 = 4;
 
 /// An address or range that was found in a cell of an imported sheet.
 pub(super) struct Mention {
@@ -86,7 +86,7 @@ impl Mentions {
                 .flat_map(existing_spans)
                 .chain(new.iter().copied()),
         );
-        let kept = kept_from_pods(rows, existing, &subnets);
+        let kept = unavailable_to_pods(rows, existing, &subnets);
         let listed = merge(kept.iter().copied().chain(skipped(rows)).collect());
         let mut by_place: BTreeMap<&str, (usize, Vec<AddressRange>)> = BTreeMap::new();
         for (range, (place, row)) in &self.all {
@@ -95,11 +95,11 @@ impl Mentions {
                 subnet.contains(range.first) && subnet.contains(range.last)
             };
             if subnet.filter(is_inside).is_some_and(|subnet| {
-                range.size() == 1 || range.size().saturating_add(ENDS) < subnet.size()
+                range.size() == 1 || range.size().saturating_add(SUBNET_SLACK) < subnet.size()
             }) {
                 let left = without(
                     vec![*range],
-                    &listed[listed.partition_point(|one| one.last < range.first)..],
+                    &listed[listed.partition_point(|known| known.last < range.first)..],
                 );
                 if !left.is_empty() {
                     let (first_row, ranges) = by_place.entry(place).or_insert((*row, Vec::new()));
@@ -160,7 +160,7 @@ fn skipped(rows: &Rows) -> impl Iterator<Item = AddressRange> {
 /// - each subnet's network, broadcast and gateway addresses, and its exclusions
 /// - all reservations
 /// - the addresses of the imported claims
-fn kept_from_pods(
+fn unavailable_to_pods(
     rows: &Rows,
     existing: &[v1::VSwitch],
     subnets: &[AddressRange],
@@ -173,12 +173,17 @@ fn kept_from_pods(
                 .into_iter()
                 .chain(&subnet.exclusions),
         );
-        texts.extend(subnet.reservations.iter().map(|one| &one.range));
+        texts.extend(
+            subnet
+                .reservations
+                .iter()
+                .map(|reservation| &reservation.range),
+        );
     }
     for entry in entries(rows) {
         match entry {
-            Entry::Reservation(one) => kept.push(one.range),
-            Entry::Claim(one) => texts.extend(&one.addresses),
+            Entry::Reservation(reservation) => kept.push(reservation.range),
+            Entry::Claim(claim) => texts.extend(&claim.addresses),
             _ => {}
         }
         if let Some(new) = entry.settings() {
@@ -193,7 +198,7 @@ fn kept_from_pods(
                 let first = span(cidr)
                     .filter(|_| gateway.is_empty())
                     .map(|subnet| berth_address::number(subnet.first) + 1);
-                kept.extend(first.map(|first| AddressRange::of(first, first)));
+                kept.extend(first.map(|first| AddressRange::from_numbers(first, first)));
             }
         }
     }

@@ -81,7 +81,7 @@ impl Prefixes {
         }
     }
 
-    fn of(rows: &Rows, is_wanted: fn(&Entry) -> bool) -> Self {
+    fn from_rows(rows: &Rows, is_wanted: fn(&Entry) -> bool) -> Self {
         let entries = rows.iter().filter_map(|(_, entry)| entry.as_ref());
         Self::new(
             entries
@@ -100,20 +100,22 @@ impl Prefixes {
     fn children(&self, prefix: AddressRange) -> impl Iterator<Item = &AddressRange> {
         let next = self
             .sorted
-            .partition_point(|one| order(one) <= order(&prefix));
+            .partition_point(|other| order(other) <= order(&prefix));
         self.sorted[next..]
             .iter()
-            .take_while(move |one| one.overlaps(&prefix))
+            .take_while(move |other| other.overlaps(&prefix))
     }
 
     fn overlapping(&self, range: &AddressRange) -> Option<&AddressRange> {
-        let place = self.merged.partition_point(|one| one.last < range.first);
-        self.merged.get(place).filter(|one| one.overlaps(range))
+        let place = self
+            .merged
+            .partition_point(|other| other.last < range.first);
+        self.merged.get(place).filter(|other| other.overlaps(range))
     }
 
     fn covers(&self, range: &AddressRange) -> bool {
         self.overlapping(range)
-            .is_some_and(|one| one.first <= range.first && range.last <= one.last)
+            .is_some_and(|other| other.first <= range.first && range.last <= other.last)
     }
 }
 
@@ -147,8 +149,10 @@ impl Scope {
         ])
     }
 
-    fn of(entry: &Entry) -> Self {
-        let zone = entry.settings().map_or("", |one| one.zone.as_str());
+    fn from_entry(entry: &Entry) -> Self {
+        let zone = entry
+            .settings()
+            .map_or("", |settings| settings.zone.as_str());
         match entry {
             Entry::Subnet { request, .. } => Self::new(zone, &request.tags),
             _ => Self::new(zone, &HashMap::new()),
@@ -159,18 +163,20 @@ impl Scope {
         self.0
             .iter()
             .zip(&other.0)
-            .all(|(one, other)| one.is_none() || other.is_none() || one == other)
+            .all(|(own, other)| own.is_none() || other.is_none() || own == other)
     }
 }
 
 fn scopes(rows: &Rows, subnets: &[v1::VSwitch]) -> HashMap<AddressRange, Scope> {
     let mut scopes = HashMap::new();
-    for one in subnets {
-        scopes.extend(existing_spans(one).map(|prefix| (prefix, Scope::new(&one.zone, &one.tags))));
+    for subnet in subnets {
+        scopes.extend(
+            existing_spans(subnet).map(|prefix| (prefix, Scope::new(&subnet.zone, &subnet.tags))),
+        );
     }
     for entry in rows.iter().filter_map(|(_, entry)| entry.as_ref()) {
         let prefixes = entry.settings().into_iter().flat_map(spans);
-        scopes.extend(prefixes.map(|prefix| (prefix, Scope::of(entry))));
+        scopes.extend(prefixes.map(|prefix| (prefix, Scope::from_entry(entry))));
     }
     scopes
 }
@@ -182,11 +188,11 @@ fn scopes(rows: &Rows, subnets: &[v1::VSwitch]) -> HashMap<AddressRange, Scope> 
 /// are not parent and child, but really conflict. We leave such a conflict for the server to
 /// refuse.
 fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
-    let (imported, scopes) = (Prefixes::of(rows, is_subnet), scopes(rows, subnets));
+    let (imported, scopes) = (Prefixes::from_rows(rows, is_subnet), scopes(rows, subnets));
     for (row, entry) in rows {
         let Some((settings, scope)) = entry
             .as_ref()
-            .and_then(|one| Some((one.settings()?, Scope::of(one))))
+            .and_then(|subnet| Some((subnet.settings()?, Scope::from_entry(subnet))))
         else {
             continue;
         };
@@ -200,7 +206,11 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
             let child = imported
                 .children(*prefix)
                 .chain(old)
-                .find(|child| scopes.get(*child).is_some_and(|one| one.agrees(&scope)))
+                .find(|child| {
+                    scopes
+                        .get(*child)
+                        .is_some_and(|child_scope| child_scope.agrees(&scope))
+                })
                 .filter(|_| !existing.has(prefix))?;
             let bits = if child.first.is_ipv4() { 32 } else { 128 };
             Some(format!("{}/{}", child.first, bits - child.size().ilog2()))
@@ -228,7 +238,7 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
 ///
 /// An inferred subnet is kept if a reservation would otherwise have no subnet.
 fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
-    let named = Prefixes::of(rows, |entry| {
+    let named = Prefixes::from_rows(rows, |entry| {
         !matches!(entry, Entry::Implied(_, Origin::Context | Origin::Suffix))
     });
     let is_known = |range: &AddressRange| {
@@ -238,7 +248,9 @@ fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
             .is_some()
     };
     let strays = rows.iter().filter_map(|(_, entry)| match entry {
-        Some(Entry::Reservation(one)) if !is_known(&one.range) => Some(one.range),
+        Some(Entry::Reservation(reservation)) if !is_known(&reservation.range) => {
+            Some(reservation.range)
+        }
         _ => None,
     });
     let strays = Prefixes::new(strays.collect());
@@ -260,7 +272,7 @@ fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
 /// Removes each inferred subnet that already exists in Berth, or that has a row of its own in the
 /// files. If that row has no gateway, it takes the gateway of the inferred subnet.
 fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
-    let listed = Prefixes::of(rows, |entry| !matches!(entry, Entry::Implied(..)));
+    let listed = Prefixes::from_rows(rows, |entry| !matches!(entry, Entry::Implied(..)));
     let mut implied = HashMap::new();
     rows.retain(|(_, entry)| {
         let Some(Entry::Implied(settings, _)) = entry else {
@@ -298,21 +310,24 @@ fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
 /// server to refuse.
 fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
     let (imported, skipped) = (
-        Prefixes::of(rows, is_subnet),
-        Prefixes::of(rows, is_skipped),
+        Prefixes::from_rows(rows, is_subnet),
+        Prefixes::from_rows(rows, is_skipped),
     );
     for (row, entry) in rows {
         match entry {
-            Some(Entry::Reservation(one))
+            Some(Entry::Reservation(reservation))
                 if imported
-                    .overlapping(&one.range)
-                    .or(existing.overlapping(&one.range))
+                    .overlapping(&reservation.range)
+                    .or(existing.overlapping(&reservation.range))
                     .is_none() =>
             {
-                let cause = match (skipped.covers(&one.range), one.is_dns_record) {
+                let cause = match (
+                    skipped.covers(&reservation.range),
+                    reservation.is_dns_record,
+                ) {
                     (true, _) => "its prefix is skipped, so no pod can get it",
                     (_, true) => "it is a DNS record outside all subnets, so no pod can get it",
-                    _ if one.is_link => {
+                    _ if reservation.is_link => {
                         "it is a loopback or a point-to-point link outside all subnets, so no pod can get it"
                     }
                     _ => continue,
@@ -324,7 +339,7 @@ fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
                 let is_inside = |all: &Prefixes| {
                     prefixes
                         .iter()
-                        .any(|one| all.covers(one) && all.children(*one).next().is_none())
+                        .any(|prefix| all.covers(prefix) && all.children(*prefix).next().is_none())
                 };
                 if is_inside(&imported) || is_inside(existing) {
                     row.cause += ", but it lies in a subnet; to keep pods out of it, use `berthctl reservation set`";

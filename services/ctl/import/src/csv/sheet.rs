@@ -66,9 +66,9 @@ impl<R: Read> Sheet<R> {
             (place == 0 && is_word || rows.iter().any(is_known)).then_some((*separator, place))
         });
         let headers = heads.iter().flat_map(|(separator, rows)| {
-            rows.iter()
-                .enumerate()
-                .filter_map(|(place, cells)| Some((known(cells, mappings)?, *separator, place)))
+            rows.iter().enumerate().filter_map(|(place, cells)| {
+                Some((count_known_columns(cells, mappings)?, *separator, place))
+            })
         });
         // Choose the row with the most recognized column names, and the earliest one if there is a
         // tie. We cannot take the first row with any such name, because a title row may contain one
@@ -76,7 +76,9 @@ impl<R: Read> Sheet<R> {
         let best = headers.min_by_key(|(known, _, place)| (usize::MAX - known, *place));
         let found = infoblox.or(best.map(|(_, separator, place)| (separator, place)));
         let (separator, place) = found.ok_or_else(|| no_header(&heads))?;
-        let head = heads.into_iter().filter(|(one, _)| *one == separator);
+        let head = heads
+            .into_iter()
+            .filter(|(candidate, _)| *candidate == separator);
         let mut sheet = Self {
             reader: reader(text, separator),
             number: 0,
@@ -96,7 +98,7 @@ impl<R: Read> Sheet<R> {
             let is_title = sheet.titles.read(&cells.join(" ")) && !is_in_table;
             is_in_table |= match cells.iter().position(|cell| is_address(cell)) {
                 Some(column) => column == 0 && is_data(&cells),
-                None => known(&cells, mappings) > Some(1),
+                None => count_known_columns(&cells, mappings) > Some(1),
             };
             // Fail if there is data above the chosen header. It belongs to a table whose header was
             // not recognized, and would otherwise be dropped silently.
@@ -208,11 +210,11 @@ impl<R: Read> Sheet<R> {
             return Err(Unreadable::new(what, "close it, or remove it"));
         }
         let cells = Vec::from_iter(record.iter().map(cell));
-        self.note_mentions(&cells);
+        self.record_mentions(&cells);
         Ok(Some((self.number, cells)))
     }
 
-    fn note_mentions(&mut self, cells: &[String]) {
+    fn record_mentions(&mut self, cells: &[String]) {
         let is_in_table = self.header.is_some() && !self.is_infoblox && !cells[0].starts_with('#');
         for (column, cell) in cells.iter().enumerate() {
             let room = (MENTIONS_MAX + 1).saturating_sub(self.mentions.len());
@@ -302,11 +304,11 @@ fn is_data(cells: &[String]) -> bool {
 
 /// Returns how many of `cells` are recognized column names. Returns `None` if the row cannot be a
 /// header, because it has no column for addresses, subnets or pods.
-fn known(cells: &[String], mappings: &[Mapping]) -> Option<usize> {
+fn count_known_columns(cells: &[String], mappings: &[Mapping]) -> Option<usize> {
     let header = columns::header(cells, None, mappings);
     let known = header
         .iter()
-        .filter(|one| one.column != Column::Unknown)
+        .filter(|heading| heading.column != Column::Unknown)
         .count();
     // Subtract one for each address in the row. In a title such as "Subnet,10.1.0.0/24", the word
     // "Subnet" labels the next cell, and must not count as a column header.

@@ -90,7 +90,10 @@ impl Titles {
     /// Returns the gateway that the sheet's titles give for `subnet`, or an empty string if there
     /// is none.
     pub fn gateway(&self, subnet: IpNet) -> String {
-        let found = self.gateways.iter().find(|one| subnet.contains(*one));
+        let found = self
+            .gateways
+            .iter()
+            .find(|gateway| subnet.contains(*gateway));
         found.map(ToString::to_string).unwrap_or_default()
     }
 }

@@ -17,7 +17,7 @@ impl Within {
     /// Returns true if none of `ranges` overlaps the selected ranges. An empty `ranges` never
     /// counts as outside.
     fn is_outside(&self, ranges: &[AddressRange]) -> bool {
-        let overlaps = |range| self.0.iter().any(|one| one.overlaps(range));
+        let overlaps = |range| self.0.iter().any(|selected| selected.overlaps(range));
         !ranges.is_empty() && !ranges.iter().any(overlaps)
     }
 
@@ -48,8 +48,8 @@ impl Within {
 
     fn entry(&self, entry: Entry) -> Option<Entry> {
         let ranges = match &entry {
-            Entry::Reservation(one) => vec![one.range],
-            Entry::Claim(one) => addresses(&one.addresses),
+            Entry::Reservation(inner) => vec![inner.range],
+            Entry::Claim(inner) => addresses(&inner.addresses),
             Entry::Skipped { name, prefixes, .. } if prefixes.is_empty() => {
                 addresses(std::slice::from_ref(name))
             }

@@ -19,7 +19,7 @@ use super::{live_addresses, machine};
 const INTERFACE_DEFAULT: &str = "eth0";
 /// An address file younger than this counts as in use, even if no process has the address. A pod
 /// that is still starting gets its address before its first process runs.
-const YOUNG: Duration = Duration::from_secs(60);
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
 
 /// One interface of a container, with the addresses that host-local has assigned to it.
 pub(super) struct Attachment {
@@ -35,7 +35,7 @@ pub(super) struct Attachment {
     /// cannot be determined.
     pub(super) gone: Option<&'static str>,
     /// True if a running process has one of the addresses in its network namespace.
-    pub(super) stands: bool,
+    pub(super) is_in_use: bool,
 }
 
 struct Entry {
@@ -79,13 +79,14 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
     let live = live_addresses::addresses();
     let entries = || found.values().flatten();
     let some_are_live = entries().any(|entry| live.contains(&entry.address));
-    let uptime_ms = machine::boot_time_ms().map_err(|error| io::Error::other(error.sentence()))?;
+    let uptime_ms =
+        machine::boot_time_ms().map_err(|error| io::Error::other(error.to_full_message()))?;
     let started = SystemTime::now() - Duration::from_millis(uptime_ms);
     let gone = |entries: &[Entry]| {
         if entries.iter().any(|entry| live.contains(&entry.address)) {
             return None;
         }
-        let is_young = |entry: &Entry| entry.written.elapsed().is_ok_and(|age| age < YOUNG);
+        let is_young = |entry: &Entry| entry.written.elapsed().is_ok_and(|age| age < STARTUP_GRACE);
         if entries.iter().all(|entry| entry.written < started) {
             return Some(
                 "the container that had this address ended before the machine's last boot",
@@ -106,7 +107,7 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
             addresses: addresses.iter().map(IpAddr::to_string).collect(),
             pod: pod(&directory, &format!("{named}-{container_id}-{interface}")),
             gone: gone(entries),
-            stands: entries.iter().any(|entry| live.contains(&entry.address)),
+            is_in_use: entries.iter().any(|entry| live.contains(&entry.address)),
         }
     });
     Ok(attachments.collect())

@@ -58,15 +58,16 @@ impl Machine {
     ///
     /// We must not continue in that case. A request with a new boot ID tells the servers that the
     /// node has rebooted, and they would release the addresses of all its pods.
-    pub(super) async fn must_be_the_node(&self, session: &Session) -> Result<(), Error> {
+    pub(super) async fn check_same_boot(&self, session: &Session) -> Result<(), Error> {
         let request = v1::ListAllocationsRequest {
             node: self.node.clone(),
             page_size: 1,
             ..Default::default()
         };
         let known = session.client().list_allocations(request).await?;
-        let is_other =
-            |one: &v1::Allocation| !one.boot_id.is_empty() && one.boot_id != self.boot_id;
+        let is_other = |allocation: &v1::Allocation| {
+            !allocation.boot_id.is_empty() && allocation.boot_id != self.boot_id
+        };
         match known.allocations.iter().any(is_other) {
             false => Ok(()),
             true => Err(Error::NothingFound {

@@ -78,7 +78,7 @@ impl Row {
 }
 
 impl Report {
-    fn with(&self, action: &str) -> impl Iterator<Item = &Row> {
+    fn rows_with_action(&self, action: &str) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(move |row| row.action == action)
     }
 
@@ -86,7 +86,7 @@ impl Report {
         let actions = ["create", "change", "keep", "skip"];
         let line = |kind: &str| {
             let counts = actions.map(|action| {
-                self.with(action)
+                self.rows_with_action(action)
                     .filter(|row| row.kind == kind)
                     .count()
                     .to_string()
@@ -100,23 +100,23 @@ impl Report {
     /// Formats the table of new subnets and the pods that will use them, with the used subnets
     /// first. Returns an empty string if there are no new subnets or the import was refused.
     fn users(&self) -> String {
-        if self.new_subnets.is_empty() || !self.holds() {
+        if self.new_subnets.is_empty() || !self.is_success() {
             return String::new();
         }
         let (used, unused): (Vec<_>, Vec<_>) =
-            self.new_subnets.iter().partition(|one| one.nodes > 0);
-        let line = |one: &&NewSubnet| {
-            let cidrs = one.cidrs.join(", ");
-            let name = if cidrs.starts_with(&one.name) {
+            self.new_subnets.iter().partition(|subnet| subnet.nodes > 0);
+        let line = |subnet: &&NewSubnet| {
+            let cidrs = subnet.cidrs.join(", ");
+            let name = if cidrs.starts_with(&subnet.name) {
                 cidrs
             } else {
-                format!("{} ({cidrs})", one.name)
+                format!("{} ({cidrs})", subnet.name)
             };
             vec![
                 name,
-                one.zone.clone(),
-                one.nodes.to_string(),
-                one.used_by.clone(),
+                subnet.zone.clone(),
+                subnet.nodes.to_string(),
+                subnet.used_by.clone(),
             ]
         };
         let lines = used.iter().chain(&unused).take(NAMED_MAX).map(line);
@@ -144,20 +144,26 @@ impl Report {
             };
             format!("{} row {}{name} {word}: {}", row.file, row.row, row.cause)
         };
-        let rows = || self.with(action).filter(|row| row.cause != FREE_ROW);
+        let rows = || {
+            self.rows_with_action(action)
+                .filter(|row| row.cause != FREE_ROW)
+        };
         let mut lines: Vec<String> = rows().take(NAMED_MAX).map(line).collect();
         let more = rows().count() - lines.len();
         lines.extend((more > 0).then(|| format!("and {more} more; -o wide shows every row")));
         lines
     }
 
-    fn verdict(&self) -> String {
-        let unchecked = match self.with("unchecked").count() {
+    fn conclusion(&self) -> String {
+        let unchecked = match self.rows_with_action("unchecked").count() {
             0 => String::new(),
             count => format!(", and {count} more were not checked"),
         };
-        let changes = self.with("create").chain(self.with("change")).count();
-        match self.with("refuse").count() {
+        let changes = self
+            .rows_with_action("create")
+            .chain(self.rows_with_action("change"))
+            .count();
+        match self.rows_with_action("refuse").count() {
             0 if changes == 0 => "Nothing to change.".into(),
             0 if self.dry_run => {
                 "Nothing was changed. Run the command without --dry-run to import these rows."
@@ -178,12 +184,12 @@ impl Document for Report {
         let mut lines = self.notes.clone();
         lines.extend(self.causes("skip", "is skipped"));
         lines.extend(self.causes("refuse", "is refused"));
-        let counts = if self.holds() {
+        let counts = if self.is_success() {
             self.counts()
         } else {
             String::new()
         };
-        let mut parts = vec![lines.join("\n"), self.users(), counts, self.verdict()];
+        let mut parts = vec![lines.join("\n"), self.users(), counts, self.conclusion()];
         parts.retain(|part| !part.is_empty());
         parts.join("\n\n")
     }
@@ -218,10 +224,10 @@ impl Document for Report {
             .concat(),
         };
         let users = self.users().lines().map(str::to_owned).collect();
-        [self.notes.clone(), causes, users, vec![self.verdict()]].concat()
+        [self.notes.clone(), causes, users, vec![self.conclusion()]].concat()
     }
 
-    fn holds(&self) -> bool {
-        self.with("refuse").next().is_none()
+    fn is_success(&self) -> bool {
+        self.rows_with_action("refuse").next().is_none()
     }
 }

@@ -15,12 +15,12 @@ pub struct Import {
     pub conflicts: usize,
     /// The outcome for each address.
     #[serde(rename = "addresses")]
-    pub taken: Vec<Taken>,
+    pub taken: Vec<ImportedAddress>,
 }
 
 /// One address that the import found, and its outcome.
 #[derive(Debug, Serialize)]
-pub struct Taken {
+pub struct ImportedAddress {
     /// The IP address, such as "10.0.3.7".
     pub address: String,
     /// The name of the CNI network, which the container runtime will use in its DEL.
@@ -65,7 +65,7 @@ impl Import {
     }
 
     /// Adds the outcomes of more addresses, and updates the number of conflicts.
-    pub fn extend(&mut self, taken: Vec<Taken>) {
+    pub fn extend(&mut self, taken: Vec<ImportedAddress>) {
         self.taken.extend(taken);
         self.conflicts = self.count(Outcome::Conflict);
     }
@@ -76,7 +76,7 @@ impl Import {
     }
 
     fn summary(&self) -> String {
-        let counted = Outcome::ALL.map(|outcome| (self.count(outcome), outcome.word()));
+        let counted = Outcome::ALL.map(|outcome| (self.count(outcome), outcome.label()));
         let counted = counted.iter().filter(|(count, _)| *count > 0);
         let counted: Vec<String> = counted
             .map(|(count, word)| format!("{count} {word}"))
@@ -101,7 +101,7 @@ impl Outcome {
         Self::Conflict,
     ];
 
-    fn word(self) -> &'static str {
+    fn label(self) -> &'static str {
         match self {
             Self::Adopted => "adopted",
             Self::ToAdopt => "to adopt",
@@ -117,11 +117,11 @@ impl Document for Import {
         if self.taken.is_empty() {
             return "host-local has no allocated addresses in the given directory, so there is nothing to import".to_owned();
         }
-        let row = |taken: &Taken| {
+        let row = |taken: &ImportedAddress| {
             vec![
                 taken.address.clone(),
                 { taken.pod.clone() }.unwrap_or_else(|| taken.container_id.clone()),
-                taken.outcome.word().to_owned(),
+                taken.outcome.label().to_owned(),
                 taken.reason.clone().unwrap_or_default(),
             ]
         };
@@ -130,7 +130,7 @@ impl Document for Import {
         format!("{rows}\n\n{}", self.summary())
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.conflicts == 0
     }
 }

@@ -88,22 +88,22 @@ impl Finding {
 
 impl Document for Takeover {
     fn text(&self) -> String {
-        let finding = |one: &Finding| {
-            let address = one.address.map(|at| at.to_string()).unwrap_or_default();
+        let finding = |item: &Finding| {
+            let address = item.address.map(|at| at.to_string()).unwrap_or_default();
             vec![
-                format!("{:?}", one.kind).to_lowercase(),
+                format!("{:?}", item.kind).to_lowercase(),
                 address,
-                one.message.clone(),
+                item.message.clone(),
             ]
         };
-        let subnet = |one: &SubnetReport| {
+        let subnet = |report: &SubnetReport| {
             vec![
-                one.vswitch.clone(),
-                one.cidrs.join(", "),
-                one.networks.join(", "),
-                one.adopted.to_string(),
-                one.to_adopt.to_string(),
-                one.state.to_owned(),
+                report.vswitch.clone(),
+                report.cidrs.join(", "),
+                report.networks.join(", "),
+                report.adopted.to_string(),
+                report.to_adopt.to_string(),
+                report.state.to_owned(),
             ]
         };
         let mut parts = vec![match self.findings.is_empty() {
@@ -125,7 +125,7 @@ impl Document for Takeover {
         parts.join("\n\n")
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         !self.findings.iter().any(Finding::is_blocking)
     }
 }

@@ -79,7 +79,7 @@ impl TerwayImport {
     pub fn conclude(&mut self, is_last: bool) {
         self.next.push(if self.has_stopped() {
             "No pod can start on the stopped node. Import it again, or give it back to Terway by removing its label k8s.aliyun.com/ignore-by-terway."
-        } else if !self.holds() {
+        } else if !self.is_success() {
             "Resolve the conflicts, and import again."
         } else if self.dry_run {
             "Nothing was changed. To import, repeat this with --stop-terway in place of --dry-run."
@@ -88,34 +88,38 @@ impl TerwayImport {
         } else {
             "Import the other nodes. Fixed addresses without a pod are imported with the last one."
         });
-        if self.findings.iter().any(|one| one.kind == Kind::Restart) {
+        if self
+            .findings
+            .iter()
+            .any(|finding| finding.kind == Kind::Restart)
+        {
             self.next.push("Before you restart a pod with a fixed address, cordon Terway's remaining nodes: it would get another address there.");
         }
     }
 
     fn has_stopped(&self) -> bool {
-        self.nodes.iter().any(|one| one.state == State::Stopped)
+        self.nodes.iter().any(|node| node.state == State::Stopped)
     }
 }
 
 impl Document for TerwayImport {
     fn text(&self) -> String {
-        let finding = |one: &Finding| {
+        let finding = |item: &Finding| {
             vec![
-                format!("{:?}", one.kind).to_lowercase(),
-                one.node.clone(),
-                one.message.clone(),
+                format!("{:?}", item.kind).to_lowercase(),
+                item.node.clone(),
+                item.message.clone(),
             ]
         };
-        let node = |one: &NodeReport| {
+        let node = |report: &NodeReport| {
             let [enis, pods, fixed] =
-                [one.enis, one.pods, one.fixed_addresses].map(|count| count.to_string());
+                [report.enis, report.pods, report.fixed_addresses].map(|count| count.to_string());
             vec![
-                one.node.clone(),
+                report.node.clone(),
                 enis,
                 pods,
                 fixed,
-                format!("{:?}", one.state).to_lowercase(),
+                format!("{:?}", report.state).to_lowercase(),
             ]
         };
         let findings = match self.findings.is_empty() {
@@ -132,7 +136,11 @@ impl Document for TerwayImport {
         [findings, nodes, self.next.join("\n")].join("\n\n")
     }
 
-    fn holds(&self) -> bool {
-        !self.has_stopped() && self.findings.iter().all(|one| one.kind != Kind::Conflict)
+    fn is_success(&self) -> bool {
+        !self.has_stopped()
+            && self
+                .findings
+                .iter()
+                .all(|finding| finding.kind != Kind::Conflict)
     }
 }

@@ -50,8 +50,11 @@ pub fn not_honoured(pod: &Value) -> Option<String> {
 fn fields(pod: &Value) -> String {
     let networks: Value =
         serde_json::from_str(annotation(pod, TERWAY_NETWORKS)).unwrap_or_default();
-    let main = items(&networks["podNetworks"])
-        .find(|one| one["interface"].as_str().is_none_or(|name| name == "eth0"));
+    let main = items(&networks["podNetworks"]).find(|network| {
+        network["interface"]
+            .as_str()
+            .is_none_or(|name| name == "eth0")
+    });
     let field = |key| {
         let ids = texts(&main?[key]).join(", ");
         (!ids.is_empty()).then(|| format!(" ({key}: {ids})"))

@@ -71,10 +71,13 @@ fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 impl Config {
-    pub fn of(survey: &Survey, node: &Value) -> Result<Self, String> {
+    pub fn for_node(survey: &Survey, node: &Value) -> Result<Self, String> {
         let find = |wanted: &str| {
-            let found = survey.config_maps.iter().find(|one| name(one) == wanted);
-            found.map(|one| &one["data"]).ok_or_else(|| {
+            let found = survey
+                .config_maps
+                .iter()
+                .find(|config_map| name(config_map) == wanted);
+            found.map(|config_map| &config_map["data"]).ok_or_else(|| {
                 format!(
                     "the ConfigMap {wanted} does not exist; remove the node's label {CONFIG_LABEL}"
                 )
@@ -187,7 +190,7 @@ impl Config {
         let (own, chained): (Vec<_>, Vec<_>) = self
             .plugins
             .iter()
-            .partition(|one| ["", "terway"].contains(&text(&one["type"])));
+            .partition(|plugin| ["", "terway"].contains(&text(&plugin["type"])));
         let outer = entries(&self.data)
             .filter(|(key, _)| *key != "eni_conf" && !key.starts_with("10-terway."));
         let keys = entries(&self.daemon)

@@ -14,7 +14,10 @@ pub fn rules(survey: &Survey) -> Vec<SetPodNetworkingRequest> {
     let originals = survey.pod_networkings.iter();
     originals
         .map(|original| {
-            let copy = survey.copies.iter().find(|one| name(one) == name(original));
+            let copy = survey
+                .copies
+                .iter()
+                .find(|candidate| name(candidate) == name(original));
             rule(copy.unwrap_or(original))
         })
         .collect()
@@ -58,15 +61,15 @@ fn rule(object: &Value) -> SetPodNetworkingRequest {
 fn selector(object: &Value) -> Option<String> {
     object.as_object()?;
     let labels = pairs(&object["matchLabels"]).map(|(key, value)| format!("{key}={value}"));
-    let expressions = items(&object["matchExpressions"]).map(|one| {
-        let key = text(&one["key"]);
-        match text(&one["operator"]) {
+    let expressions = items(&object["matchExpressions"]).map(|expression| {
+        let key = text(&expression["key"]);
+        match text(&expression["operator"]) {
             "Exists" => key.to_owned(),
             "DoesNotExist" => format!("!{key}"),
             operator => format!(
                 "{key} {} ({})",
                 operator.to_lowercase(),
-                texts(&one["values"]).join(",")
+                texts(&expression["values"]).join(",")
             ),
         }
     });
@@ -76,7 +79,8 @@ fn selector(object: &Value) -> Option<String> {
 /// Adds `pod` to the import's `context`, and its namespace too if that is not there yet.
 pub fn add_pod(context: &mut ImportContextRequest, survey: &Survey, pod: &Value) {
     let metadata = &pod["metadata"];
-    let owner = items(&metadata["ownerReferences"]).find(|one| one["controller"] == true);
+    let owner =
+        items(&metadata["ownerReferences"]).find(|reference| reference["controller"] == true);
     let annotations = pairs(&metadata["annotations"]);
     context.pods.push(PodFact {
         namespace: namespace(pod).to_owned(),
@@ -85,30 +89,34 @@ pub fn add_pod(context: &mut ImportContextRequest, survey: &Survey, pod: &Value)
         annotations: annotations
             .filter(|(key, _)| key.starts_with("berth.io/"))
             .collect(),
-        owner: owner.map_or_else(String::new, |one| {
-            format!("{}/{}", text(&one["kind"]), text(&one["name"]))
+        owner: owner.map_or_else(String::new, |reference| {
+            format!("{}/{}", text(&reference["kind"]), text(&reference["name"]))
         }),
         ..Default::default()
     });
     if context
         .namespaces
         .iter()
-        .all(|one| one.name != namespace(pod))
+        .all(|known| known.name != namespace(pod))
     {
         let object = survey
             .namespaces
             .iter()
-            .find(|one| name(one) == namespace(pod));
-        context.namespaces.extend(object.map(|one| NamespaceFact {
-            name: name(one).to_owned(),
-            labels: pairs(&one["metadata"]["labels"]).collect(),
-            ..Default::default()
-        }));
+            .find(|candidate| name(candidate) == namespace(pod));
+        context
+            .namespaces
+            .extend(object.map(|object| NamespaceFact {
+                name: name(object).to_owned(),
+                labels: pairs(&object["metadata"]["labels"]).collect(),
+                ..Default::default()
+            }));
     }
 }
 
 pub fn texts(list: &Value) -> Vec<String> {
-    items(list).map(|one| text(one).trim().to_owned()).collect()
+    items(list)
+        .map(|item| text(item).trim().to_owned())
+        .collect()
 }
 
 fn pairs(object: &Value) -> impl Iterator<Item = (String, String)> {

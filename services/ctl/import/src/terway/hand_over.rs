@@ -17,9 +17,9 @@ use berthctl_common::kubernetes::kubectl::Kubectl;
 use berthctl_common::session::Session;
 
 /// How long to wait for Terway to stop, or for Berth to apply a new object.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between checks while waiting for Terway or Berth.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct HandOver<'a> {
     pub kubectl: Kubectl,
@@ -36,8 +36,8 @@ impl Wait {
     }
 
     pub async fn pause(&self, what: &str, next: &str) -> Result<(), Error> {
-        tokio::time::sleep(LOOK_EVERY).await;
-        match self.0.elapsed() < PATIENCE {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        match self.0.elapsed() < WAIT_TIMEOUT {
             true => Ok(()),
             false => Err(Error::with_remedy(what, next)),
         }
@@ -81,9 +81,13 @@ impl HandOver<'_> {
             .list_pod_networkings(Default::default())
             .await?
             .pod_networkings;
-        let rules = plan.request.context.iter().flat_map(|one| &one.rules);
+        let rules = plan
+            .request
+            .context
+            .iter()
+            .flat_map(|context| &context.rules);
         for mut rule in rules
-            .filter(|rule| known.iter().all(|one| one.name != rule.name))
+            .filter(|rule| known.iter().all(|existing| existing.name != rule.name))
             .cloned()
         {
             for id in &mut rule.vswitches {
@@ -171,10 +175,10 @@ impl HandOver<'_> {
     ///
     /// We remove the objects' finalizers first. Terway's controller is stopped at this point. If
     /// the finalizers stayed, the controller would delete the ENIs when it starts again.
-    pub fn forget_pod_enis(&self, objects: &[Value]) -> Result<(), Error> {
+    pub fn delete_pod_eni_objects(&self, objects: &[Value]) -> Result<(), Error> {
         for object in objects {
-            for eni in
-                items(&object["spec"]["allocations"]).filter_map(|one| one["eni"]["id"].as_str())
+            for eni in items(&object["spec"]["allocations"])
+                .filter_map(|allocation| allocation["eni"]["id"].as_str())
             {
                 self.delete("networkinterfaces", &[eni], true)?;
             }

@@ -47,14 +47,15 @@ pub struct Plan {
 }
 
 fn addresses(pod: &Value) -> Vec<String> {
-    let mut all =
-        Vec::from_iter(items(&pod["status"]["podIPs"]).map(|one| text(&one["ip"]).to_owned()));
+    let mut all = Vec::from_iter(
+        items(&pod["status"]["podIPs"]).map(|pod_ip| text(&pod_ip["ip"]).to_owned()),
+    );
     all.sort_by_key(|address| address.contains(':'));
     all
 }
 
 impl Plan {
-    pub fn of_node(survey: &Survey, node: &Value) -> Self {
+    pub fn for_node(survey: &Survey, node: &Value) -> Self {
         let mut plan = Self {
             name: name(node).to_owned(),
             ..Self::default()
@@ -92,14 +93,14 @@ impl Plan {
                     });
             }
         }
-        let is_here = |one: &&Value| {
-            one["status"]["instanceID"] == instance && one["status"]["phase"] != "Unbind"
+        let is_here = |pod_eni: &&Value| {
+            pod_eni["status"]["instanceID"] == instance && pod_eni["status"]["phase"] != "Unbind"
         };
         survey
             .pod_enis
             .iter()
             .filter(is_here)
-            .for_each(|one| plan.add_pod_eni(survey, one));
+            .for_each(|pod_eni| plan.add_pod_eni(survey, pod_eni));
         for pod in survey
             .pods_on(name(node))
             .filter(|pod| !addresses(pod).is_empty())
@@ -113,7 +114,10 @@ impl Plan {
         }
         for pod in survey.pods_on(name(node)) {
             context::add_pod(plan.request.context.get_or_insert_default(), survey, pod);
-            let has_eni = plan.pod_enis.iter().any(|one| path(one) == path(pod));
+            let has_eni = plan
+                .pod_enis
+                .iter()
+                .any(|pod_eni| path(pod_eni) == path(pod));
             let unshaped = annotations::bandwidth(survey, pod, has_eni || config.is_exclusive);
             plan.findings
                 .extend(unshaped.map(|why| Finding::new(Kind::Setting, name(node), why)));
@@ -132,20 +136,21 @@ impl Plan {
 
     /// Plans the import of the fixed addresses whose pods are not running, so that their ENIs are
     /// not attached to a node.
-    pub fn of_detached(survey: &Survey) -> Self {
+    pub fn for_detached(survey: &Survey) -> Self {
         let mut plan = Self {
             name: "(detached)".into(),
             ..Self::default()
         };
         plan.configure(survey, &Value::Null);
-        let is_fixed = |one: &Value| {
-            items(&one["spec"]["allocations"]).any(|one| one["allocationType"]["type"] == "Fixed")
+        let is_fixed = |pod_eni: &Value| {
+            items(&pod_eni["spec"]["allocations"])
+                .any(|allocation| allocation["allocationType"]["type"] == "Fixed")
         };
         let detached = survey
             .pod_enis
             .iter()
-            .filter(|one| one["status"]["phase"] == "Unbind" && is_fixed(one));
-        detached.for_each(|one| plan.add_pod_eni(survey, one));
+            .filter(|pod_eni| pod_eni["status"]["phase"] == "Unbind" && is_fixed(pod_eni));
+        detached.for_each(|pod_eni| plan.add_pod_eni(survey, pod_eni));
         let paths = BTreeSet::from_iter(plan.pod_enis.iter().map(path));
         for pod in survey.pods.iter().filter(|pod| paths.contains(&path(pod))) {
             context::add_pod(plan.request.context.get_or_insert_default(), survey, pod);
@@ -155,19 +160,21 @@ impl Plan {
 
     /// Adds `node` and its pool to the request's context, so that a dry run can treat the node as
     /// already imported.
-    pub fn assume(&mut self, node: &ImportEnisRequest) {
+    pub fn assume_imported(&mut self, node: &ImportEnisRequest) {
         let context = self.request.context.get_or_insert_default();
         context.nodes.extend(node.node.clone());
-        context
-            .pools
-            .extend(node.context.iter().flat_map(|one| one.pools.clone()));
+        context.pools.extend(
+            node.context
+                .iter()
+                .flat_map(|node_context| node_context.pools.clone()),
+        );
         self.request
             .planned_vswitches
             .extend_from_slice(&node.planned_vswitches);
     }
 
     fn configure(&mut self, survey: &Survey, node: &Value) -> Config {
-        let config = Config::of(survey, node)
+        let config = Config::for_node(survey, node)
             .map_err(|why| self.conflict(why))
             .unwrap_or_default();
         let of_rules = survey
@@ -177,9 +184,9 @@ impl Plan {
         let allocations = survey
             .pod_enis
             .iter()
-            .flat_map(|one| items(&one["spec"]["allocations"]));
+            .flat_map(|pod_eni| items(&pod_eni["spec"]["allocations"]));
         let ids = of_rules
-            .chain(allocations.map(|one| &one["eni"]["vSwitchID"]))
+            .chain(allocations.map(|allocation| &allocation["eni"]["vSwitchID"]))
             .map(|id| text(id).trim().to_owned());
         let ids = BTreeSet::from_iter(ids.chain(config.vswitches()).filter(|id| !id.is_empty()));
         self.request.planned_vswitches = ids.into_iter().collect();
@@ -191,7 +198,10 @@ impl Plan {
     }
 
     fn add_pod(&mut self, pod: &Value, config: &Config) {
-        let has_eni = self.pod_enis.iter().any(|one| path(one) == path(pod));
+        let has_eni = self
+            .pod_enis
+            .iter()
+            .any(|pod_eni| path(pod_eni) == path(pod));
         if has_eni || !config.keeps_pods() {
             self.restarts.push(path(pod));
         }
@@ -232,7 +242,9 @@ impl Plan {
                     eni: text(&allocation["eni"]["id"]).to_owned(),
                     ..fixed(
                         object,
-                        both.into_iter().filter(|one| !one.is_empty()).collect(),
+                        both.into_iter()
+                            .filter(|address| !address.is_empty())
+                            .collect(),
                         ttl,
                     )
                 });
@@ -247,7 +259,11 @@ impl Plan {
     }
 
     pub fn is_blocked(&self, answer: &ImportEnisResponse) -> bool {
-        !answer.conflicts.is_empty() || self.findings.iter().any(|one| one.kind == Kind::Conflict)
+        !answer.conflicts.is_empty()
+            || self
+                .findings
+                .iter()
+                .any(|finding| finding.kind == Kind::Conflict)
     }
 
     /// Returns the plan's own problems and notes, combined with those in the server's `answer`.
@@ -265,11 +281,9 @@ impl Plan {
         } else {
             &self.restarts
         } {
-            let is_fixed = self
-                .request
-                .fixed
-                .iter()
-                .any(|one| format!("{}/{}", one.namespace, one.pod) == *pod);
+            let is_fixed = self.request.fixed.iter().any(|fixed_address| {
+                format!("{}/{}", fixed_address.namespace, fixed_address.pod) == *pod
+            });
             let end = if is_fixed {
                 "; it keeps its fixed address"
             } else {

@@ -72,9 +72,10 @@ fn all(kubectl: &Kubectl, path: &str) -> Result<Vec<Value>, Error> {
 fn shapes_bandwidth(kubectl: &Kubectl) -> Option<bool> {
     let url = "/api/v1/configmaps?fieldSelector=metadata.name=berth-node";
     let list: Value = serde_json::from_slice(&kubectl.run(&["get", "--raw", url]).ok()?).ok()?;
-    let conflist = items(&list["items"]).find_map(|one| one["data"]["conflist"].as_str())?;
+    let conflist =
+        items(&list["items"]).find_map(|config_map| config_map["data"]["conflist"].as_str())?;
     let conflist: Value = serde_json::from_str(conflist).ok()?;
-    Some(items(&conflist["plugins"]).any(|one| one["capabilities"]["bandwidth"] == true))
+    Some(items(&conflist["plugins"]).any(|plugin| plugin["capabilities"]["bandwidth"] == true))
 }
 
 impl Survey {
@@ -83,7 +84,10 @@ impl Survey {
             kubectl,
             &format!("/api/v1/namespaces/{namespace}/configmaps"),
         )?;
-        if !config_maps.iter().any(|one| name(one) == ENI_CONFIG) {
+        if !config_maps
+            .iter()
+            .any(|config_map| name(config_map) == ENI_CONFIG)
+        {
             return Err(Error::with_remedy(
                 format!("namespace {namespace} has no ConfigMap {ENI_CONFIG}"),
                 "check that kubectl points at the cluster with Terway (kubectl config current-context), or set --terway-namespace",
@@ -158,19 +162,20 @@ impl Survey {
     /// Returns the nodes with the given `names`, or all nodes if `names` is empty. Fails if a name
     /// is unknown.
     pub fn select(&self, names: &[String]) -> Result<Vec<Value>, Error> {
-        let is_it = |node: &Value, said: &String| name(node).eq_ignore_ascii_case(said.trim());
+        let has_name =
+            |node: &Value, wanted: &String| name(node).eq_ignore_ascii_case(wanted.trim());
         if let Some(unknown) = names
             .iter()
-            .find(|said| !self.nodes.iter().any(|node| is_it(node, said)))
+            .find(|wanted| !self.nodes.iter().any(|node| has_name(node, wanted)))
         {
             return Err(Error::with_remedy(
                 format!("Kubernetes has no node {unknown:?}"),
                 "see `kubectl get nodes`",
             ));
         }
-        let is_meant =
-            |node: &&Value| names.is_empty() || names.iter().any(|said| is_it(node, said));
-        Ok(self.nodes.iter().filter(is_meant).cloned().collect())
+        let is_selected =
+            |node: &&Value| names.is_empty() || names.iter().any(|wanted| has_name(node, wanted));
+        Ok(self.nodes.iter().filter(is_selected).cloned().collect())
     }
 
     fn running(&self) -> impl Iterator<Item = &Value> {
@@ -222,13 +227,17 @@ impl Survey {
         found.extend(self.running().filter_map(annotations::not_honoured));
         // From Terway's cluster-wide configuration, take only the advice on settings. Leave out its
         // conflicts, because they are already reported for each node that they block.
-        let config = Config::of(self, &Value::Null)
+        let config = Config::for_node(self, &Value::Null)
             .unwrap_or_default()
             .findings();
         found
             .into_iter()
             .map(|message| Finding::new(Kind::Setting, "", message))
-            .chain(config.into_iter().filter(|one| one.kind == Kind::Setting))
+            .chain(
+                config
+                    .into_iter()
+                    .filter(|finding| finding.kind == Kind::Setting),
+            )
             .collect()
     }
 }

@@ -31,7 +31,7 @@ fn survey() -> Survey {
 }
 
 fn plan(survey: &Survey, labels: Value) -> Plan {
-    Plan::of_node(
+    Plan::for_node(
         survey,
         &json!({"metadata": {"name": "n1", "labels": labels}, "spec": {"providerID": "cn-hangzhou.i-1"}}),
     )

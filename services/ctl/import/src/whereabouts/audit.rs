@@ -11,7 +11,7 @@ use super::definition::Definition;
 use super::group::Group;
 use super::records::{Entry, Records};
 use crate::kubernetes_objects::{Interface, Pod};
-use crate::plan::{Attachment, Known, Plan};
+use crate::plan::{Attachment, BerthState, Plan};
 use crate::report::takeover::Kind;
 
 /// The closing sentence of each message about an inconsistency in Whereabouts' own records.
@@ -42,7 +42,7 @@ struct Shown<'a> {
 }
 
 impl<'a> Pods<'a> {
-    pub(super) fn of(pods: &'a [Pod]) -> Self {
+    pub(super) fn new(pods: &'a [Pod]) -> Self {
         let read = |pod: &'a Pod| (pod.path(), (pod, pod.interfaces().unwrap_or_default()));
         Self(pods.iter().map(read).collect())
     }
@@ -53,16 +53,18 @@ impl<'a> Pods<'a> {
 pub(super) fn compare(
     group: &Group,
     (records, pods): (&Records, &Pods),
-    known: &Known,
+    known: &BerthState,
     plan: &mut Plan,
 ) {
     let mut recorded = Vec::new();
     for pool in &group.pools {
         let (definition, name) = (group.owner(pool), pool.name.as_str());
-        let entries = pool
-            .entries
-            .iter()
-            .filter(|(at, _)| group.definitions.iter().any(|one| one.contains(*at)));
+        let entries = pool.entries.iter().filter(|(at, _)| {
+            group
+                .definitions
+                .iter()
+                .any(|definition| definition.contains(*at))
+        });
         recorded.extend(entries.map(|(address, entry)| Recorded {
             address: *address,
             entry,
@@ -73,7 +75,7 @@ pub(super) fn compare(
     let mut only_reserved = compare_reservations(group, records, &recorded, plan);
     let mut left: BTreeMap<_, _> = recorded
         .iter()
-        .map(|one| ((one.entry.podref.as_str(), one.address), *one))
+        .map(|record| ((record.entry.podref.as_str(), record.address), *record))
         .collect();
     let mut shown = Shown::default();
     for (path, (pod, interfaces)) in &pods.0 {
@@ -85,7 +87,7 @@ pub(super) fn compare(
             for address in attachment.addresses.clone() {
                 shown.addresses.insert(address);
                 if let Some(own) = left.remove(&(path.as_str(), address)) {
-                    name_sandbox(&mut attachment, definition, own.entry);
+                    set_sandbox_key(&mut attachment, definition, own.entry);
                     is_confirmed = true;
                 } else if known.has(&attachment.pod, address) {
                     is_confirmed = true;
@@ -95,7 +97,7 @@ pub(super) fn compare(
                          the address, so no other action is needed",
                         attachment.name()
                     );
-                    plan.note(Kind::Untracked, Some(address), message);
+                    plan.add_finding(Kind::Untracked, Some(address), message);
                 }
             }
             shown
@@ -107,10 +109,10 @@ pub(super) fn compare(
     // Whereabouts records each address twice, in a pool and in a reservation object. It assigns the
     // address even if it could only write the reservation. So also consider an address that has
     // only a reservation, if its pod shows no interfaces yet.
-    only_reserved.retain(|one| {
-        let pod = pods.0.get(&one.entry.podref);
+    only_reserved.retain(|record| {
+        let pod = pods.0.get(&record.entry.podref);
         pod.is_some_and(|(_, interfaces)| interfaces.is_empty())
-            && !shown.addresses.contains(&one.address)
+            && !shown.addresses.contains(&record.address)
     });
     compare_rest(left.into_values().chain(only_reserved), pods, &shown, plan);
 }
@@ -125,7 +127,7 @@ fn attachment<'a>(
     let definition = group
         .definitions
         .iter()
-        .find(|one| one.name == interface.network)?;
+        .find(|definition| definition.name == interface.network)?;
     let mut addresses = interface.addresses.clone();
     addresses.retain(|at| definition.contains(*at));
     addresses.first()?;
@@ -140,7 +142,7 @@ fn attachment<'a>(
 ///
 /// Berth then knows the interface under the same key as the container runtime does. So a CNI DEL,
 /// or a newer sandbox of the pod, releases the addresses immediately.
-fn name_sandbox(attachment: &mut Attachment, definition: &Definition, entry: &Entry) {
+fn set_sandbox_key(attachment: &mut Attachment, definition: &Definition, entry: &Entry) {
     if !entry.id.is_empty() {
         attachment.network.clone_from(&definition.network);
         attachment.container_id.clone_from(&entry.id);
@@ -165,7 +167,7 @@ fn compare_rest<'a>(
     {
         let Entry { id, podref, ifname } = entry;
         let mut leak = |why: &str| {
-            plan.note(
+            plan.add_finding(
                 Kind::Leak,
                 Some(address),
                 format!(
@@ -193,7 +195,7 @@ fn compare_rest<'a>(
                 vec![address],
             );
             if !ifname.is_empty() {
-                name_sandbox(&mut attachment, definition, entry);
+                set_sandbox_key(&mut attachment, definition, entry);
             }
             Attachment {
                 space: definition.space.clone(),
@@ -209,7 +211,7 @@ fn compare_rest<'a>(
         // frozen Whereabouts' pools, so the sandbox cannot get the second address and will never
         // start.
         if attachment.addresses.len() < plan.subnets.len() && !plan.is_impossible {
-            plan.note(
+            plan.add_finding(
                 Kind::Leak,
                 address,
                 format!("Whereabouts allocated this address to {name}, but none of the other IP family, so the pod cannot start with it; \
@@ -217,7 +219,7 @@ fn compare_rest<'a>(
             );
             continue;
         }
-        plan.note(
+        plan.add_finding(
             Kind::Starting,
             address,
             format!(
@@ -240,40 +242,47 @@ fn compare_reservations<'a>(
     let spaces: BTreeMap<&str, &Definition> = group
         .definitions
         .iter()
-        .map(|one| (one.space.as_str(), one))
+        .map(|definition| (definition.space.as_str(), definition))
         .collect();
     let mut only_reserved = Vec::new();
     for (space, definition) in spaces {
         let mut reserved = records.reservations(space);
-        reserved.retain(|at, _| group.definitions.iter().any(|one| one.contains(*at)));
-        let own = recorded.iter().filter(|one| one.definition.space == space);
-        for one in own.clone() {
-            let (pool, pod) = (one.pool, &one.entry.podref);
-            let why = match reserved.get(&one.address) {
+        reserved.retain(|at, _| {
+            group
+                .definitions
+                .iter()
+                .any(|candidate| candidate.contains(*at))
+        });
+        let own = recorded
+            .iter()
+            .filter(|record| record.definition.space == space);
+        for record in own.clone() {
+            let (pool, pod) = (record.pool, &record.entry.podref);
+            let why = match reserved.get(&record.address) {
                 Some(other) if other.podref != *pod => {
                     format!(
                         "its OverlappingRangeIPReservation names pod {}",
                         other.podref
                     )
                 }
-                None if one.definition.has_reservations => {
+                None if record.definition.has_reservations => {
                     "it has no OverlappingRangeIPReservation".to_owned()
                 }
                 _ => continue,
             };
-            plan.note(
+            plan.add_finding(
                 Kind::Mismatch,
-                Some(one.address),
+                Some(record.address),
                 format!(
                     "IPPool {pool} allocates this address to pod {pod}, but {why}; {PODS_DECIDE}"
                 ),
             );
         }
-        for one in own {
-            reserved.remove(&one.address);
+        for record in own {
+            reserved.remove(&record.address);
         }
         for (address, entry) in reserved {
-            plan.note(
+            plan.add_finding(
                 Kind::Mismatch,
                 Some(address),
                 format!(

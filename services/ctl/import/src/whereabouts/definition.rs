@@ -127,7 +127,7 @@ impl Definition {
         let own = pointer(&config, "whereabouts");
         let is_switched = own.is_none();
         let Some(at) = own.or_else(|| pointer(&config, BERTH)) else {
-            return match keys::uses(&config) {
+            return match keys::count_whereabouts_uses(&config) {
                 0 => Ok(None),
                 _ => Err(
                     "it names Whereabouts elsewhere than in a plugin's ipam.type, spelt exactly so"
@@ -163,7 +163,11 @@ impl Definition {
         notes.extend(keys::changes(plugin, &effective));
         let obstacle = ipam
             .obstacle(&subnets)
-            .or_else(|| subnets.iter().find_map(|one| beyond_limits(one, &usable)))
+            .or_else(|| {
+                subnets
+                    .iter()
+                    .find_map(|subnet| beyond_limits(subnet, &usable))
+            })
             .or_else(|| {
                 keys::obstacle(&config, plugin, network, &effective).filter(|_| !is_switched)
             });
@@ -279,7 +283,7 @@ impl Ipam {
             );
         }
         let is_outside =
-            !self.gateway.is_empty() && subnets.iter().all(|one| one.gateway.is_none());
+            !self.gateway.is_empty() && subnets.iter().all(|subnet| subnet.gateway.is_none());
         is_outside.then(|| {
             format!(
                 "has the gateway {}, which lies outside its range: move it into `routes`",
@@ -291,7 +295,7 @@ impl Ipam {
     /// Returns the configured subnets with IPv4 first, and the ranges in them that may be assigned.
     fn ranges(&self) -> Result<(Vec<Subnet>, Vec<AddressRange>), String> {
         let gateway = optional_address("gateway", &self.gateway)?;
-        let first = Some(&self.range).filter(|one| !one.range.is_empty());
+        let first = Some(&self.range).filter(|range| !range.range.is_empty());
         let (mut subnets, mut usable) = (Vec::new(), Vec::new());
         for range in first.into_iter().chain(&self.ranges) {
             let (subnet, own) = range.read()?;
@@ -374,7 +378,8 @@ impl Range {
             .iter()
             .map(|text| excluded(text))
             .collect::<Result<_, _>>()?;
-        let whole = Vec::from_iter((first <= last).then(|| AddressRange::of(first, last)));
+        let whole =
+            Vec::from_iter((first <= last).then(|| AddressRange::from_numbers(first, last)));
         Ok((subnet, without(whole, &excluded)))
     }
 }

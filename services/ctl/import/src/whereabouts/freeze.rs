@@ -60,7 +60,7 @@ pub(super) async fn freeze(kubectl: &Kubectl, groups: &[(Group, Plan)]) -> Resul
         .collect();
     let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
     let applied = kubectl.apply(&list, &["--force-conflicts"]);
-    applied.map_err(|error| not_in_effect(&error.sentence()))?;
+    applied.map_err(|error| not_in_effect(&error.to_full_message()))?;
     let (start, mut refused_since) = (Instant::now(), None);
     while start.elapsed() < IN_EFFECT_WITHIN {
         match groups
@@ -113,7 +113,7 @@ fn probe(kubectl: &Kubectl, group: &Group, plan: &Plan) -> Result<(), Error> {
         {
             Ok(())
         }
-        Err(error) => Err(not_in_effect(&error.sentence())),
+        Err(error) => Err(not_in_effect(&error.to_full_message())),
         Ok(()) => Err(not_in_effect(
             "a test write to a Whereabouts IPPool was not rejected",
         )),

@@ -5,7 +5,7 @@ use berth_address::{AddressRange, NetworkKind, Subnet, merge, without};
 
 use super::definition::Definition;
 use super::records::{Pool, Records, pool_name};
-use crate::plan::{Known, Plan, cidrs, exclusions_of, other_gateway, span};
+use crate::plan::{BerthState, Plan, cidrs, exclusions_of, other_gateway, span};
 use crate::report::takeover::Kind;
 use berthctl_common::error::Error;
 
@@ -20,14 +20,14 @@ pub(super) struct Group {
 /// Selects the NetworkAttachmentDefinitions in `names`, and any others that share addresses with
 /// them. Returns them in groups with overlapping subnets. If `names` is empty, all definitions are
 /// selected.
-pub(super) fn of(
+pub(super) fn select(
     all: &[Definition],
     names: &[String],
     records: &Records,
 ) -> Result<Vec<Group>, Error> {
     if let Some(name) = names
         .iter()
-        .find(|name| !all.iter().any(|one| one.is_named(name)))
+        .find(|name| !all.iter().any(|definition| definition.is_named(name)))
     {
         let what = format!("no NetworkAttachmentDefinition named {name} uses Whereabouts");
         return Err(Error::with_remedy(
@@ -37,30 +37,35 @@ pub(super) fn of(
     }
     // Skip a definition that already uses Berth and has no Whereabouts pool, since it has never
     // used Whereabouts.
-    let has_pool = |one: &Definition| {
+    let has_pool = |definition: &Definition| {
         records
             .pools
             .iter()
-            .any(|pool| one.overlaps(&[pool.subnet]))
+            .any(|pool| definition.overlaps(&[pool.subnet]))
     };
     let all: Vec<&Definition> = all
         .iter()
-        .filter(|one| !one.is_switched || has_pool(one))
+        .filter(|definition| !definition.is_switched || has_pool(definition))
         .collect();
-    let is_meant =
-        |one: &&Definition| names.is_empty() || names.iter().any(|name| one.is_named(name));
-    let sharing = connected(all, |one, other| {
-        one.space == other.space && one.overlaps(&other.subnets)
+    let is_selected = |definition: &&Definition| {
+        names.is_empty() || names.iter().any(|name| definition.is_named(name))
+    };
+    let sharing = connected(all, |definition, other| {
+        definition.space == other.space && definition.overlaps(&other.subnets)
     });
-    let (meant, others): (Vec<_>, Vec<_>) = sharing
+    let (selected, others): (Vec<_>, Vec<_>) = sharing
         .into_iter()
-        .partition(|some| some.iter().any(is_meant));
+        .partition(|some| some.iter().any(is_selected));
     let others = others.concat();
-    let groups = connected(meant.concat(), |one, other| one.overlaps(&other.subnets));
+    let groups = connected(selected.concat(), |definition, other| {
+        definition.overlaps(&other.subnets)
+    });
     let group = |definitions: Vec<&Definition>| {
         let is_ours = |pool: &&Pool| {
-            let is_in = |some: &[&Definition]| some.iter().any(|one| owns(one, pool));
-            let overlaps = definitions.iter().any(|one| one.overlaps(&[pool.subnet]));
+            let is_in = |some: &[&Definition]| some.iter().any(|definition| owns(definition, pool));
+            let overlaps = definitions
+                .iter()
+                .any(|definition| definition.overlaps(&[pool.subnet]));
             overlaps && (is_in(&definitions) || !is_in(&others))
         };
         let pools = records.pools.iter().filter(is_ours).cloned().collect();
@@ -79,10 +84,12 @@ fn connected(
     are_related: impl Fn(&Definition, &Definition) -> bool,
 ) -> Vec<Vec<&Definition>> {
     let mut parts: Vec<Vec<&Definition>> = Vec::new();
-    for one in all {
-        let related = parts.extract_if(.., |part| part.iter().any(|other| are_related(one, other)));
-        let mut part: Vec<&Definition> = related.flatten().chain([one]).collect();
-        part.sort_by_key(|one| &one.name);
+    for definition in all {
+        let related = parts.extract_if(.., |part| {
+            part.iter().any(|other| are_related(definition, other))
+        });
+        let mut part: Vec<&Definition> = related.flatten().chain([definition]).collect();
+        part.sort_by_key(|member| &member.name);
         parts.push(part);
     }
     parts
@@ -102,7 +109,10 @@ impl Group {
     /// Returns the definition that `pool` belongs to. If none matches, because the range has been
     /// changed since, the group's first definition is used.
     pub(super) fn owner(&self, pool: &Pool) -> &Definition {
-        let owner = self.definitions.iter().find(|one| owns(one, pool));
+        let owner = self
+            .definitions
+            .iter()
+            .find(|definition| owns(definition, pool));
         owner.unwrap_or(&self.definitions[0])
     }
 
@@ -110,7 +120,10 @@ impl Group {
     /// definitions. `is_taken` must return true for vSwitch names that are already in use.
     pub(super) fn plan(&self, is_taken: impl Fn(&str) -> bool) -> Plan {
         let first = &self.definitions[0];
-        let all = self.definitions.iter().flat_map(|one| &one.subnets);
+        let all = self
+            .definitions
+            .iter()
+            .flat_map(|definition| &definition.subnets);
         let gateways: Vec<_> = all.filter_map(|subnet| subnet.gateway).collect();
         let with_gateway = |subnet: &Subnet| Subnet {
             gateway: gateways.iter().copied().find(|at| subnet.contains(*at)),
@@ -119,7 +132,7 @@ impl Group {
         let usable: Vec<AddressRange> = self
             .definitions
             .iter()
-            .flat_map(|one| one.usable.clone())
+            .flat_map(|definition| definition.usable.clone())
             .collect();
         let mut outside = without(first.subnets.iter().map(span).collect(), &usable);
         outside.extend(gateways.iter().map(|at| AddressRange {
@@ -136,33 +149,33 @@ impl Group {
             network_ranges: self
                 .definitions
                 .iter()
-                .filter(|one| !one.is_switched)
-                .map(|one| (one.network.clone(), one.usable.clone()))
+                .filter(|definition| !definition.is_switched)
+                .map(|definition| (definition.network.clone(), definition.usable.clone()))
                 .collect(),
             follows_definitions: true,
             networks: self
                 .definitions
                 .iter()
-                .map(|one| one.name.clone())
+                .map(|definition| definition.name.clone())
                 .collect(),
             ..Plan::default()
         };
-        for (place, one) in self.definitions.iter().enumerate() {
+        for (place, definition) in self.definitions.iter().enumerate() {
             let clash = self.definitions[..place]
                 .iter()
-                .find_map(|other| clash(other, one));
-            let own = one
+                .find_map(|other| clash(other, definition));
+            let own = definition
                 .obstacle
                 .as_ref()
-                .map(|why| format!("NetworkAttachmentDefinition {} {why}", one.name));
+                .map(|why| format!("NetworkAttachmentDefinition {} {why}", definition.name));
             if let Some(message) = own.or(clash) {
                 plan.refuse(message);
             }
-            for note in one.notes.iter().filter(|_| !one.is_switched) {
-                plan.note(
+            for note in definition.notes.iter().filter(|_| !definition.is_switched) {
+                plan.add_finding(
                     Kind::Config,
                     None,
-                    format!("NetworkAttachmentDefinition {}: {note}", one.name),
+                    format!("NetworkAttachmentDefinition {}: {note}", definition.name),
                 );
             }
         }
@@ -172,22 +185,26 @@ impl Group {
     /// If the plan uses an existing vSwitch, that vSwitch may be stricter than Whereabouts was. It
     /// may exclude addresses, or admit only some namespaces. Adds a note to `plan` for each such
     /// restriction.
-    pub(super) fn note_vswitch_limits(&self, known: &Known, plan: &mut Plan) {
+    pub(super) fn note_vswitch_limits(&self, known: &BerthState, plan: &mut Plan) {
         let Some(row) = known.vswitches.iter().find(|row| row.name == plan.vswitch) else {
             return;
         };
         let special = plan
             .subnets
             .iter()
-            .flat_map(|one| one.excluded_by_rule(NetworkKind::Routed));
+            .flat_map(|subnet| subnet.excluded_by_rule(NetworkKind::Routed));
         let (name, excluded) = (
             &row.name,
             without(exclusions_of(row), &merge(special.collect())),
         );
-        for one in self.definitions.iter().filter(|one| !one.is_switched) {
+        for definition in self
+            .definitions
+            .iter()
+            .filter(|definition| !definition.is_switched)
+        {
             let lost = excluded
                 .iter()
-                .find(|range| one.usable.iter().any(|own| own.overlaps(range)));
+                .find(|range| definition.usable.iter().any(|own| own.overlaps(range)));
             let tenants = (!row.namespaces.is_empty())
                 .then(|| format!("serves only the namespaces {}", row.namespaces.join(", ")));
             for limit in lost
@@ -197,39 +214,39 @@ impl Group {
             {
                 let message = format!(
                     "vSwitch {name} {limit}, which also limits NetworkAttachmentDefinition {} after the switch; see `berthctl vswitch show {name}`",
-                    one.name
+                    definition.name
                 );
-                plan.note(Kind::Config, None, message);
+                plan.add_finding(Kind::Config, None, message);
             }
         }
     }
 }
 
 /// Returns the reason why a single vSwitch cannot serve both definitions, or `None` if it can.
-fn clash(one: &Definition, other: &Definition) -> Option<String> {
+fn clash(definition: &Definition, other: &Definition) -> Option<String> {
     let (ours, theirs) = (
-        cidrs(&one.subnets).join(" and "),
+        cidrs(&definition.subnets).join(" and "),
         cidrs(&other.subnets).join(" and "),
     );
     let both = format!(
         "NetworkAttachmentDefinitions {} ({ours}) and {} ({theirs})",
-        one.name, other.name
+        definition.name, other.name
     );
-    if ours != theirs && one.overlaps(&other.subnets) {
+    if ours != theirs && definition.overlaps(&other.subnets) {
         return Some(format!(
             "{both} overlap: give both the same range, and limit them with range_start and range_end"
         ));
     }
-    if let Some((ours, theirs)) = other_gateway(&one.subnets, &other.subnets) {
+    if let Some((ours, theirs)) = other_gateway(&definition.subnets, &other.subnets) {
         return Some(format!(
             "{both} have the gateways {ours} and {theirs}, but a vSwitch has only one: move one of them into `routes`"
         ));
     }
-    let share = one
+    let share = definition
         .usable
         .iter()
         .any(|own| other.usable.iter().any(|range| own.overlaps(range)));
-    (share && one.space != other.space).then(|| {
+    (share && definition.space != other.space).then(|| {
         format!(
             "{both} give out the same addresses under different network_names, but Berth has a single address space: import one of them with --network"
         )

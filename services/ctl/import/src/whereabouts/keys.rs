@@ -49,7 +49,7 @@ pub(super) const RANGES_MAX: usize = 256;
 /// Returns the keys of `ipam` that Whereabouts actually reads, in their standard spelling. Adds a
 /// message to `notes` for each key that is dropped.
 pub(super) fn effective(ipam: &Value, notes: &mut Vec<String>) -> Value {
-    known(
+    keep_known_keys(
         ipam,
         "ipam",
         &[&IPAM_KEYS[..], &RANGE_KEYS, &OWN_KEYS].concat(),
@@ -57,13 +57,13 @@ pub(super) fn effective(ipam: &Value, notes: &mut Vec<String>) -> Value {
     )
 }
 
-fn known(value: &Value, path: &str, keys: &[&str], notes: &mut Vec<String>) -> Value {
+fn keep_known_keys(value: &Value, path: &str, keys: &[&str], notes: &mut Vec<String>) -> Value {
     let object = match value {
         Value::Object(object) => object,
         Value::Array(items) => {
             let items = items.iter().enumerate();
             return items
-                .map(|(at, item)| known(item, &format!("{path}[{at}]"), keys, notes))
+                .map(|(at, item)| keep_known_keys(item, &format!("{path}[{at}]"), keys, notes))
                 .collect();
         }
         other => return other.clone(),
@@ -80,9 +80,9 @@ fn known(value: &Value, path: &str, keys: &[&str], notes: &mut Vec<String>) -> V
             continue;
         };
         let value = match *key {
-            "ipRanges" => known(value, &path, &RANGE_KEYS, notes),
-            "routes" => known(value, &path, &ROUTE_KEYS, notes),
-            "dns" => known(value, &path, &DNS_KEYS, notes),
+            "ipRanges" => keep_known_keys(value, &path, &RANGE_KEYS, notes),
+            "routes" => keep_known_keys(value, &path, &ROUTE_KEYS, notes),
+            "dns" => keep_known_keys(value, &path, &DNS_KEYS, notes),
             _ => value.clone(),
         };
         if kept.insert((*key).to_owned(), value).is_some() {
@@ -100,13 +100,14 @@ fn is_empty(value: &Value) -> bool {
 
 /// Counts how often `config` has "whereabouts" as a `type`, at any depth and with the key in any
 /// letter case.
-pub(super) fn uses(config: &Value) -> usize {
+pub(super) fn count_whereabouts_uses(config: &Value) -> usize {
     let of_field = |(key, value): (&String, &Value)| {
-        usize::from(key.eq_ignore_ascii_case("type") && value == "whereabouts") + uses(value)
+        usize::from(key.eq_ignore_ascii_case("type") && value == "whereabouts")
+            + count_whereabouts_uses(value)
     };
     match config {
         Value::Object(fields) => fields.iter().map(of_field).sum(),
-        Value::Array(items) => items.iter().map(uses).sum(),
+        Value::Array(items) => items.iter().map(count_whereabouts_uses).sum(),
         _ => 0,
     }
 }
@@ -150,7 +151,7 @@ pub(super) fn obstacle(
             "has the cniVersion {version:?}, which berth-cni does not support: set it to one of {}",
             VERSIONS.join(", ")
         )
-    } else if uses(config) > 1 {
+    } else if count_whereabouts_uses(config) > 1 {
         "uses Whereabouts in several plugins: create a separate definition for each".into()
     } else if network.len() > NAME_BYTES_MAX {
         format!(

@@ -73,13 +73,17 @@ impl Records {
         let pools = kubernetes_objects::list(kubectl, &path("ippools"))?.ok_or_else(missing)?;
         let reservations =
             kubernetes_objects::list(kubectl, &path("overlappingrangeipreservations"))?;
-        Ok(Self::of(pools, reservations.unwrap_or_default(), findings))
+        Ok(Self::from_objects(
+            pools,
+            reservations.unwrap_or_default(),
+            findings,
+        ))
     }
 
     /// Parses Whereabouts' pools and reservations. An invalid pool or entry is skipped and reported
     /// in `findings`. The import still takes over the affected pod's address, because it also reads
     /// the pod's status.
-    pub(super) fn of(
+    pub(super) fn from_objects(
         pools: Vec<Object<PoolSpec>>,
         reservations: Vec<Object<Entry>>,
         findings: &mut Vec<Finding>,
@@ -126,7 +130,7 @@ impl Records {
         }
         records.reservations = reservations
             .into_iter()
-            .map(|one| (one.metadata.name, one.spec))
+            .map(|reservation| (reservation.metadata.name, reservation.spec))
             .collect();
         records
     }

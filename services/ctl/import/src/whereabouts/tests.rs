@@ -53,7 +53,7 @@ fn survey(
         read(json!({"metadata": {"name": format!("10.5.0.{offset}")}, "spec": entry(pod)}))
     };
     let mut findings = Vec::new();
-    let records = Records::of(
+    let records = Records::from_objects(
         vec![read(pool)],
         reserved.iter().map(reservation).collect(),
         &mut findings,
@@ -73,7 +73,7 @@ fn storage() -> Vec<Definition> {
     )]
 }
 
-fn only_plan(survey: Survey, known: &Known) -> Plan {
+fn only_plan(survey: Survey, known: &BerthState) -> Plan {
     let (mut plans, _) = survey.plans(&[], known).expect("plans");
     assert_eq!(plans.len(), 1);
     plans.remove(0).1
@@ -124,7 +124,7 @@ fn disagreements_are_named_and_nothing_is_lost() {
     ];
     let plan = only_plan(
         survey(storage(), &entries, &reserved, pods),
-        &Known::default(),
+        &BerthState::default(),
     );
     let expected = [
         "Untracked 10.5.0.3",
@@ -164,9 +164,9 @@ fn duplicates_block_their_subnet() {
         let holders = [("10.5.0.9".parse().expect("an address"), holder)].into();
         only_plan(
             survey(storage(), &both, &both, pods),
-            &Known {
+            &BerthState {
                 holders,
-                ..Known::default()
+                ..BerthState::default()
             },
         )
     };
@@ -195,7 +195,7 @@ fn ranges_become_subnets_and_exclusions() {
             json!({"range": "10.5.0.7/24", "range_start": "10.5.0.100", "exclude": ["10.5.0.101"]}),
         ),
     ];
-    let plan = only_plan(survey(parts, &[], &[], Vec::new()), &Known::default());
+    let plan = only_plan(survey(parts, &[], &[], Vec::new()), &BerthState::default());
     assert_eq!(
         texts(&plan),
         [
@@ -208,7 +208,7 @@ fn ranges_become_subnets_and_exclusions() {
     assert!(!plan.is_blocked() && plan.exclusions.is_empty());
     let stray = json!({"range": "10.5.0.0/24", "range_end": "10.9.9.9"});
     let stray = survey(vec![definition("stray", stray)], &[], &[], Vec::new());
-    assert!(only_plan(stray, &Known::default()).is_blocked());
+    assert!(only_plan(stray, &BerthState::default()).is_blocked());
     let dual = vec![definition(
         "dual",
         json!({"ipRanges": [{"range": "fd00:5::/120"}, {"range": "10.5.0.0/24"}]}),
@@ -217,7 +217,7 @@ fn ranges_become_subnets_and_exclusions() {
         pod("both", "dual", &["fd00:5::2", "10.5.0.2"]),
         pod("half", "dual", &["10.5.0.3"]),
     ];
-    let plan = only_plan(survey(dual, &[], &[], pods), &Known::default());
+    let plan = only_plan(survey(dual, &[], &[], pods), &BerthState::default());
     assert_eq!(plan.attachments.len(), 1);
     assert_eq!(plan.attachments[0].addresses.len(), 2);
     assert_eq!(found(&plan)[0], "Conflict 10.5.0.3");
@@ -247,7 +247,7 @@ fn overlapping_definitions_are_refused() {
             "one for each family",
         ),
     ] {
-        let plan = only_plan(with(ipam), &Known::default());
+        let plan = only_plan(with(ipam), &BerthState::default());
         let named =
             |one: &Finding| one.message.contains("shop/other") && one.message.contains(words);
         assert!(
@@ -257,7 +257,7 @@ fn overlapping_definitions_are_refused() {
         );
     }
     let (plans, _) = with(isolated)
-        .plans(&["other".into()], &Known::default())
+        .plans(&["other".into()], &BerthState::default())
         .expect("plans");
     let [(group, plan)] = &plans[..] else {
         panic!("{plans:?}")
@@ -284,7 +284,7 @@ fn a_terminating_pod_gives_way() {
     let entries = [(2, "next"), (3, "last")];
     let plan = only_plan(
         survey(storage(), &entries, &entries, pods),
-        &Known::default(),
+        &BerthState::default(),
     );
     assert_eq!(
         adopted(&plan),
@@ -304,7 +304,7 @@ fn a_reservation_alone_counts_for_a_starting_pod() {
     let reserved = [(2, "old"), (3, "old"), (4, "new")];
     let plan = only_plan(
         survey(storage(), &[(2, "old")], &reserved, pods),
-        &Known::default(),
+        &BerthState::default(),
     );
     assert_eq!(
         adopted(&plan),
@@ -327,7 +327,10 @@ fn the_switch_keeps_what_whereabouts_read() {
         "type": "berth-cni", "vswitch": "v", "ipRanges": [{"range": "10.5.0.0/24"}], "gateway": "10.5.0.1", "routes": [{"dst": "10.0.0.0/8"}],
     });
     assert_eq!(one.ipam_for_berth("v"), expected);
-    let plan = only_plan(survey(vec![one], &[], &[], Vec::new()), &Known::default());
+    let plan = only_plan(
+        survey(vec![one], &[], &[], Vec::new()),
+        &BerthState::default(),
+    );
     assert_eq!(found(&plan), ["Config "; 4]);
     for key in [
         "ipranges[0].gateway,",

@@ -39,7 +39,9 @@ impl Explain {
         };
         let mut answer = session.client().explain_pod(request.clone()).await?;
         if answer.allocations.is_empty() {
-            answer.findings.extend(namesakes(session, request).await);
+            answer
+                .findings
+                .extend(other_cluster_hints(session, request).await);
         }
         Ok(Box::new(Explanation { pod, answer }))
     }
@@ -47,17 +49,20 @@ impl Explain {
 
 /// Returns a hint for each other Kubernetes cluster in which a pod with the same name has an
 /// address. The hints are optional, so errors are ignored.
-async fn namesakes(session: &Session, asked: v1::ExplainPodRequest) -> BTreeSet<String> {
+async fn other_cluster_hints(
+    session: &Session,
+    explain_request: v1::ExplainPodRequest,
+) -> BTreeSet<String> {
     let request = v1::ListAllocationsRequest {
-        namespace: asked.namespace,
-        pod: asked.pod,
-        stale: asked.stale,
+        namespace: explain_request.namespace,
+        pod: explain_request.pod,
+        stale: explain_request.stale,
         ..Default::default()
     };
     let all = all_pages(session, request).await.unwrap_or_default().items;
     all.into_iter()
-        .filter_map(|one| Some(one.attachment?.cluster))
-        .filter(|cluster| *cluster != asked.cluster)
+        .filter_map(|allocation| Some(allocation.attachment?.cluster))
+        .filter(|cluster| *cluster != explain_request.cluster)
         .map(|cluster| {
             format!(
                 "A pod of this name has an address in another cluster; add --cluster {cluster}."

@@ -28,7 +28,7 @@ A static address stays with its claim; to free it, use `berthctl claim delete`."
 pub struct Release {
     /// The pod, as [NAMESPACE/]NAME, or one of its addresses
     #[arg(value_name = "POD|ADDRESS")]
-    who: Who,
+    who: ReleaseTarget,
     /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -43,7 +43,7 @@ pub struct Release {
 /// The command-line argument that selects the allocations to release: either an IP address or a
 /// pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Who {
+pub enum ReleaseTarget {
     Address(IpAddr),
     /// A pod name. If no namespace is given, all namespaces are searched.
     Pod {
@@ -66,8 +66,10 @@ impl Release {
             ..Default::default()
         };
         match self.who.clone() {
-            Who::Address(address) => request.address = address.to_string(),
-            Who::Pod { namespace, name } => (request.namespace, request.pod) = (namespace, name),
+            ReleaseTarget::Address(address) => request.address = address.to_string(),
+            ReleaseTarget::Pod { namespace, name } => {
+                (request.namespace, request.pod) = (namespace, name)
+            }
         }
         let response = match session.client().release_allocations(request).await {
             Err(error) if error.code() == v1::RefusalCode::NotFound => {
@@ -83,7 +85,7 @@ impl Release {
 
 // === impl Who ===
 
-impl Who {
+impl ReleaseTarget {
     fn not_found(&self) -> Error {
         match self {
             Self::Address(address) => Error::with_remedy(
@@ -106,7 +108,7 @@ impl Who {
     }
 }
 
-impl FromStr for Who {
+impl FromStr for ReleaseTarget {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -138,7 +140,7 @@ impl FromStr for Who {
 
 #[cfg(test)]
 mod tests {
-    use super::Who;
+    use super::ReleaseTarget;
 
     /// Promise: a pod with or without its namespace and an address in any spelling are told apart; nothing else passes for one.
     #[test]
@@ -149,14 +151,20 @@ mod tests {
             ("shop/a.b.c.d", "shop", "a.b.c.d"),
         ] {
             let (namespace, name) = (namespace.to_owned(), name.to_owned());
-            assert_eq!(text.parse::<Who>(), Ok(Who::Pod { namespace, name }));
+            assert_eq!(
+                text.parse::<ReleaseTarget>(),
+                Ok(ReleaseTarget::Pod { namespace, name })
+            );
         }
         let address = "10.0.3.7".parse().expect("one");
         for text in ["10.0.3.7", "10.0.3.7/24", "::FFFF:10.0.3.7"] {
-            assert_eq!(text.parse::<Who>(), Ok(Who::Address(address)));
+            assert_eq!(
+                text.parse::<ReleaseTarget>(),
+                Ok(ReleaseTarget::Address(address))
+            );
         }
         for text in ["", "/db-0", "shop/", "a/b/c", "10.0.3.010", "fe80::x"] {
-            assert!(text.parse::<Who>().is_err(), "{text}");
+            assert!(text.parse::<ReleaseTarget>().is_err(), "{text}");
         }
     }
 }

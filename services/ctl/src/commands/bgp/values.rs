@@ -69,7 +69,7 @@ pub(super) fn seconds(text: &str) -> Result<u32, String> {
     let time = text
         .parse()
         .map(Duration::from_secs)
-        .or_else(|_| input::length_of_time(text))?;
+        .or_else(|_| input::parse_duration(text))?;
     match u16::try_from(time.as_secs()) {
         _ if time.is_zero() => {
             Err("the timer cannot be turned off; write a time such as 30s, or default".into())
@@ -164,7 +164,7 @@ mod tests {
         let read = |bytes: &[u8]| {
             let file = tempfile::NamedTempFile::new().expect("a file");
             std::fs::write(&file, bytes).expect("written");
-            password(file.path()).map_err(|error| error.sentence())
+            password(file.path()).map_err(|error| error.to_full_message())
         };
         let saved: [&[u8]; 4] = [
             b"a b",

@@ -16,12 +16,12 @@ pub(super) async fn verify(
 ) -> Result<Vec<HistoryCheck>, Error> {
     let mut checks = Vec::new();
     for endpoint in endpoints {
-        let verdict = of(session, endpoint).await;
+        let result = verify_server(session, endpoint).await;
         checks.push(HistoryCheck {
             endpoint: endpoint.clone(),
-            finished: verdict.is_ok(),
-            verdict: verdict.unwrap_or_else(|error| v1::VerifyHistoryResponse {
-                violations: vec![error.sentence()],
+            finished: result.is_ok(),
+            verdict: result.unwrap_or_else(|error| v1::VerifyHistoryResponse {
+                violations: vec![error.to_full_message()],
                 ..Default::default()
             }),
         });
@@ -29,7 +29,10 @@ pub(super) async fn verify(
     Ok(checks)
 }
 
-async fn of(session: &Session, endpoint: &str) -> Result<v1::VerifyHistoryResponse, Error> {
+async fn verify_server(
+    session: &Session,
+    endpoint: &str,
+) -> Result<v1::VerifyHistoryResponse, Error> {
     let client = session.client().only(endpoint)?;
     let request = v1::VerifyHistoryRequest { replay: true };
     let mut stream = client.verify_history(request).await?;

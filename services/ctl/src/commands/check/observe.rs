@@ -22,33 +22,33 @@ const REPORTS_PENDING: &str =
     "could not compare all nodes, because the leader is new; run the check again";
 /// The longest time to wait for the agents and the operator to report to a new leader. The leader
 /// itself waits one minute for these reports, so we wait slightly longer.
-const REPORTS_WITHIN: Duration = Duration::from_secs(70);
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(70);
 /// The pause between checks while waiting for the agents and the operator to report to a new
 /// leader.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the check, and repeats it if the leader is too new to know about the nodes' problems.
 ///
 /// A new leader only learns of those problems when the agents and the operator report to it. So if
-/// the check passes while reports are pending, we repeat it until they arrive or `REPORTS_WITHIN`
+/// the check passes while reports are pending, we repeat it until they arrive or `REPORTS_TIMEOUT`
 /// has passed.
-pub(super) async fn look_when_reported(
+pub(super) async fn check_after_reports(
     session: &Session,
     replicas: &Replicas,
 ) -> Result<CheckReport, Error> {
     let is_early = |report: &CheckReport| {
-        report.holds && report.not_compared.iter().any(|one| one == REPORTS_PENDING)
+        report.holds && report.not_compared.iter().any(|gap| gap == REPORTS_PENDING)
     };
-    let end = Instant::now() + REPORTS_WITHIN;
-    let mut report = look(session, replicas).await?;
+    let end = Instant::now() + REPORTS_TIMEOUT;
+    let mut report = check_once(session, replicas).await?;
     if is_early(&report) {
         berth_conventions::output::note(
             "the leader is new; waiting up to a minute for the agents' and the operator's reports",
         );
     }
     while is_early(&report) && Instant::now() < end {
-        tokio::time::sleep(LOOK_AGAIN_AFTER).await;
-        report = look(session, replicas).await?;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        report = check_once(session, replicas).await?;
     }
     Ok(report)
 }
@@ -57,22 +57,25 @@ pub(super) async fn look_when_reported(
 /// 1. Fetch each server's status, and the leader's list of problems.
 /// 2. Poll the servers' ledger digests until they can be compared at the same log index.
 /// 3. Compare the servers' history hashes at a revision that all of them have.
-pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<CheckReport, Error> {
-    let mut seen = Observations::default();
+pub(super) async fn check_once(
+    session: &Session,
+    replicas: &Replicas,
+) -> Result<CheckReport, Error> {
+    let mut observations = Observations::default();
     let endpoints = &replicas.endpoints;
     for member in &replicas.unknown {
         let why = "this server's client endpoint is not known yet; try again";
-        seen.missed(member, why.to_owned());
+        observations.record_no_answer(member, why.to_owned());
     }
     for (endpoint, answer) in session.each(endpoints, status).await? {
         if let Ok(status) = answer {
-            seen.stands(&endpoint, &status);
+            observations.record_status(&endpoint, &status);
         }
     }
     let mut listed = v1::ListWarningsResponse::default();
     let mut bgp_sessions = None;
-    if see_freshly(session, &mut seen).await {
-        listed = list_findings(session, &mut seen).await;
+    if try_quorum_read(session, &mut observations).await {
+        listed = list_findings(session, &mut observations).await;
         bgp_sessions = count_bgp_sessions(session).await;
     }
     for round in 0..ROUNDS_MAX {
@@ -81,16 +84,16 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
         }
         for (endpoint, answer) in session.each(endpoints, digest).await? {
             match answer {
-                Ok(answer) => seen.saw(&endpoint, answer),
-                Err(error) => seen.missed(&endpoint, error.sentence()),
+                Ok(answer) => observations.record_digest(&endpoint, answer),
+                Err(error) => observations.record_no_answer(&endpoint, error.to_full_message()),
             }
         }
-        if seen.is_enough() {
+        if observations.is_enough() {
             break;
         }
     }
-    compare_histories(session, endpoints, &mut seen).await?;
-    let mut report = seen.report();
+    compare_histories(session, endpoints, &mut observations).await?;
+    let mut report = observations.report();
     report.bgp_sessions = bgp_sessions;
     if listed.reports_pending {
         listed.not_compared.push(REPORTS_PENDING.to_owned());
@@ -103,7 +106,7 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
 /// failure of the check.
 async fn list_findings(session: &Session, seen: &mut Observations) -> v1::ListWarningsResponse {
     let mut listed = match session
-        .patient_client()
+        .client_with_long_timeout()
         .list_warnings(Default::default())
         .await
     {
@@ -113,14 +116,14 @@ async fn list_findings(session: &Session, seen: &mut Observations) -> v1::ListWa
             ..Default::default()
         },
         Err(error) => {
-            seen.warned(&format!(
+            seen.record_problem(&format!(
                 "cannot fetch the leader's findings: {error}; run the check again"
             ));
             return v1::ListWarningsResponse::default();
         }
     };
     if !listed.has_severities {
-        old_servers::look(session, seen, &mut listed).await;
+        old_servers::collect_errors(session, seen, &mut listed).await;
     }
     listed
 }
@@ -143,12 +146,12 @@ async fn count_bgp_sessions(session: &Session) -> Option<BgpSessions> {
         with_sessions: true,
         stale: false,
     };
-    BgpSessions::of(&session.client().list_bgp_peers(request).await.ok()?)
+    BgpSessions::count(&session.client().list_bgp_peers(request).await.ok()?)
 }
 
 /// Performs a quorum read and records its revision. That revision must be at least as high as any
 /// that a server had applied before the read. Returns true if the read succeeded.
-async fn see_freshly(session: &Session, seen: &mut Observations) -> bool {
+async fn try_quorum_read(session: &Session, seen: &mut Observations) -> bool {
     let request = v1::ListNodesRequest {
         page_size: 1,
         ..Default::default()
@@ -156,8 +159,8 @@ async fn see_freshly(session: &Session, seen: &mut Observations) -> bool {
     let answer = session.client().list_nodes(request).await;
     let is_answered = answer.is_ok();
     match answer {
-        Ok(answer) => seen.read_at(answer.revision),
-        Err(error) => seen.no_read(Error::from(error).sentence()),
+        Ok(answer) => seen.record_read(answer.revision),
+        Err(error) => seen.record_read_failure(Error::from(error).to_full_message()),
     }
     is_answered
 }
@@ -187,8 +190,8 @@ async fn compare_histories(
     let asked = session.each(&endpoints, |client| hash(client, request));
     for (endpoint, answer) in asked.await? {
         match answer {
-            Ok(answer) => seen.hashed(&endpoint, revision, answer.chain),
-            Err(error) => seen.not_hashed(&endpoint, revision, error.sentence()),
+            Ok(answer) => seen.record_hash(&endpoint, revision, answer.chain),
+            Err(error) => seen.record_hash_failure(&endpoint, revision, error.to_full_message()),
         }
     }
     Ok(())

@@ -9,27 +9,28 @@ use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// Fetches the errors from servers older than 0.5.0, and records them in `seen`. If a part of the
 /// cluster could not be compared with the ledger, a message about that is added to `listed`.
-pub(super) async fn look(
+pub(super) async fn collect_errors(
     session: &Session,
     seen: &mut Observations,
     listed: &mut v1::ListWarningsResponse,
 ) {
-    see_gateways(session, seen).await;
+    check_gateways(session, seen).await;
     // The order matters. First ask whether the leader is still waiting for agents to report, and
     // only then fetch the agents' problems. If the leader was not waiting, we know that the list of
     // problems is complete.
-    look_at_troubles(session, seen, listed).await;
-    hear_agents(session, seen).await;
-    look_at_pods(session, seen).await;
+    check_troubles(session, seen, listed).await;
+    check_agent_reports(session, seen).await;
+    check_pods(session, seen).await;
     let mut warnings = listed.warnings.iter();
-    if let Some(recovery) = warnings.find(|one| one.kind == "Cluster" && one.reason == "Recovering")
+    if let Some(recovery) =
+        warnings.find(|warning| warning.kind == "Cluster" && warning.reason == "Recovering")
     {
-        seen.warned(&recovery.message);
+        seen.record_problem(&recovery.message);
     }
 }
 
 /// Records each pod whose address collides with the gateway address of the bridge on its node.
-async fn see_gateways(session: &Session, seen: &mut Observations) {
+async fn check_gateways(session: &Session, seen: &mut Observations) {
     let request = v1::ListVSwitchesRequest {
         page_size: PAGE_SIZE,
         ..Default::default()
@@ -40,20 +41,20 @@ async fn see_gateways(session: &Session, seen: &mut Observations) {
     while let Ok(Some(answer)) = pages.next().await {
         for row in &answer.vswitches {
             let taken = row.gateways_taken.iter();
-            taken.for_each(|taken| seen.takes_gateway(&row.name, taken));
+            taken.for_each(|taken| seen.record_gateway_conflict(&row.name, taken));
         }
     }
 }
 
 /// The page size for listing agent sessions. It is small, because each session can list twenty
 /// sandboxes and a response is limited to 4 MiB.
-const SESSIONS_A_PAGE: u32 = 100;
+const SESSIONS_PER_PAGE: u32 = 100;
 
 /// Records the errors that the agents report: addresses that differ from the ledger, and problems
 /// with their node's network.
-async fn hear_agents(session: &Session, seen: &mut Observations) {
+async fn check_agent_reports(session: &Session, seen: &mut Observations) {
     let request = v1::ListSessionsRequest {
-        page_size: SESSIONS_A_PAGE,
+        page_size: SESSIONS_PER_PAGE,
         ..Default::default()
     };
     let mut pages = session.client().pages(request);
@@ -62,9 +63,10 @@ async fn hear_agents(session: &Session, seen: &mut Observations) {
     while let Ok(Some(answer)) = pages.next().await {
         for row in &answer.sessions {
             let differences = row.differences.iter();
-            differences.for_each(|difference| seen.differs(&row.node, difference));
+            differences
+                .for_each(|difference| seen.record_address_difference(&row.node, difference));
             let others = row.others.iter();
-            others.for_each(|other| seen.is_doubled(row, other));
+            others.for_each(|other| seen.record_duplicate_node(row, other));
             for v1::NetworkProblem {
                 reason, message, ..
             } in &row.network_problems
@@ -72,7 +74,7 @@ async fn hear_agents(session: &Session, seen: &mut Observations) {
                 // A paused data path is not an error. The node still works correctly, and the
                 // leader lists the pause as a warning.
                 if reason != "DataPathPaused" {
-                    seen.warned(&format!("node {}: {reason}: {message}", row.node));
+                    seen.record_problem(&format!("node {}: {reason}: {message}", row.node));
                 }
             }
         }
@@ -81,7 +83,7 @@ async fn hear_agents(session: &Session, seen: &mut Observations) {
 
 /// Records an error for each pod that has a dynamic address but should have a static one, or that
 /// has an invalid annotation.
-async fn look_at_pods(session: &Session, seen: &mut Observations) {
+async fn check_pods(session: &Session, seen: &mut Observations) {
     let request = v1::ListAllocationsRequest {
         only_with_warnings: true,
         ..Default::default()
@@ -92,7 +94,9 @@ async fn look_at_pods(session: &Session, seen: &mut Observations) {
         // first one without warnings.
         let known = { answer.allocations.iter() }.take_while(|row| !row.warnings.is_empty());
         let warnings: Vec<&String> = known.flat_map(|row| &row.warnings).collect();
-        warnings.iter().for_each(|warning| seen.warned(warning));
+        warnings
+            .iter()
+            .for_each(|warning| seen.record_problem(warning));
         if warnings.is_empty() {
             return;
         }
@@ -122,7 +126,7 @@ const FAILURES: &[&str] = &[
 
 /// Records the errors that the leader found when it compared the ledger with the cluster. Also
 /// records which parts of the cluster the leader could not compare.
-async fn look_at_troubles(
+async fn check_troubles(
     session: &Session,
     seen: &mut Observations,
     listed: &mut v1::ListWarningsResponse,
@@ -136,17 +140,20 @@ async fn look_at_troubles(
             return;
         }
     };
-    let failures = answer.troubles.iter().filter(|one| {
-        FAILURES.contains(&one.reason.as_str()) || one.kind == "Node" && one.reason == "UnknownNode"
+    let failures = answer.troubles.iter().filter(|trouble| {
+        FAILURES.contains(&trouble.reason.as_str())
+            || trouble.kind == "Node" && trouble.reason == "UnknownNode"
     });
     let mut sentences: Vec<String> = failures.map(sentence).collect();
     // Remove repeated messages. If several pods use the same address, the leader reports the same
     // message once for each pod.
     sentences.dedup();
-    sentences.iter().for_each(|sentence| seen.warned(sentence));
+    sentences
+        .iter()
+        .for_each(|sentence| seen.record_problem(sentence));
     listed.reports_pending = answer
         .troubles
         .iter()
-        .any(|one| one.reason == "ReportsPending");
+        .any(|trouble| trouble.reason == "ReportsPending");
     listed.not_compared = answer.not_compared;
 }

@@ -6,7 +6,7 @@ use berth_proto::v1;
 use berthctl_common::error::Error;
 use berthctl_common::options::change::Change;
 use berthctl_common::output::Document;
-use berthctl_common::output::view::check::{Mended, Repairs};
+use berthctl_common::output::view::check::{Repair, Repairs};
 use berthctl_common::session::Session;
 
 /// Asks the server which repairs are needed, and applies each as a separate change unless `dry_run`
@@ -21,7 +21,7 @@ pub(super) async fn repair(
     let planned = planned.await?;
     let mut repairs = Repairs::new(dry_run, planned.revision);
     for finding in planned.findings {
-        let mut mended = Mended::planned(finding.clone());
+        let mut mended = Repair::planned(finding.clone());
         if !dry_run {
             let request = v1::RepairRequest {
                 // Leave the request ID empty, so that each repair gets a new one. If all used the
@@ -34,7 +34,7 @@ pub(super) async fn repair(
             };
             match client.repair(request).await {
                 Ok(answer) => mended.done(answer.revision),
-                Err(error) => mended.refused(Error::from(error).sentence()),
+                Err(error) => mended.refused(Error::from(error).to_full_message()),
             }
         }
         repairs.findings.push(mended);

@@ -78,10 +78,13 @@ impl Create {
             other_vswitches: vswitches.collect(),
             declared_wall_ms: 0,
         };
-        let made = session.patient_client().create_claim(request).await?;
+        let made = session
+            .client_with_long_timeout()
+            .create_claim(request)
+            .await?;
         let made = self
             .description
-            .of_claim(session, made, &self.change)
+            .apply_to_claim(session, made, &self.change)
             .await?;
         warn_of_new_address(session, &made).await;
         Ok(Box::new(made))
@@ -103,14 +106,14 @@ async fn warn_of_new_address(session: &Session, claim: &v1::Claim) {
     let Ok(listed) = session.client().list_allocations(request).await else {
         return;
     };
-    let is_its = |row: &&v1::Allocation| {
+    let is_dynamic_in_cluster = |row: &&v1::Allocation| {
         row.claim.is_empty()
             && row
                 .attachment
                 .as_ref()
                 .is_some_and(|key| key.cluster == claim.cluster)
     };
-    if let Some(running) = listed.allocations.iter().find(is_its) {
+    if let Some(running) = listed.allocations.iter().find(is_dynamic_in_cluster) {
         let hint = if running.eni.is_empty() {
             ""
         } else {

@@ -61,9 +61,9 @@ impl Prune {
             }
             // Fetch the orphaned claims again, and keep only those that the user was shown. A
             // workload may have been re-created while the prompt was waiting.
-            let shown: HashSet<_> = found.items.iter().map(|one| one.0.id).collect();
+            let shown: HashSet<_> = found.items.iter().map(|orphan| orphan.0.id).collect();
             found = orphans(session, namespace).await?;
-            found.items.retain(|one| shown.contains(&one.0.id));
+            found.items.retain(|orphan| shown.contains(&orphan.0.id));
         }
         let change = Change {
             reason: self.reason,
@@ -119,7 +119,7 @@ pub(super) async fn orphans(session: &Session, namespace: String) -> Result<List
             "upgrade them to 0.6.0 or later",
         ));
     }
-    Ok(List::of(
+    Ok(List::new(
         all.items.into_iter().map(Orphan).collect(),
         all.revision,
     ))

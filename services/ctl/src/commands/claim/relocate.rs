@@ -46,7 +46,10 @@ impl Move {
             vswitch: self.vswitch,
             addresses: self.addresses,
         };
-        let claim = session.patient_client().move_claim(request).await?;
+        let claim = session
+            .client_with_long_timeout()
+            .move_claim(request)
+            .await?;
         Ok(Box::new(claim))
     }
 }

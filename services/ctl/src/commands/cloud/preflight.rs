@@ -3,7 +3,7 @@
 
 use berth_cloud::alibaba::client::{Client, Settings};
 use berth_cloud::id::{CloudVSwitchId, InstanceId, RegionId, SecurityGroupId};
-use berth_cloud::preflight::{Question, look};
+use berth_cloud::preflight::{Question, inspect};
 use clap::Args;
 
 use berthctl_common::error::Error;
@@ -50,7 +50,7 @@ impl Preflight {
             vswitches: self.vswitches,
             security_groups: self.security_groups,
         };
-        let seen = look(&client, &question).await;
+        let seen = inspect(&client, &question).await;
         Ok(Box::new(View::new(&seen, &question)))
     }
 }

@@ -23,7 +23,7 @@ Drain the nodes first. Pools create no ENIs afterwards, even after a restart of 
 the command at any time.";
 const UNDO: &str = "to start pods again, run `berthctl cloud release --undo`";
 /// The interval between checks of whether the ENIs have been deleted.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Return all of Berth's ENIs to the cloud, before an uninstall. Shows its plan first
 #[derive(Debug, Args)]
@@ -71,12 +71,12 @@ async fn enis(session: &Session) -> Result<Vec<v1::Eni>, Error> {
     Ok(session.client().list_all(request).await?.items)
 }
 
-fn of_kind(cloud: &v1::CompareCloudResponse, kind: &str) -> Vec<String> {
+fn enis_of_kind(cloud: &v1::CompareCloudResponse, kind: &str) -> Vec<String> {
     cloud
         .differences
         .iter()
-        .filter(|one| one.kind == kind)
-        .map(|one| one.eni.clone())
+        .filter(|difference| difference.kind == kind)
+        .map(|difference| difference.eni.clone())
         .collect()
 }
 
@@ -94,12 +94,12 @@ impl Release {
         let plan = Plan {
             state: self.call(session, true).await?,
             enis: enis(session).await?,
-            orphans: of_kind(
+            orphans: enis_of_kind(
                 &session.client().compare_cloud(Default::default()).await?,
                 "orphan",
             ),
         };
-        if self.dry_run || !plan.holds() {
+        if self.dry_run || !plan.is_success() {
             return Ok(Box::new(plan));
         }
         note(&plan.text());
@@ -112,7 +112,8 @@ impl Release {
         let began = Instant::now();
         self.call(session, false).await?;
         Ok(Box::new(
-            self.await_none(session, began, plan.state.released).await?,
+            self.wait_until_deleted(session, began, plan.state.released)
+                .await?,
         ))
     }
 
@@ -129,7 +130,7 @@ impl Release {
         Ok(session.client().release_cloud(request).await?)
     }
 
-    async fn await_none(
+    async fn wait_until_deleted(
         &self,
         session: &Session,
         began: Instant,
@@ -144,7 +145,7 @@ impl Release {
             if left == 0 && is_fresh {
                 return Ok(Done {
                     released: true,
-                    unowned: of_kind(&cloud, "unowned"),
+                    unowned: enis_of_kind(&cloud, "unowned"),
                 });
             }
             if began.elapsed() >= self.wait {
@@ -161,7 +162,7 @@ impl Release {
             if std::mem::replace(&mut shown, left) != left {
                 note(&format!("waiting for {left} ENI(s)"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -207,7 +208,7 @@ impl Document for Plan {
         parts.join("\n\n")
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.state.pods.is_empty()
     }
 }

@@ -60,7 +60,7 @@ impl Cluster {
         ])?;
         let beside = beside(kubectl, text(&agents["metadata"]["namespace"]))?;
         Ok(Self {
-            networks: Networks::of(&beside),
+            networks: Networks::from_setting(&beside),
             other_cidrs: beside.cidrs.iter().flat_map(|cidr| cidr.parse()).collect(),
             agents,
             control_plane: control_plane.cloned(),
@@ -179,7 +179,7 @@ mod tests {
                 Ok((first, second)) => {
                     format!("{} {}", first.name, second.unwrap_or_default().name)
                 }
-                Err(error) => error.sentence(),
+                Err(error) => error.to_full_message(),
             }
         };
         assert_eq!(chosen(&nodes, &[]), "a1 b1");

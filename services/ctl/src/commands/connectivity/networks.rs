@@ -27,12 +27,12 @@ pub enum Networks {
 }
 
 impl Networks {
-    pub fn of(beside: &Beside) -> Self {
+    pub fn from_setting(beside: &Beside) -> Self {
         if beside.cidrs.is_empty() {
             Self::Only
-        } else if beside.goes_by_annotations("*") {
+        } else if beside.depends_on_annotations("*") {
             Self::Both
-        } else if beside.goes_by_annotations(NAMESPACE) {
+        } else if beside.depends_on_annotations(NAMESPACE) {
             Self::BothInNamespace
         } else if beside.chooses("*", &BTreeMap::new()) {
             Self::OneOfTwo("Berth serves all new pods, so no test pod is on the other network")

@@ -198,7 +198,7 @@ pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String])
     };
     let mut paths = Vec::new();
     let mut wanted = IN_EACH_FAMILY.to_vec();
-    if let Some(why) = untestable(cluster, addresses) {
+    if let Some(why) = why_untestable(cluster, addresses) {
         paths.push(path(
             "between the two pod networks",
             Layer::BetweenNetworks,
@@ -237,7 +237,7 @@ pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String])
             name,
             layer,
             Pod::Client,
-            address.map(|one| family_of(one.ip())),
+            address.map(|address| family_of(address.ip())),
             probe,
         ));
     };
@@ -277,7 +277,7 @@ pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String])
 
 /// Returns the reason why connectivity between the two pod networks cannot be tested. Returns
 /// `None` if it can be tested, or if there is only one network.
-fn untestable(cluster: &Cluster, addresses: &Addresses) -> Option<String> {
+fn why_untestable(cluster: &Cluster, addresses: &Addresses) -> Option<String> {
     match cluster.networks {
         Networks::Only => return None,
         Networks::OneOfTwo(why) => return Some(why.to_owned()),
@@ -285,7 +285,7 @@ fn untestable(cluster: &Cluster, addresses: &Addresses) -> Option<String> {
     }
     addresses.pods.iter().find_map(|(pod, own)| {
         let first = own.first().filter(|_| !pod.is_on_host())?;
-        let is_other = cluster.other_cidrs.iter().any(|cidr| own.iter().any(|one| cidr.contains(one)));
+        let is_other = cluster.other_cidrs.iter().any(|cidr| own.iter().any(|address| cidr.contains(address)));
         (is_other != pod.is_on_other_network()).then(|| {
             format!("the test pod {} has {first}, which network.beside should not give it; see `kubectl berth check`", pod.name())
         })
@@ -309,23 +309,26 @@ impl Family<'_> {
         if from.is_on_host() {
             self.node_address(from)?;
         } else {
-            self.of(from, &self.addresses.pods, "pod")?;
+            self.address_of(from, &self.addresses.pods, "pod")?;
         }
         // For a Service, also require that its backend pod has an address of this family. The other
         // pod network may lack a family that the Service has.
         if let To::Service(pod) = to {
-            self.of(pod, &self.addresses.pods, "pod")?;
+            self.address_of(pod, &self.addresses.pods, "pod")?;
         }
         let addresses = self.addresses;
         let (target, answering) = match to {
-            To::Pod(pod) => ((self.of(pod, &addresses.pods, "pod")?, PORT), Some(pod)),
-            To::Transfer(pod) => ((self.of(pod, &addresses.pods, "pod")?, PORT), None),
+            To::Pod(pod) => (
+                (self.address_of(pod, &addresses.pods, "pod")?, PORT),
+                Some(pod),
+            ),
+            To::Transfer(pod) => ((self.address_of(pod, &addresses.pods, "pod")?, PORT), None),
             To::Service(pod) => (
-                (self.of(pod, &addresses.services, "Service")?, PORT),
+                (self.address_of(pod, &addresses.services, "Service")?, PORT),
                 Some(pod),
             ),
             To::NodePort(beside) => {
-                self.of(Pod::Far, &addresses.services, "Service")?;
+                self.address_of(Pod::Far, &addresses.services, "Service")?;
                 (
                     (self.node_address(beside)?, addresses.node_port),
                     Some(Pod::Far),
@@ -353,21 +356,26 @@ impl Family<'_> {
 
     fn node_address(&self, pod: Pod) -> Result<IpAddr, String> {
         let node = self.node(pod)?;
-        self.among(&node.addresses)
+        self.first_of_family(&node.addresses)
             .ok_or_else(|| format!("node {} has no {} address", node.name, self.name))
     }
 
-    fn of(&self, pod: Pod, all: &BTreeMap<Pod, Vec<IpAddr>>, kind: &str) -> Result<IpAddr, String> {
+    fn address_of(
+        &self,
+        pod: Pod,
+        all: &BTreeMap<Pod, Vec<IpAddr>>,
+        kind: &str,
+    ) -> Result<IpAddr, String> {
         self.node(pod)?;
-        let address = all.get(&pod).and_then(|own| self.among(own));
+        let address = all.get(&pod).and_then(|own| self.first_of_family(own));
         address.ok_or_else(|| format!("the {kind} has no {} address", self.name))
     }
 
-    fn among(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
+    fn first_of_family(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
         addresses
             .iter()
             .copied()
-            .find(|one| family_of(*one) == self.name)
+            .find(|address| family_of(*address) == self.name)
     }
 }
 

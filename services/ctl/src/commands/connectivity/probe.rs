@@ -80,7 +80,7 @@ impl Document for Failures {
         let lines: Vec<&str> = self
             .0
             .iter()
-            .map(|one| one.as_deref().unwrap_or("ok"))
+            .map(|failure| failure.as_deref().unwrap_or("ok"))
             .collect();
         lines.join("\n")
     }
@@ -139,10 +139,11 @@ impl Client {
             let running = self
                 .probes
                 .iter()
-                .map(|probe| scope.spawn(move || probe.failure_by(deadline)));
+                .map(|probe| scope.spawn(move || probe.retry_until(deadline)));
             let running: Vec<_> = running.collect();
-            let join = |one: thread::ScopedJoinHandle<'_, _>| {
-                one.join()
+            let join = |handle: thread::ScopedJoinHandle<'_, _>| {
+                handle
+                    .join()
                     .unwrap_or(Some("the probe crashed; run the test again".to_owned()))
             };
             running.into_iter().map(join).collect()
@@ -152,7 +153,7 @@ impl Client {
 }
 
 impl Probe {
-    fn failure_by(&self, deadline: Instant) -> Option<String> {
+    fn retry_until(&self, deadline: Instant) -> Option<String> {
         loop {
             let error = self.attempt().err()?;
             if Instant::now() + RETRY_AFTER >= deadline {
@@ -173,9 +174,9 @@ impl Probe {
             Expect::Address => (self.target.as_str(), 0).to_socket_addrs().map(drop),
             Expect::Connection => self.connect().map(drop),
             Expect::Greeting(name) => match greeting(&self.connect()?)? {
-                heard if heard == *name => Ok(()),
-                heard => Err(io::Error::other(format!(
-                    "expected a reply from the test pod {name}, but got {heard:?}"
+                received if received == *name => Ok(()),
+                received => Err(io::Error::other(format!(
+                    "expected a reply from the test pod {name}, but got {received:?}"
                 ))),
             },
             Expect::Transfer => transfer(&self.connect()?),
@@ -227,7 +228,7 @@ mod tests {
 
     fn failure(listener: &TcpListener, expect: Expect, timeout: Duration) -> Option<String> {
         let target = listener.local_addr().expect("an address").to_string();
-        Probe { target, expect }.failure_by(Instant::now() + timeout)
+        Probe { target, expect }.retry_until(Instant::now() + timeout)
     }
 
     /// Promise: a probe passes only if the right pod answers, and a transfer only if the data comes back.

@@ -81,7 +81,7 @@ impl Document for Report {
         })
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.failed == 0
     }
 }

@@ -121,12 +121,12 @@ impl Workload {
         for pod in Pod::ALL {
             let named = |list: &Value| {
                 items(&list["items"])
-                    .find(|one| one["metadata"]["name"] == pod.name())
+                    .find(|item| item["metadata"]["name"] == pod.name())
                     .cloned()
                     .unwrap_or_default()
             };
             let (own, service) = (named(&pods), named(&services));
-            let own = items(&own["status"]["podIPs"]).filter_map(|one| address(&one["ip"]));
+            let own = items(&own["status"]["podIPs"]).filter_map(|pod_ip| address(&pod_ip["ip"]));
             addresses.pods.insert(pod, own.collect());
             addresses.services.insert(
                 pod,
@@ -209,7 +209,7 @@ impl Workload {
     /// which the image settings are copied.
     fn pod(&self, pod: Pod, node: &Node, agent: &Value) -> Value {
         let image = items(&agent["containers"])
-            .find(|one| one["name"] == "agent")
+            .find(|container| container["name"] == "agent")
             .unwrap_or(&agent["containers"][0]);
         let mut command = vec![
             "berthctl".to_owned(),
@@ -285,7 +285,7 @@ impl Workload {
             if let Some(failed) =
                 items(&pods["items"]).find(|pod| pod["status"]["phase"] == "Failed")
             {
-                return Err(ended(failed));
+                return Err(pod_failed_error(failed));
             }
             let is_up = |pod: &&Value| {
                 pod["status"]["phase"] == "Running" && pod["status"]["podIP"].is_string()
@@ -304,10 +304,10 @@ impl Workload {
     /// the test namespace.
     fn not_started(&self, pod: &Value) -> Error {
         let events = self.get("events").unwrap_or_default();
-        let is_its_warning = |event: &&Value| {
+        let is_pod_warning = |event: &&Value| {
             event["type"] == "Warning" && event["involvedObject"]["name"] == pod["metadata"]["name"]
         };
-        let warning = items(&events["items"]).filter(is_its_warning).last();
+        let warning = items(&events["items"]).filter(is_pod_warning).last();
         let why = warning.map_or("Kubernetes gives no reason", |event| {
             text(&event["message"])
         });
@@ -318,7 +318,7 @@ impl Workload {
     }
 }
 
-fn ended(pod: &Value) -> Error {
+fn pod_failed_error(pod: &Value) -> Error {
     let status = &pod["status"];
     let log = &status["containerStatuses"][0]["state"]["terminated"]["message"];
     let why = log.as_str().unwrap_or(text(&status["message"]));

@@ -76,8 +76,8 @@ impl Report {
         let mut input = Input::open();
         let full_list = input.until_synced().await?;
         let source = FactsSource::new(&self.cluster, &self.source);
-        let standing = source.start(session.client().clone(), full_list);
-        let is_read = self.follow(&standing, &mut input, session.format()).await?;
+        let stream = source.start(session.client().clone(), full_list);
+        let is_read = self.follow(&stream, &mut input, session.format()).await?;
         if self.hold && is_read {
             // Wait until the process is killed. The stream to the leader is kept alive in the
             // background.
@@ -90,32 +90,32 @@ impl Report {
     /// and all lines are acknowledged. Returns false if it stopped early because stdout was closed.
     async fn follow(
         &self,
-        standing: &FactsSession,
+        stream: &FactsSession,
         input: &mut Input,
         format: Format,
     ) -> Result<bool, Error> {
-        let mut taken = 0;
-        while !(input.ended && taken == input.read) {
+        let mut acknowledged = 0;
+        while !(input.ended && acknowledged == input.read) {
             // Wait for a single acknowledgement that covers all lines read so far. Lines that
             // arrive in the meantime are covered by the next wait.
             let waited_for = input.read;
-            let mut settled = pin!(standing.settled(GIVE_UP_AFTER));
+            let mut settled = pin!(stream.settled(GIVE_UP_AFTER));
             loop {
                 tokio::select! {
-                    outcome = &mut settled, if taken < waited_for => {
+                    outcome = &mut settled, if acknowledged < waited_for => {
                         outcome?;
-                        taken = waited_for;
-                        if !acknowledge(format, taken)? {
+                        acknowledged = waited_for;
+                        if !acknowledge(format, acknowledged)? {
                             return Ok(false);
                         }
                         break;
                     }
-                    refused = standing.refused() => return Err(refused.into()),
+                    refused = stream.refused() => return Err(refused.into()),
                     line = input.next(), if !input.ended => {
                         if let Some(line) = line? {
-                            standing.report(line.to_wire());
+                            stream.report(line.to_wire());
                         }
-                        if taken == waited_for {
+                        if acknowledged == waited_for {
                             break;
                         }
                     }

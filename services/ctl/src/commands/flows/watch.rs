@@ -57,17 +57,21 @@ pub(super) async fn follow(
         if request.until_wall_ms < request.from_wall_ms {
             continue;
         }
-        let answer = match session.patient_client().list_flows(request.clone()).await {
+        let answer = match session
+            .client_with_long_timeout()
+            .list_flows(request.clone())
+            .await
+        {
             Ok(answer) => answer,
             Err(error) => {
-                Error::from(error).unless_passing()?;
+                Error::from(error).ignore_if_transient()?;
                 continue;
             }
         };
         request.from_wall_ms = answer.until_wall_ms + 1;
         let mut flows = Flows::from(answer);
         shown.keep_new(&mut flows);
-        if listing.verdicts(&flows)?.contains(&true) {
+        if listing.filter_results(&flows)?.contains(&true) {
             let mut rendered = listing.render(&flows, format)?;
             if format == Format::Yaml {
                 rendered.text.insert_str(0, "---\n");

@@ -5,7 +5,7 @@ use berth_conventions::output::note;
 
 use super::hints;
 use super::pages::Pages;
-use super::standing::Standing;
+use super::standing::InitialHolders;
 use berthctl_common::error::Error;
 use berthctl_common::output::Document;
 use berthctl_common::output::pieces::{Printed, Writer, note_interruption};
@@ -35,10 +35,10 @@ pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Er
             ));
         }
     }
-    let mut standing = Standing::before(&pages, &held);
+    let mut standing = InitialHolders::before(&pages, &held);
     let mut holdings = standing.read(held_max).await?;
     hints::add(&pages, &mut held).await;
-    if !goes_on && standing.is_read() {
+    if !goes_on && standing.is_finished() {
         standing.add(holdings, &mut held);
         return Ok(Box::new(held));
     }
@@ -57,7 +57,7 @@ pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Er
     }
     let mut hides = false;
     loop {
-        hides |= held.hides();
+        hides |= held.hides_bookkeeping();
         if !writer.print("events", &held)? {
             return Ok(Box::new(Printed::default()));
         }

@@ -25,7 +25,7 @@ pub(super) async fn follow(
     pages.request.after_revision = first.answer.revision;
     // Print the notes about omitted events only once, since they also apply to all later output.
     let mut left_out = first.left_out();
-    if pages.is_brief && !first.hides() {
+    if pages.is_brief && !first.hides_bookkeeping() {
         left_out.push(BOOKKEEPING.into());
     }
     note_left_out(&left_out);
@@ -66,7 +66,7 @@ async fn next(pages: &mut Pages<'_>, mut at_once: bool) -> Result<(Events, bool)
         }
         match pages.next().await {
             Ok(page) => return Ok(page),
-            Err(error) => error.unless_passing()?,
+            Err(error) => error.ignore_if_transient()?,
         }
         tokio::time::sleep(OUTAGE_PAUSE).await;
     }

@@ -5,8 +5,8 @@ use berth_proto::v1::list_history_request::Subject;
 
 use super::pages::Pages;
 use crate::commands::holder_options::holdings_request;
+use crate::commands::holdings::hints_request;
 use crate::commands::holdings::pages::hints;
-use crate::commands::holdings::question;
 use berthctl_common::output::view::event::Events;
 
 /// Adds hints to `events` that explain why the result is empty. Does nothing if there is at least
@@ -21,7 +21,7 @@ pub(super) async fn add(pages: &Pages<'_>, events: &mut Events) {
         period,
         ..
     } = pages;
-    if let Some(mistake) = period.mistake() {
+    if let Some(mistake) = period.validation_error() {
         events.hints.push(mistake);
         return;
     }
@@ -29,29 +29,29 @@ pub(super) async fn add(pages: &Pages<'_>, events: &mut Events) {
         from_wall_ms: request.from_wall_ms,
         until_wall_ms: request.until_wall_ms,
         stale: request.stale,
-        ..question(holdings_request(pages.holders.clone()))
+        ..hints_request(holdings_request(pages.holders.clone()))
     };
     if let Some(Subject::Eni(eni)) = &request.subject {
         asked.eni.clone_from(eni);
     }
-    let said = &mut events.hints;
-    said.extend(
+    let messages = &mut events.hints;
+    messages.extend(
         period
             .in_words()
             .map(|period| format!("no event matches {period}")),
     );
-    said.extend(hints(session, asked).await);
+    messages.extend(hints(session, asked).await);
     if !request.by.is_empty() {
-        said.push(format!(
+        messages.push(format!(
             "--by {:?} must be a caller's whole name or role; omit it to see who made the changes",
             request.by
         ));
     }
     if !request.words.is_empty() {
-        said.push(format!("--words {:?} needs all its words in one event, and does not search addresses; use fewer words, or --ip", request.words));
+        messages.push(format!("--words {:?} needs all its words in one event, and does not search addresses; use fewer words, or --ip", request.words));
     }
     if !session.listing().filters().is_empty() {
-        said.push(
+        messages.push(
             "no event passes --filter; omit it and add -o wide to see the columns and their values"
                 .into(),
         );

@@ -38,7 +38,7 @@ impl Pages<'_> {
             // a whole page may contain only one match.
             let missing = (limit - all.answer.groups.len()) as u32;
             pages.request.page_size = if is_filtered { PAGE_SIZE } else { missing };
-            let mut page = pages.passing(pages.fetch().await?)?.answer;
+            let mut page = pages.apply_filters(pages.fetch().await?)?.answer;
             let answer = &mut all.answer;
             if pages.request.page_token.is_empty() {
                 answer.revision = page.revision;
@@ -73,7 +73,7 @@ impl Pages<'_> {
             more: false,
             ..page
         };
-        Ok((self.passing(page)?, goes_on))
+        Ok((self.apply_filters(page)?, goes_on))
     }
 
     async fn fetch(&self) -> Result<v1::ListHistoryResponse, Error> {
@@ -97,13 +97,13 @@ impl Pages<'_> {
         ))
     }
 
-    fn passing(&self, page: v1::ListHistoryResponse) -> Result<Events, Error> {
+    fn apply_filters(&self, page: v1::ListHistoryResponse) -> Result<Events, Error> {
         let mut events = self.events(page);
-        let mut verdicts = self.session.listing().verdicts(&events)?.into_iter();
+        let mut matches = self.session.listing().filter_results(&events)?.into_iter();
         events
             .answer
             .groups
-            .retain(|_| verdicts.next() == Some(true));
+            .retain(|_| matches.next() == Some(true));
         Ok(events)
     }
 

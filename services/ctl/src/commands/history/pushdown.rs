@@ -28,17 +28,19 @@ const CONDITION_BYTES_MAX: usize = 512;
 /// `!=`. The caller then shows internal bookkeeping events, because the user may be searching for
 /// them.
 pub(super) fn asks_for(filters: &[Filter], columns: &[&str]) -> bool {
-    let mut positive = filters.iter().filter(|one| !one.operator.starts_with('!'));
-    positive.any(|one| columns.iter().any(|column| one.is_on(column)))
+    let mut positive = filters
+        .iter()
+        .filter(|filter| !filter.operator.starts_with('!'));
+    positive.any(|filter| columns.iter().any(|column| filter.is_on(column)))
 }
 
 /// Adds conditions to `request` so that the server skips events that `filters` would reject. A
 /// condition may be looser than its filter, but is never stricter, so no matching event is lost.
 pub(super) fn narrow(request: &mut v1::ListHistoryRequest, filters: &[Filter]) {
     let conditions = filters.iter().filter_map(condition);
-    let conditions = conditions.filter(|one| one.len() <= CONDITION_BYTES_MAX);
+    let conditions = conditions.filter(|text| text.len() <= CONDITION_BYTES_MAX);
     request.conditions = conditions.take(CONDITIONS_MAX).collect();
-    for filter in filters.iter().filter(|one| one.is_on("time")) {
+    for filter in filters.iter().filter(|candidate| candidate.is_on("time")) {
         let wall_ms = time::parse(&filter.value).map_or(0, |moment| moment.0);
         if filter.operator.starts_with('>') && wall_ms <= time::Moment::now().0 {
             request.from_wall_ms = request.from_wall_ms.max(wall_ms);

@@ -13,7 +13,7 @@ use berthctl_common::error::Error;
 use berthctl_common::error::is_unknown_call;
 use berthctl_common::output::Format;
 use berthctl_common::output::listing::Filter;
-use berthctl_common::output::view::event::{Events, standing_event};
+use berthctl_common::output::view::event::{Events, initial_holder_event};
 use berthctl_common::output::view::holding::with_local_times;
 use berthctl_common::output::view::moment;
 use berthctl_common::session::Session;
@@ -26,7 +26,7 @@ use berthctl_common::time::Moment;
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
 /// A search for the pods and claims that held an address at the start of a history query's period.
-pub(super) struct Standing<'a> {
+pub(super) struct InitialHolders<'a> {
     session: &'a Session,
     /// The paged query that lists the holders, or `None` if the output should not include any
     /// holders.
@@ -40,7 +40,7 @@ pub(super) struct Standing<'a> {
     left_out: Vec<String>,
 }
 
-impl<'a> Standing<'a> {
+impl<'a> InitialHolders<'a> {
     /// Prepares the search for the holders at the start of the period. `asked` is the history
     /// query. `events` are its first results, and the holders will be shown before them.
     pub fn before(asked: &Pages<'a>, events: &Events) -> Self {
@@ -65,7 +65,7 @@ impl<'a> Standing<'a> {
         // event's caller, text or revision, and a holder's record has none of these.
         let is_about_events =
             !request.by.is_empty() || !request.words.is_empty() || session.format() == Format::Name;
-        if !has_start || is_about_events || period.mistake().is_some() {
+        if !has_start || is_about_events || period.validation_error().is_some() {
             return standing;
         }
         if hides_all(session.listing().filters(), standing.start) {
@@ -81,12 +81,12 @@ impl<'a> Standing<'a> {
         };
         match &request.subject {
             Some(Subject::Vswitch(vswitch)) => {
-                standing.lacks(format!(
+                standing.note_omission(format!(
                     "a vSwitch's events are the changes of its settings; `berthctl holdings --vswitch {vswitch}` lists the pods that came and went"
                 ));
             }
             Some(Subject::Eni(_)) => {
-                standing.lacks("pods that were already on the ENI at the start of the period are not shown; ask for its node with --node".into());
+                standing.note_omission("pods that were already on the ENI at the start of the period are not shown; ask for its node with --node".into());
                 return standing;
             }
             _ => {}
@@ -95,12 +95,12 @@ impl<'a> Standing<'a> {
         standing
     }
 
-    fn lacks(&mut self, sentence: String) {
+    fn note_omission(&mut self, sentence: String) {
         self.left_out.extend(self.is_asked.then_some(sentence));
     }
 
-    pub fn is_read(&self) -> bool {
-        self.pages.as_ref().is_none_or(holdings::Pages::is_read)
+    pub fn is_finished(&self) -> bool {
+        self.pages.as_ref().is_none_or(holdings::Pages::is_finished)
     }
 
     /// Reads the next holders that pass the filters. Stops once at least `count` were found, none
@@ -124,11 +124,11 @@ impl<'a> Standing<'a> {
                     });
                     self.left_out
                         .extend(lost.map(|gap| with_local_times(&gap.message)));
-                    found.extend(self.passing(page.holdings)?);
+                    found.extend(self.apply_filters(page.holdings)?);
                 }
                 Err(error) if is_unknown_call(&error) && is_first => {
                     self.pages = None;
-                    self.lacks("pods that already had their address at the start of the period are not shown, because the server runs an older release; upgrade the servers, or use `berthctl whohas --at`".into());
+                    self.note_omission("pods that already had their address at the start of the period are not shown, because the server runs an older release; upgrade the servers, or use `berthctl whohas --at`".into());
                 }
                 Err(error) => return Err(error),
             }
@@ -137,15 +137,15 @@ impl<'a> Standing<'a> {
         Ok(found)
     }
 
-    fn passing(&self, mut found: Vec<v1::Holding>) -> Result<Vec<v1::Holding>, Error> {
-        found.retain(|one| one.began_earlier || one.from_wall_ms < self.start.0);
+    fn apply_filters(&self, mut found: Vec<v1::Holding>) -> Result<Vec<v1::Holding>, Error> {
+        found.retain(|holding| holding.began_earlier || holding.from_wall_ms < self.start.0);
         let mut rows = Events::default();
         rows.answer.groups = found
             .iter()
-            .map(|one| standing_event(one, self.start))
+            .map(|holding| initial_holder_event(holding, self.start))
             .collect();
-        let mut verdicts = self.session.listing().verdicts(&rows)?.into_iter();
-        found.retain(|_| verdicts.next() == Some(true));
+        let mut matches = self.session.listing().filter_results(&rows)?.into_iter();
+        found.retain(|_| matches.next() == Some(true));
         Ok(found)
     }
 
@@ -161,7 +161,9 @@ impl<'a> Standing<'a> {
             events.since = Some(self.start.rfc3339());
             events.standing = Some(found);
         } else {
-            let rows = found.iter().map(|one| standing_event(one, self.start));
+            let rows = found
+                .iter()
+                .map(|holding| initial_holder_event(holding, self.start));
             events.answer.groups.splice(..0, rows);
         }
     }
@@ -176,7 +178,7 @@ impl<'a> Standing<'a> {
             self.left_out.push(format!(
                 "only {limit} of the holders at the start of the period are shown; add --all, or use `berthctl holdings`"
             ));
-        } else if !self.is_read() {
+        } else if !self.is_finished() {
             self.left_out.push(format!(
                 "the search for the holders at the start of the period was stopped after {} s, so some may be missing; add --all, or use `berthctl holdings`",
                 SEARCH_TIME.as_secs()
@@ -204,7 +206,11 @@ fn hides_all(filters: &[Filter], start: Moment) -> bool {
         ("trace_id", ""),
     ];
     shared.into_iter().any(|(column, cell)| {
-        let mut own = filters.iter().filter(|one| one.is_on(column));
-        own.any(|one| one.verdicts(&[cell]).is_ok_and(|all| all.contains(&false)))
+        let mut own = filters.iter().filter(|filter| filter.is_on(column));
+        own.any(|filter| {
+            filter
+                .evaluate(&[cell])
+                .is_ok_and(|all| all.contains(&false))
+        })
     })
 }

@@ -12,13 +12,13 @@ pub type Pages<'a> = berth_client::Pages<'a, v1::ListHoldingsRequest>;
 
 /// Sorts the records of who held an address by start time, and then by address.
 pub fn sort(holdings: &mut [v1::Holding]) {
-    holdings.sort_by_cached_key(|one| {
-        let ranges = parse::ranges(&one.address).ok();
+    holdings.sort_by_cached_key(|holding| {
+        let ranges = parse::ranges(&holding.address).ok();
         (
-            one.from_wall_ms,
+            holding.from_wall_ms,
             ranges,
-            one.until_wall_ms == 0,
-            one.end_revision,
+            holding.until_wall_ms == 0,
+            holding.end_revision,
         )
     });
 }

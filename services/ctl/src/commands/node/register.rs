@@ -56,7 +56,7 @@ pub struct Register {
 
 impl Register {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let named = field_mask::of([
+        let named = field_mask::from_flags([
             ("zone", true),
             ("identity", self.identity.is_some()),
             ("instance_type", self.instance_type.is_some()),

@@ -34,7 +34,10 @@ impl Remove {
             name: self.name.clone(),
             confirmed_dead: self.confirmed_dead,
         };
-        let response = session.patient_client().remove_node(request).await?;
+        let response = session
+            .client_with_long_timeout()
+            .remove_node(request)
+            .await?;
         Ok(Box::new(Done::deleted(
             "node",
             self.name,

@@ -45,7 +45,7 @@ impl Show {
             && let Ok(listed) = session.client().list_warnings(Default::default()).await
         {
             let all = listed.warnings.into_iter().chain(listed.notes);
-            notes.extend(all.filter(|one| one.from_agent && one.name == node.name));
+            notes.extend(all.filter(|trouble| trouble.from_agent && trouble.name == node.name));
         }
         Ok(Box::new(Shown { node, notes }))
     }

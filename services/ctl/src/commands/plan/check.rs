@@ -3,11 +3,11 @@
 
 use std::path::PathBuf;
 
-use berth_conventions::input::{text_file, unseen};
+use berth_conventions::input::{invisible_character_hint, text_file};
 use clap::Args;
 
 use super::file::Plan;
-use crate::commands::capacity::or_here;
+use crate::commands::capacity::or_compute_locally;
 use berthctl_common::error::Error;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::plan::Findings;
@@ -66,8 +66,8 @@ impl Check {
         };
         let request = plan.to_wire();
         let served = session.client().validate_plan(request.clone()).await;
-        let response = or_here(served, || {
-            berth_planning::validate(&request, &berth_planning::in_catalogue)
+        let response = or_compute_locally(served, || {
+            berth_planning::validate(&request, &berth_planning::catalogue_limits)
         })?;
         Ok(Box::new(Findings::from(response)))
     }
@@ -78,6 +78,6 @@ fn reason(text: &str, error: &toml::de::Error) -> String {
     let start = error.span().map_or(0, |span| span.start);
     let before = text.bytes().take(start).filter(|byte| *byte == b'\n');
     let line = before.count();
-    let unseen = unseen(text.lines().nth(line).unwrap_or_default());
+    let unseen = invisible_character_hint(text.lines().nth(line).unwrap_or_default());
     format!("line {}: {}{unseen}", line + 1, error.message())
 }

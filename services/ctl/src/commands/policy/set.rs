@@ -7,7 +7,7 @@ use berthctl_common::error::Error;
 use berthctl_common::options::change::Change;
 use berthctl_common::options::field_mask;
 use berthctl_common::output::Document;
-use berthctl_common::output::view::pod_networking::Tried;
+use berthctl_common::output::view::pod_networking::DryRun;
 use berthctl_common::session::Session;
 
 /// The label that Kubernetes sets on every namespace, with the namespace's name as its value.
@@ -89,7 +89,7 @@ pub struct Set {
 
 impl Set {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let is_tried = self.dry_run;
+        let is_dry_run = self.dry_run;
         let request = self.to_wire();
         let known = session
             .client()
@@ -101,8 +101,8 @@ impl Set {
             session.check_masks().await?;
         }
         let made = session.client().set_pod_networking(request).await?;
-        Ok(match is_tried {
-            true => Box::new(Tried(made)),
+        Ok(match is_dry_run {
+            true => Box::new(DryRun(made)),
             false => Box::new(made),
         })
     }
@@ -119,7 +119,7 @@ impl Set {
         let is_kept = self.fixed.is_some() || self.no_static;
         let namespaces = by_name.is_some() || self.namespace_labels.is_some();
         let selects = self.match_all || self.pod_labels.is_some() || namespaces;
-        let named = field_mask::of([
+        let named = field_mask::from_flags([
             ("priority", self.priority.is_some()),
             ("pod_selector", self.match_all || self.pod_labels.is_some()),
             ("namespace_selector", self.match_all || namespaces),
@@ -138,9 +138,9 @@ impl Set {
             pod_selector: self.pod_labels.clone(),
             namespace_selector: by_name.or_else(|| self.namespace_labels.clone()),
             match_all: self.match_all,
-            vswitches: field_mask::listed(self.vswitches.clone()),
+            vswitches: field_mask::without_empty(self.vswitches.clone()),
             choice: self.choice.clone().unwrap_or_default(),
-            security_groups: field_mask::listed(self.security_groups.clone()),
+            security_groups: field_mask::without_empty(self.security_groups.clone()),
             eni_type: self.eni_type.clone().unwrap_or_default(),
             allocation_type: allocation_type.to_owned(),
             release: release.unwrap_or_default().to_owned(),

@@ -130,7 +130,7 @@ impl Set {
                  --network-policy-exempt",
             );
         }
-        let named = field_mask::of([
+        let named = field_mask::from_flags([
             ("mode", self.mode.is_some()),
             ("vswitches", !self.vswitches.is_empty()),
             ("draining", !self.draining.is_empty()),
@@ -160,15 +160,15 @@ impl Set {
             change: Some(self.change.to_wire()),
             name: self.name,
             mode: self.mode.unwrap_or(Mode::Trunk).to_wire(),
-            vswitches: field_mask::listed(self.vswitches),
-            draining: field_mask::listed(self.draining),
+            vswitches: field_mask::without_empty(self.vswitches),
+            draining: field_mask::without_empty(self.draining),
             choice: self.choice.unwrap_or_default(),
-            security_groups: field_mask::listed(self.security_groups),
+            security_groups: field_mask::without_empty(self.security_groups),
             min_idle: self.min_idle.unwrap_or(0),
             max_idle: self
                 .max_idle
                 .unwrap_or(max_idle.max(self.min_idle.unwrap_or(0))),
-            blocked_enis: field_mask::listed(self.blocked_enis),
+            blocked_enis: field_mask::without_empty(self.blocked_enis),
             eni_tags: self.eni_tags.into_iter().flatten().collect(),
             warm_up: self.warm_up.unwrap_or(0),
             reclaim_after_ms: ms(self.reclaim_after),

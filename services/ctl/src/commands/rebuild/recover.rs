@@ -60,10 +60,10 @@ pub async fn run(
     }
     servers.check_stoppable()?;
     if servers.have_leader() {
-        options.agree_to_stop_working_servers()?;
+        options.confirm_stopping_servers()?;
     } else if !options.plan {
         options
-            .agree("Stop the servers, so that their data can be read and a recovery planned?")?;
+            .confirm("Stop the servers, so that their data can be read and a recovery planned?")?;
     }
     servers.stop(chosen.clone())?;
     let agreed = plan(&servers, &published, chosen.as_deref(), is_other_ledger).and_then(
@@ -71,7 +71,7 @@ pub async fn run(
             if options.plan {
                 return Ok((plan, None));
             }
-            options.agree_to(&plan).map(|()| (plan, Some(source)))
+            options.confirm_plan(&plan).map(|()| (plan, Some(source)))
         },
     );
     match agreed {

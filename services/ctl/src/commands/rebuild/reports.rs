@@ -42,14 +42,14 @@ pub async fn wait(
     let began = Instant::now();
     let (mut state, is_more_to_come) = loop {
         let is_late = began.elapsed() > servers.timeout;
-        match look(servers, tunnelled.session.client()).await {
+        match fetch_state(servers, tunnelled.session.client()).await {
             Ok((state, is_more_to_come)) if is_late || !is_more_to_come => {
                 break (state, is_more_to_come);
             }
             Ok(_) => {}
             Err(error) if is_late => return Err(error),
             Err(error) => {
-                error.unless_passing()?;
+                error.ignore_if_transient()?;
                 // Reconnect, because we may have no port-forward to the leader. That happens if the
                 // leader's server has restarted, or if its port-forward was too slow to open and we
                 // skipped it.
@@ -99,8 +99,8 @@ pub async fn wait(
 /// Returns true if the recovery is only waiting for nodes that were deleted from Kubernetes, so
 /// that it will finish without the user's help.
 fn waits_for_deleted_nodes(nodes: &[Node], status: &v1::GetRecoveryResponse) -> bool {
-    let is_deleted = |one: &v1::WaitingNode| {
-        one.command.is_empty() && nodes.iter().all(|node| node.name != one.name)
+    let is_deleted = |waiting: &v1::WaitingNode| {
+        waiting.command.is_empty() && nodes.iter().all(|node| node.name != waiting.name)
     };
     let open = status
         .recovery
@@ -134,11 +134,11 @@ fn connect(servers: &Servers, connection: &Connection) -> Result<Tunnelled, Erro
 
 /// Fetches the recovery's current state. The returned flag is true if a reachable node has not
 /// reported yet.
-async fn look(servers: &Servers, client: &Client) -> Result<(Rebuilt, bool), Error> {
+async fn fetch_state(servers: &Servers, client: &Client) -> Result<(Rebuilt, bool), Error> {
     let nodes = Node::list(&servers.kubectl)?;
     // List the registered nodes before reading the recovery's status. A node that registers between
     // the two calls is then still counted as missing.
-    let registered = registered(client).await?;
+    let registered = registered_nodes(client).await?;
     let status = client.get_recovery(Default::default()).await?;
     Ok(compare(&nodes, &registered, status))
 }
@@ -175,7 +175,7 @@ fn can_confirm(state: &Rebuilt) -> bool {
     state.unregistered_nodes.is_empty() && recovery.is_some_and(|recovery| recovery.unknown_nodes)
 }
 
-async fn registered(client: &Client) -> Result<BTreeSet<String>, Error> {
+async fn registered_nodes(client: &Client) -> Result<BTreeSet<String>, Error> {
     let request = v1::ListNodesRequest {
         page_size: PAGE_SIZE,
         ..Default::default()

@@ -87,7 +87,7 @@ impl Restore {
         if self.options.plan {
             return Ok(Box::new(plan));
         }
-        self.options.agree_to(&plan)?;
+        self.options.confirm_plan(&plan)?;
         self.options.replace_data(&servers, source)?;
         self.options.start(&servers, connection).await
     }
@@ -134,7 +134,7 @@ impl Restore {
         let best = choice
             .source
             .or_else(|| choose(&candidates[..backups.len()], None).source);
-        let backup = self.named_or(best, &backups, &places)?;
+        let backup = self.select_backup(best, &backups, &places)?;
         let source = backup.candidate().label;
         note(&format!("verifying {}", backup.name));
         let file = format!("{}/{}", location.trim_end_matches('/'), backup.name);
@@ -150,7 +150,7 @@ impl Restore {
             .rev()
             .filter(|other| other.name != backup.name);
         let others: Vec<String> = others
-            .map(|other| format!("{}{}", other.name, on(&other.node)))
+            .map(|other| format!("{}{}", other.name, node_suffix(&other.node)))
             .collect();
         let recovery = task.run(servers)?.map_err(|reason| {
             let next = match others.is_empty() {
@@ -232,7 +232,7 @@ impl Restore {
     /// nodes see the same backups.
     fn places(&self, servers: &Servers, location: &str) -> Result<Vec<Option<String>>, Error> {
         let mut mounted = items(&servers.stateful_set["spec"]["template"]["spec"]["volumes"]);
-        if !mounted.any(|one| one["name"] == "backups" && one["hostPath"].is_object()) {
+        if !mounted.any(|volume| volume["name"] == "backups" && volume["hostPath"].is_object()) {
             return match self.nodes.is_empty() {
                 true => Ok(vec![None]),
                 false => Err(Error::with_remedy(
@@ -262,7 +262,7 @@ impl Restore {
                     || folders.iter().any(|folder| folder.node == node.name)
                     || volumes
                         .iter()
-                        .any(|one| one.hostname.as_ref() == Some(&node.hostname))
+                        .any(|volume| volume.hostname.as_ref() == Some(&node.hostname))
             }
         };
         let mut places = Vec::new();
@@ -279,7 +279,7 @@ impl Restore {
         Ok(places)
     }
 
-    fn named_or(
+    fn select_backup(
         &self,
         best: Option<usize>,
         backups: &[Backup],
@@ -328,7 +328,7 @@ fn list(
 ) -> Result<Vec<Backup>, Error> {
     let mut all = Vec::new();
     for node in places {
-        note(&format!("looking for backups{}", on(node)));
+        note(&format!("looking for backups{}", node_suffix(node)));
         let task = Task {
             arguments: vec!["snapshot".into(), "list".into(), location.into()],
             node: node.clone(),
@@ -336,7 +336,7 @@ fn list(
         };
         let listing = task.run(servers)?.map_err(|reason| {
             Error::with_remedy(
-                format!("cannot list the backups{}: {reason}", on(node)),
+                format!("cannot list the backups{}: {reason}", node_suffix(node)),
                 "nothing was changed",
             )
         })?;
@@ -364,7 +364,7 @@ pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
     let listed = listed.inspect_err(|error| {
         note(&format!(
             "not comparing with the backups: {}",
-            error.sentence()
+            error.to_full_message()
         ))
     });
     let unusable = |backup: &Backup| Candidate {
@@ -389,12 +389,12 @@ fn folders_beside_restore(servers: &Servers) -> Result<Vec<Candidate>, Error> {
 
 impl Backup {
     fn candidate(&self) -> Candidate {
-        let label = format!("the backup {}{}", self.name, on(&self.node));
+        let label = format!("the backup {}{}", self.name, node_suffix(&self.node));
         Candidate::backup(label, &self.cluster_id, self.revision, self.saved_wall_ms)
     }
 }
 
-fn on(node: &Option<String>) -> String {
+fn node_suffix(node: &Option<String>) -> String {
     node.as_ref()
         .map_or_else(String::new, |node| format!(" on {node}"))
 }

@@ -4,11 +4,11 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use berth_conventions::output::note;
-use berth_conventions::rebuild::{PROGRESS, PROGRESS_LASTS_S};
+use berth_conventions::rebuild::{PROGRESS, PROGRESS_MAX_AGE_S};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{AGAIN, Look, lock, task, wait};
+use super::{AGAIN, StepStatus, lock, task, wait};
 use crate::kubernetes::node::Node;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{condition, items, name, text};
@@ -42,10 +42,10 @@ struct Record {
 
 impl Record {
     /// Returns true if this progress record still applies. The record stops applying when it is
-    /// older than `PROGRESS_LASTS_S` and the StatefulSet is back at its full size. A user has then
+    /// older than `PROGRESS_MAX_AGE_S` and the StatefulSet is back at its full size. A user has then
     /// probably finished that run by hand, and the record would mislead a later run.
     fn is_current(&self, scaled_to: u64) -> bool {
-        scaled_to < self.replicas || now_s() < self.written_s + PROGRESS_LASTS_S
+        scaled_to < self.replicas || now_s() < self.written_s + PROGRESS_MAX_AGE_S
     }
 }
 
@@ -144,7 +144,7 @@ impl Servers {
     /// Returns the value of an environment variable in the servers' pod template.
     pub fn variable(&self, name: &str) -> Option<&str> {
         let server = &self.stateful_set["spec"]["template"]["spec"]["containers"][0];
-        let variable = items(&server["env"]).find(|one| one["name"] == name)?;
+        let variable = items(&server["env"]).find(|variable| variable["name"] == name)?;
         Some(text(&variable["value"]))
     }
 
@@ -159,8 +159,8 @@ impl Servers {
     /// started again.
     pub fn check_stoppable(&self) -> Result<(), Error> {
         for pod in &self.pods {
-            let is_its = |node: &&Node| node.name == pod["spec"]["nodeName"];
-            let node = self.nodes.iter().find(is_its);
+            let hosts_pod = |node: &&Node| node.name == pod["spec"]["nodeName"];
+            let node = self.nodes.iter().find(hosts_pod);
             if let Some(node) = node.filter(|node| node.is_reachable && node.is_cordoned) {
                 return Err(Error::with_remedy(
                     format!(
@@ -221,7 +221,12 @@ impl Servers {
         if is_end {
             lock::release(self)?;
         }
-        if is_end && self.disown().or_else(|_| self.disown()).is_err() {
+        if is_end
+            && self
+                .remove_field_manager()
+                .or_else(|_| self.remove_field_manager())
+                .is_err()
+        {
             note(
                 "cannot remove berthctl's field manager from the StatefulSet berth; a later `helm upgrade` that changes `replicas` will \
                  need --force-conflicts",
@@ -235,7 +240,7 @@ impl Servers {
     ///
     /// The patch identifies the manager by its position in the list. It fails if a concurrent
     /// status update reorders that list.
-    fn disown(&self) -> Result<(), Error> {
+    fn remove_field_manager(&self) -> Result<(), Error> {
         let get = [
             "statefulsets",
             "--field-selector=metadata.name=berth",
@@ -243,7 +248,7 @@ impl Servers {
         ];
         let found = self.list(&get)?.pop().unwrap_or_default();
         let mut managers = items(&found["metadata"]["managedFields"]);
-        let Some(at) = managers.position(|one| one["manager"] == MANAGER) else {
+        let Some(at) = managers.position(|entry| entry["manager"] == MANAGER) else {
             return Ok(());
         };
         let path = format!("/metadata/managedFields/{at}");
@@ -272,8 +277,10 @@ impl Servers {
         for selector in [SELECTOR, task::SELECTOR] {
             wait(self.timeout, || {
                 Ok(match self.list(&["pods", selector])?.first() {
-                    Some(pod) => Look::Waiting(format!("the pod {} has not terminated", name(pod))),
-                    None => Look::Done(()),
+                    Some(pod) => {
+                        StepStatus::Waiting(format!("the pod {} has not terminated", name(pod)))
+                    }
+                    None => StepStatus::Done(()),
                 })
             })?;
         }
@@ -295,7 +302,7 @@ impl Servers {
             note(&format!("starting {pod}"));
             wait(self.timeout, || {
                 Ok(match self.get("pods", &pod)? {
-                    Some(found) if is_ready(&found) => Look::Done(()),
+                    Some(found) if is_ready(&found) => StepStatus::Done(()),
                     // If a server other than the first cannot be scheduled, do not wait for it. The
                     // first server is a working cluster by itself. The user's pods should not have
                     // to wait until new machines are added.
@@ -304,12 +311,12 @@ impl Servers {
                             "{pod} cannot be scheduled yet, and will join the cluster once it has a node: {}",
                             obstacle(&found)
                         ));
-                        Look::Done(())
+                        StepStatus::Done(())
                     }
                     Some(found) => {
-                        Look::Waiting(format!("{pod} is not ready: {}", obstacle(&found)))
+                        StepStatus::Waiting(format!("{pod} is not ready: {}", obstacle(&found)))
                     }
-                    None => Look::Waiting(format!(
+                    None => StepStatus::Waiting(format!(
                         "the pod {pod} was not created; check the events in Berth's namespace"
                     )),
                 })
@@ -342,13 +349,14 @@ fn is_ready(pod: &Value) -> bool {
 pub fn obstacle(pod: &Value) -> String {
     let status = &pod["status"];
     let waiting = &status["containerStatuses"][0]["state"]["waiting"];
-    let unscheduled = items(&status["conditions"]).find(|one| one["type"] == "PodScheduled");
-    let said = [
-        unscheduled.map_or("", |one| text(&one["message"])),
+    let unscheduled =
+        items(&status["conditions"]).find(|condition| condition["type"] == "PodScheduled");
+    let messages = [
+        unscheduled.map_or("", |condition| text(&condition["message"])),
         text(&status["message"]),
         text(&waiting["message"]),
         text(&waiting["reason"]),
     ];
-    let said = said.into_iter().find(|said| !said.is_empty());
+    let said = messages.into_iter().find(|said| !said.is_empty());
     said.unwrap_or("check the pod's log and events").into()
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::servers::{Servers, obstacle};
-use super::{Look, wait};
+use super::{StepStatus, wait};
 use crate::kubernetes::node::HOSTNAME_LABEL;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{items, text};
@@ -63,14 +63,14 @@ impl Task {
         let server = &spec["containers"][0];
         let without = |list: &Value, is_dropped: &dyn Fn(&Value) -> bool| -> Vec<Value> {
             items(list)
-                .filter(|one| !is_dropped(one))
+                .filter(|item| !is_dropped(item))
                 .cloned()
                 .collect()
         };
         // Drop the server's `BERTH_` variables. Keep the others, which configure S3 or were added
         // by the user.
-        let env = without(&server["env"], &|one| {
-            text(&one["name"]).starts_with("BERTH_")
+        let env = without(&server["env"], &|variable| {
+            text(&variable["name"]).starts_with("BERTH_")
         });
         let is_own =
             |volume: &Value| ["data", "berth-volumes", "tls"].contains(&text(&volume["name"]));
@@ -102,8 +102,8 @@ impl Task {
         for key in ["image", "imagePullPolicy", "securityContext", "resources"] {
             container[key] = server[key].clone();
         }
-        let tolerations = without(&spec["tolerations"], &|one| {
-            one["key"] == "node.kubernetes.io/unreachable"
+        let tolerations = without(&spec["tolerations"], &|toleration| {
+            toleration["key"] == "node.kubernetes.io/unreachable"
         });
         spec["containers"] = json!([container]);
         spec["initContainers"] = Value::Null;
@@ -133,11 +133,11 @@ fn outcome(servers: &Servers, name: &str) -> Result<Outcome, Error> {
                 )
             })?;
             Ok(match phases.contains(&text(&pod["status"]["phase"])) {
-                true => Look::Waiting(format!(
+                true => StepStatus::Waiting(format!(
                     "the helper pod {name} has not finished: {}",
                     obstacle(&pod)
                 )),
-                false => Look::Done(pod),
+                false => StepStatus::Done(pod),
             })
         })
     };

@@ -5,7 +5,7 @@ use berth_conventions::output::note;
 use serde_json::{Value, json};
 
 use super::servers::Servers;
-use super::{Look, wait};
+use super::{StepStatus, wait};
 use crate::kubernetes::node::HOSTNAME_LABEL;
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{items, name, text};
@@ -37,7 +37,7 @@ pub fn all(servers: &Servers) -> Result<Vec<Volume>, Error> {
         let terms = items(&volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]);
         let host = terms
             .flat_map(|term| items(&term["matchExpressions"]))
-            .find(|one| one["key"] == HOSTNAME_LABEL);
+            .find(|expression| expression["key"] == HOSTNAME_LABEL);
         Some(Volume {
             name: name(volume).into(),
             server: server.into(),
@@ -52,7 +52,7 @@ pub fn all(servers: &Servers) -> Result<Vec<Volume>, Error> {
         .iter()
         .filter_map(volume)
         .collect();
-    all.sort_by(|one, other| one.server.cmp(&other.server));
+    all.sort_by(|left, right| left.server.cmp(&right.server));
     Ok(all)
 }
 
@@ -95,10 +95,10 @@ fn delete(servers: &Servers, claim: &str) -> Result<(), Error> {
     ])?;
     wait(servers.timeout, || {
         Ok(match servers.get(CLAIMS, claim)? {
-            Some(_) => Look::Waiting(format!(
+            Some(_) => StepStatus::Waiting(format!(
                 "a pod still uses the PersistentVolumeClaim {claim}"
             )),
-            None => Look::Done(()),
+            None => StepStatus::Done(()),
         })
     })
 }

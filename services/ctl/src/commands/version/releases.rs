@@ -8,10 +8,10 @@ use berthctl_common::output::view::releases::{Program, Releases};
 use berthctl_common::session::{PAGE_SIZE, Session};
 
 /// Returns all versions that could be determined, together with any errors that occurred.
-pub(super) async fn ask(session: &Session) -> Releases {
+pub(super) async fn collect(session: &Session) -> Releases {
     let mut releases = Releases::own();
     if let Err(error) = add_cluster(session, &mut releases).await {
-        releases.errors.push(error.sentence());
+        releases.errors.push(error.to_full_message());
     }
     releases
 }
@@ -31,7 +31,7 @@ async fn add_cluster(session: &Session, releases: &mut Releases) -> Result<(), E
     for (_, answer) in session.each(&endpoints, status).await? {
         match answer {
             Ok(view) => views.push(view),
-            Err(error) => releases.errors.push(error.sentence()),
+            Err(error) => releases.errors.push(error.to_full_message()),
         }
     }
     for member in first.members {

@@ -110,7 +110,7 @@ impl Create {
         // the create request.
         let made = namespaces.apply(session, made, &change).await?;
         Ok(Box::new(
-            description.of_vswitch(session, made, &change).await?,
+            description.apply_to_vswitch(session, made, &change).await?,
         ))
     }
 

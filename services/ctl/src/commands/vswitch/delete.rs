@@ -30,7 +30,7 @@ impl Delete {
             change: Some(self.change.to_wire()),
             name: self.name.clone(),
         };
-        let client = session.patient_client();
+        let client = session.client_with_long_timeout();
         let response = client.delete_vswitch(request).await?;
         Ok(Box::new(Done::deleted(
             "vSwitch",

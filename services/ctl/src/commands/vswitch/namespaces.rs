@@ -38,7 +38,7 @@ fn name(text: &str) -> Result<String, &'static str> {
 
 impl Namespaces {
     pub(super) fn listed(self) -> Vec<String> {
-        field_mask::listed(self.namespaces)
+        field_mask::without_empty(self.namespaces)
     }
 
     /// Sets the vSwitch's allowed namespaces if the option was given, and returns the updated
@@ -67,7 +67,7 @@ impl Namespaces {
             .set_namespaces(request)
             .await
             .map_err(|error| {
-                let (name, why) = (row.name, Error::from(error).sentence());
+                let (name, why) = (row.name, Error::from(error).to_full_message());
                 Error::with_remedy(
                     format!("vSwitch {name} was saved, but setting its namespaces failed: {why}"),
                     format!("run `berthctl vswitch set {name} --namespace NAME`"),

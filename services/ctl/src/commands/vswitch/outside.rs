@@ -44,7 +44,7 @@ pub struct Outside {
 impl Outside {
     /// Returns the update mask paths for the options that were given.
     pub(super) fn paths(&self) -> Vec<String> {
-        let mask = field_mask::of([
+        let mask = field_mask::from_flags([
             ("outside.masquerade", self.masquerade.is_some()),
             (
                 "outside.masquerade_exempt",

@@ -82,7 +82,7 @@ pub struct Set {
 
 impl Set {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let mut named = field_mask::of([
+        let mut named = field_mask::from_flags([
             ("ipv4_cidr", self.cidr.is_some()),
             ("ipv4_gateway", self.gateway.is_some()),
             ("ipv6_cidr", self.ipv6_cidr.is_some()),
@@ -103,7 +103,7 @@ impl Set {
             ipv4_gateway: self.gateway.unwrap_or_default(),
             ipv6_cidr: self.ipv6_cidr.unwrap_or_default(),
             ipv6_gateway: self.ipv6_gateway.unwrap_or_default(),
-            exclusions: field_mask::listed(self.exclusions),
+            exclusions: field_mask::without_empty(self.exclusions),
             add_exclusions: self.add_exclusions,
             remove_exclusions: self.remove_exclusions,
             update_mask: named,
@@ -116,12 +116,12 @@ impl Set {
             Some(_) => session.check_outside().await?,
             None => session.check_masks().await?,
         }
-        let client = session.patient_client();
+        let client = session.client_with_long_timeout();
         let made = client.set_vswitch(request).await?;
         let made = self.namespaces.apply(session, made, &self.change).await?;
         let made = self
             .description
-            .of_vswitch(session, made, &self.change)
+            .apply_to_vswitch(session, made, &self.change)
             .await?;
         Ok(Box::new(made))
     }

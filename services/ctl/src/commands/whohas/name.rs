@@ -33,23 +33,30 @@ pub(super) async fn refusal(session: &Session, asked: &WhoHas) -> Error {
         .unwrap_or_default()
         .matches;
     let suffix = format!("/{}", name.to_lowercase());
-    let is_meant = |one: &&v1::Match| format!("/{}", one.name.to_lowercase()).ends_with(&suffix);
-    let meant: Vec<_> = found.iter().filter(is_meant).collect();
-    let pods = meant.iter().filter(|one| one.kind == "pod").take(PODS_MAX);
+    let has_name =
+        |candidate: &&v1::Match| format!("/{}", candidate.name.to_lowercase()).ends_with(&suffix);
+    let matching: Vec<_> = found.iter().filter(has_name).collect();
+    let pods = matching
+        .iter()
+        .filter(|candidate| candidate.kind == "pod")
+        .take(PODS_MAX);
     let mut what = format!("{name:?} is a name, but whohas takes an IP address, a CIDR or a range");
     let mut explained = None;
-    for one in pods {
-        let pod = one.name.split_once('/').map_or(name, |(_cluster, pod)| pod);
-        what += &format!("; pod {pod} now: {}", one.detail);
+    for matched in pods {
+        let pod = matched
+            .name
+            .split_once('/')
+            .map_or(name, |(_cluster, pod)| pod);
+        what += &format!("; pod {pod} now: {}", matched.detail);
         explained.get_or_insert(pod);
     }
-    let other = meant
+    let other = matching
         .iter()
-        .find(|one| ["node", "vswitch"].contains(&one.kind.as_str()));
+        .find(|candidate| ["node", "vswitch"].contains(&candidate.kind.as_str()));
     let next = match (explained, other) {
-        (None, Some(one)) => format!(
+        (None, Some(matched)) => format!(
             "`berthctl holdings --{} {}` lists its addresses",
-            one.kind, one.name
+            matched.kind, matched.name
         ),
         (pod, _) => format!(
             "`berthctl explain {}` shows a pod's addresses, and `berthctl holdings --pod '{name}'` all that it has had",

@@ -8,7 +8,7 @@ use berthctl_common::output::view::event::Events;
 use berthctl_common::output::view::explanation::Explanation;
 use berthctl_common::output::view::holder::Holder;
 use berthctl_common::output::view::plan::Findings;
-use berthctl_common::output::view::pod_networking::{Match, Tried};
+use berthctl_common::output::view::pod_networking::{DryRun, Match};
 use berthctl_common::output::view::raft::RaftStatus;
 use berthctl_common::output::view::version::Versions;
 use berthctl_common::output::view::{Item, List};
@@ -242,7 +242,7 @@ pub fn policy() -> impl Document {
 }
 
 pub fn policy_dry_run() -> impl Document {
-    Tried(wire_catch_all())
+    DryRun(wire_catch_all())
 }
 
 pub fn policies() -> impl Document {
@@ -679,21 +679,21 @@ pub fn check(holds: bool) -> impl Document {
         violations,
     };
     let mut seen = Observations::default();
-    seen.saw(
+    seen.record_digest(
         "http://10.0.0.1:7400",
         answer("0011223344556677889900", Vec::new()),
     );
     match holds {
-        true => seen.saw(
+        true => seen.record_digest(
             "http://10.0.0.2:7400",
             answer("0011223344556677889900", Vec::new()),
         ),
         false => {
-            seen.saw(
+            seen.record_digest(
                 "http://10.0.0.2:7400",
                 answer("ff", vec![word("A1: 10.0.3.7 has two live holders")]),
             );
-            seen.missed("http://10.0.0.3:7400", word("connection refused"));
+            seen.record_no_answer("http://10.0.0.3:7400", word("connection refused"));
         }
     }
     seen.report()

@@ -20,7 +20,7 @@ pub struct Icmp {
 }
 
 impl Icmp {
-    pub fn of(is_ipv6: bool) -> Self {
+    pub fn for_family(is_ipv6: bool) -> Self {
         if is_ipv6 {
             Self {
                 protocol: 58,
@@ -39,7 +39,7 @@ impl Icmp {
 
 /// Builds the complete IP packet of an echo request. The payload is `token` followed by `sequence`.
 pub fn request(from: IpAddr, to: IpAddr, sequence: u16, token: [u8; 8]) -> Vec<u8> {
-    let icmp = Icmp::of(from.is_ipv6());
+    let icmp = Icmp::for_family(from.is_ipv6());
     let addresses = [octets(from), octets(to)].concat();
     let sequence = sequence.to_be_bytes();
     let identifier = &token[..2];

@@ -36,7 +36,7 @@ pub fn id() -> TableId {
 
 /// Returns the nftables steps that match any ICMP echo request of the given IP family.
 pub fn is_request(is_ipv6: bool) -> [Step; 2] {
-    let icmp = Icmp::of(is_ipv6);
+    let icmp = Icmp::for_family(is_ipv6);
     [
         Field::Protocol.is(&[icmp.protocol]),
         Field::IcmpType.is(&[icmp.request]),
@@ -44,7 +44,7 @@ pub fn is_request(is_ipv6: bool) -> [Step; 2] {
 }
 
 fn is_reply(is_ipv6: bool) -> [Step; 2] {
-    let icmp = Icmp::of(is_ipv6);
+    let icmp = Icmp::for_family(is_ipv6);
     [
         Field::Protocol.is(&[icmp.protocol]),
         Field::IcmpType.is(&[icmp.reply]),

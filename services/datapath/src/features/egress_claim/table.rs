@@ -12,10 +12,10 @@ use std::ops::RangeInclusive;
 use crate::kernel::conntrack::{TCP, UDP};
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::kernel::{Mark, Selector};
-use crate::pods::egress_nat::{ICMP, Selection, stem};
+use crate::pods::egress_nat::{ICMP, Selection, name_prefix};
 use crate::pods::eni_marks;
 use crate::pods::netfilter::{POD_LINKS, REPLY, UNTRACKED};
-use crate::{DEVICE, EgressIp};
+use crate::{DEVICE, EgressClaim};
 
 /// Each node owns a block of an egress address's ports. Dividing the block's first port by this
 /// constant gives the block's slot number. Every block has at least this many ports, so two blocks
@@ -27,7 +27,7 @@ const MASK: u32 = 0xfff0_1000;
 
 /// Describes one kind of reply packet: how to match it, and which field holds its port or ping
 /// identifier.
-struct Kind {
+struct ReplyKind {
     matches: Vec<Step>,
     port: Field,
 }
@@ -45,11 +45,11 @@ pub fn slot(ports: &RangeInclusive<u16>) -> u32 {
     u32::from(*ports.start()) / PORTS_PER_SLOT
 }
 
-/// Returns the slot number for the outgoing traffic of the egress claim at index `place` in the
+/// Returns the slot number for the outgoing traffic of the egress claim at index `claim_index` in the
 /// list of claims. The slot determines the traffic's packet mark. These numbers are higher than any
 /// slot number of a port block.
-pub fn call_slot(place: usize) -> u32 {
-    (1 << 16) / PORTS_PER_SLOT + place as u32
+pub fn outgoing_slot(claim_index: usize) -> u32 {
+    (1 << 16) / PORTS_PER_SLOT + claim_index as u32
 }
 
 /// Returns a routing rule selector that matches packets with the mark of `slot`, in the same IP
@@ -76,7 +76,7 @@ fn set_mark(slot: u32) -> [Step; 3] {
 /// Lists the kinds of reply that an egress address can receive: TCP, UDP, echo replies and ICMP
 /// errors. In an ICMP error, the port is in the quoted original packet, which follows the 8-byte
 /// ICMP header.
-fn kinds(is_ipv6: bool) -> Vec<Kind> {
+fn reply_kinds(is_ipv6: bool) -> Vec<ReplyKind> {
     let at = |offset, bytes| Field::Transport { offset, bytes };
     let icmp = [ICMP[usize::from(is_ipv6)]];
     let of_type = |first: u8, last: u8| {
@@ -85,12 +85,12 @@ fn kinds(is_ipv6: bool) -> Vec<Kind> {
             Step::Between(Field::IcmpType, vec![first], vec![last]),
         ]
     };
-    let mut kinds = Vec::from([TCP, UDP].map(|protocol| Kind {
+    let mut kinds = Vec::from([TCP, UDP].map(|protocol| ReplyKind {
         matches: vec![Field::Protocol.is(&[protocol])],
         port: Field::DestinationPort,
     }));
     let echo_reply = if is_ipv6 { 129 } else { 0 };
-    kinds.push(Kind {
+    kinds.push(ReplyKind {
         matches: of_type(echo_reply, echo_reply),
         port: at(4, 2),
     });
@@ -102,11 +102,11 @@ fn kinds(is_ipv6: bool) -> Vec<Kind> {
     let quotes_ping = at(if is_ipv6 { 14 } else { 17 }, 1).is(&icmp);
     let quoted = if is_ipv6 { 48 } else { 28 };
     for error in errors {
-        kinds.push(Kind {
+        kinds.push(ReplyKind {
             matches: [error.clone(), vec![quotes_ping.clone()]].concat(),
             port: at(quoted + 4, 2),
         });
-        kinds.push(Kind {
+        kinds.push(ReplyKind {
             matches: [error, vec![!quotes_ping.clone()]].concat(),
             port: at(quoted, 2),
         });
@@ -116,7 +116,7 @@ fn kinds(is_ipv6: bool) -> Vec<Kind> {
 
 /// Builds the nftables table for `claims`. `routed` holds the egress addresses whose subnet has its
 /// own router.
-pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
+pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>) -> Table {
     let mut table = Table::empty(id());
     let mut untrack = Vec::new();
     let mut mark = Vec::new();
@@ -124,7 +124,7 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
     for (place, claim) in claims.iter().enumerate() {
         for &address in &claim.addresses {
             let is_ipv6 = address.is_ipv6();
-            let name = stem(place, is_ipv6);
+            let name = name_prefix(place, is_ipv6);
             let to_address = |then: &[Step]| {
                 Rule::from(
                     [
@@ -134,7 +134,7 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
                     .concat(),
                 )
             };
-            let arrival = arrival(claim, &name, is_ipv6);
+            let arrival = arrival_chain(claim, &name, is_ipv6);
             untrack.push(to_address(&[Step::Goto(arrival.name.clone())]));
             table.chains.push(arrival);
             // Forward a reply to another node only if it did not arrive through the tunnel. This
@@ -157,7 +157,7 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
             ]));
             unmark.push(to_address(&[Step::Count, Step::Drop]));
             if let Some(selection) =
-                Selection::of(claim, &name, is_ipv6).filter(|_| routed.contains(&address))
+                Selection::for_claim(claim, &name, is_ipv6).filter(|_| routed.contains(&address))
             {
                 let source = Field::Source { is_ipv6 };
                 let is_call = [
@@ -166,7 +166,7 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
                 ];
                 mark.push(selection.rule(
                     source,
-                    &[&is_call[..], &set_mark(call_slot(place))].concat(),
+                    &[&is_call[..], &set_mark(outgoing_slot(place))].concat(),
                 ));
                 unmark.push(
                     selection.rule(source, &[&is_call[..], &[Step::RemoveMark(MASK)]].concat()),
@@ -192,10 +192,10 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
 ///
 /// The other replies belong to connections on other nodes. Conntrack would classify them as
 /// invalid, and kube-proxy would then drop them.
-fn arrival(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
+fn arrival_chain(claim: &EgressClaim, name: &str, is_ipv6: bool) -> Chain {
     let mut rules = Vec::new();
     if let Some(ports) = &claim.own_ports {
-        for mut kind in kinds(is_ipv6) {
+        for mut kind in reply_kinds(is_ipv6) {
             kind.matches.extend([
                 kind.port.is_between(*ports.start(), *ports.end()),
                 Step::Accept,
@@ -209,9 +209,9 @@ fn arrival(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
 
 /// Adds the chain `name` to `table`. For each reply, the chain finds the node that owns the
 /// destination port, and sets the packet mark that routes the reply to that node.
-fn add_dispatch(table: &mut Table, claim: &EgressIp, name: &str, is_ipv6: bool) {
+fn add_dispatch(table: &mut Table, claim: &EgressClaim, name: &str, is_ipv6: bool) {
     let mut by_kind = Vec::new();
-    for (number, mut kind) in kinds(is_ipv6).into_iter().enumerate() {
+    for (number, mut kind) in reply_kinds(is_ipv6).into_iter().enumerate() {
         let by_port = claim.other_ports.values().map(|ports| {
             let is_in_block = kind.port.is_between(*ports.start(), *ports.end());
             Rule::from([&[is_in_block], &set_mark(slot(ports))[..]].concat())

@@ -98,7 +98,7 @@ fn add_candidates(
         has_one_of(due) && !has_one_of(own)
     });
     for tuple in found.during("list the conntrack entries")? {
-        let (key, client_side) = FlowKey::of(tuple);
+        let (key, client_side) = FlowKey::from_tuple(tuple);
         let has_changed_syn = recent.get(&key).is_some_and(|flow| flow.state == PENDING);
         if has_changed_syn || connections.get(&key).is_some() {
             continue;

@@ -41,7 +41,7 @@ impl Exception {
             port: u16::try_from(key.set as u32).ok(),
             protocol: Protocol::ALL
                 .into_iter()
-                .find(|one| u64::from(one.number(is_ipv6)) == key.set >> 32)?,
+                .find(|protocol| u64::from(protocol.number(is_ipv6)) == key.set >> 32)?,
             network: IpNet::new(host.addr(), host.prefix_len().checked_sub(host_bits as u8)?)
                 .ok()?,
         })
@@ -88,7 +88,7 @@ impl FastPath {
             // are scanned again and can move to the fast path.
             self.adoption = Default::default();
         }
-        let entries = BTreeMap::from_iter(wanted.iter().map(|one| (one.encode(), 1)));
+        let entries = BTreeMap::from_iter(wanted.iter().map(|exception| (exception.encode(), 1)));
         let write = || {
             self.exceptions
                 .add(&entries)
@@ -99,7 +99,7 @@ impl FastPath {
         // entry would keep the flow from moving to the fast path.
         handover::around(
             &self.folder,
-            |key, _| changed.iter().any(|one| one.covers(key)),
+            |key, _| changed.iter().any(|exception| exception.covers(key)),
             write,
         )?;
         flows::end_datagrams(&self.folder)

@@ -48,7 +48,7 @@ impl FlowKey {
     /// Builds the eBPF map key for a connection, in the same way as the C function `make_key`. Both
     /// directions share one key. Also returns the index (0 or 1) of the tuple's source within the
     /// key.
-    pub fn of(tuple: Tuple) -> (Self, u8) {
+    pub fn from_tuple(tuple: Tuple) -> (Self, u8) {
         let rank = |end: SocketAddr| {
             let octets = bpf::mapped(end.ip()).octets();
             let words = [3, 2, 1, 0].map(|at: usize| u32::from_ne_bytes(octets.as_chunks().0[at]));
@@ -100,7 +100,7 @@ impl FlowValue {
     /// Returns true if this connection is ready to move to the fast path. It must be a candidate,
     /// and the kernel's network stack must have forwarded one of its packets unchanged in each
     /// direction.
-    pub fn has_passed(&self) -> bool {
+    pub fn has_passed_both_ways(&self) -> bool {
         self.state == CANDIDATE && self.progress & PASSED_BOTH_WAYS == PASSED_BOTH_WAYS
     }
 
@@ -151,9 +151,9 @@ pub fn end_datagrams(folder: &Path) -> Result<(), Error> {
 
 fn retain<V: Layout>(
     mut map: Map<FlowKey, V>,
-    stays: impl Fn(&FlowKey) -> bool,
+    keep: impl Fn(&FlowKey) -> bool,
 ) -> Result<(), Error> {
-    let keys = Vec::from_iter(map.keys().take(WALK_MAX).filter(|key| !stays(key)));
+    let keys = Vec::from_iter(map.keys().take(WALK_MAX).filter(|key| !keep(key)));
     keys.iter().try_for_each(|key| map.remove(key))
 }
 
@@ -194,7 +194,7 @@ pub fn list(folder: &Path) -> Result<Vec<Flow>, Error> {
 /// TCP state entries that have no connection. `links` holds the indexes of the current pods' veths.
 pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
     let now = now_seconds();
-    let lives = |flow: &FlowValue| {
+    let is_alive = |flow: &FlowValue| {
         flow.expires_seconds > now
             && flow.state != OBSOLETE
             && flow
@@ -204,15 +204,15 @@ pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
     };
     let mut connections = CONNECTIONS.open(folder)?;
     let mut ended = Vec::new();
-    let mut living = 0;
+    let mut alive_count = 0;
     for (key, flow) in connections.entries().take(1 << 18) {
-        if lives(&flow) {
-            living += 1;
+        if is_alive(&flow) {
+            alive_count += 1;
         } else {
             ended.push(key);
         }
     }
-    if living >= NEARLY_FULL {
+    if alive_count >= NEARLY_FULL {
         bpf::count_refused_entry(CONNECTIONS.name);
     }
     ended.iter().try_for_each(|key| connections.remove(key))?;

@@ -52,21 +52,21 @@ struct LastProof {
 impl Prover {
     /// Reads the node's netfilter rules, and returns the traffic in `bypass` that those rules might
     /// drop or change. Also starts watching the relevant chains for changes. This call blocks.
-    pub fn unproven(&mut self, host: &Host, bypass: &Bypass) -> Unproven {
+    pub fn find_unproven(&mut self, host: &Host, bypass: &Bypass) -> Unproven {
         if bypass.groups.is_empty() {
             return Unproven::default();
         }
         // Retry once, because an nftables set may be deleted while a rule that uses it is being
         // read.
         let filtered = self
-            .filtered(host, bypass)
-            .or_else(|_| self.filtered(host, bypass));
+            .check_filter_chains(host, bypass)
+            .or_else(|_| self.check_filter_chains(host, bypass));
         let cause = |error| format!("the node's netfilter rules cannot be checked ({error})");
         let filtered = self.filter.update(bypass, filtered);
         let mut unproven =
             filtered.unwrap_or_else(|error| Unproven::everything(&bypass.groups, &cause(error)));
         if bypass.tunnel.is_some() && unproven.tunnel.is_none() {
-            let translated = self.translated(host, bypass);
+            let translated = self.check_nat_chains(host, bypass);
             unproven.tunnel =
                 translated.map_or_else(|error| Some(cause(error)), |found| found.tunnel);
         }
@@ -79,7 +79,7 @@ impl Prover {
         std::mem::take(&mut self.has_changed)
     }
 
-    fn filtered(&mut self, host: &Host, bypass: &Bypass) -> io::Result<Unproven> {
+    fn check_filter_chains(&mut self, host: &Host, bypass: &Bypass) -> io::Result<Unproven> {
         host.unwatch_rules();
         let mut unproven = Unproven::default();
         let mut digest = DefaultHasher::new();
@@ -114,7 +114,7 @@ impl Prover {
     ///
     /// NAT chains have a rule for each Service and change constantly, so they are polled instead of
     /// watched.
-    fn translated(&mut self, host: &Host, bypass: &Bypass) -> io::Result<Unproven> {
+    fn check_nat_chains(&mut self, host: &Host, bypass: &Bypass) -> io::Result<Unproven> {
         if let Some(known) = self.nat.get(bypass).filter(|_| !self.nat_pace.is_due()) {
             return Ok(known);
         }

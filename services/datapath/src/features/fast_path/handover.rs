@@ -15,13 +15,13 @@ use crate::Error;
 use crate::kernel::conntrack::{TCP, UDP};
 
 /// Runs `switch`, which takes some flows off the fast path, and hands those flows over to
-/// conntrack. `leaves` selects the flows.
+/// conntrack. `is_leaving` selects the flows.
 ///
 /// Conntrack entries are created both before and after the switch. Finally, the flows are deleted
 /// from the eBPF maps.
 pub fn around<T>(
     folder: &Path,
-    leaves: impl Fn(&FlowKey, &FlowValue) -> bool,
+    is_leaving: impl Fn(&FlowKey, &FlowValue) -> bool,
     switch: impl FnOnce() -> T,
 ) -> T {
     // Records for each selected flow whether it has been copied to conntrack. A flow may need no
@@ -30,7 +30,7 @@ pub fn around<T>(
     let mut copy_new = || {
         let mut entries = Entries::open(folder)?;
         let mut outcome = Ok(());
-        for (key, flow) in flows::all(folder, &leaves)? {
+        for (key, flow) in flows::all(folder, &is_leaving)? {
             let is_copied = seen.entry(key).or_default();
             if !*is_copied && needs_entry(&key, &flow) {
                 *is_copied = true;
@@ -71,7 +71,9 @@ pub fn serve_handovers(bpf_dir: &Path) -> Result<(), Error> {
     for key in &keys {
         let served = match entries.flow(key) {
             Some(flow) if flow.state == FAST => copy(&mut entries, key).and(entries.forget(key)),
-            Some(flow) if flow.has_passed() => adoption::adopt(folder, &mut entries, key, &flow),
+            Some(flow) if flow.has_passed_both_ways() => {
+                adoption::adopt(folder, &mut entries, key, &flow)
+            }
             _ => Ok(()),
         };
         outcome = outcome.and(served).and(requests.remove(key));

@@ -11,7 +11,7 @@ use super::tcx::{self, Tcx};
 use crate::kernel::bpf::{Classifier, Object};
 use crate::kernel::offloads::Offloads;
 use crate::kernel::tc::{CLSACT, Side};
-use crate::kernel::{ChangedLinks, Kernel, Link, setting};
+use crate::kernel::{ChangedLinks, Kernel, Link, read_sysctl};
 use crate::{Error, Limit};
 
 /// How long to wait before attaching the eBPF programs to a new pod's veth.
@@ -88,7 +88,7 @@ impl Hooks {
 
     /// Records when a new pod's veth was first seen. The delay before attaching the eBPF programs
     /// counts from this time.
-    pub fn note(&mut self, veth: u32) {
+    pub fn record_first_seen(&mut self, veth: u32) {
         self.first_seen.entry(veth).or_insert_with(Instant::now);
     }
 
@@ -136,7 +136,7 @@ impl Hooks {
             let own = qdiscs.iter().filter(|qdisc| qdisc.link == index);
             let mut seen = Observed {
                 qdiscs: own.map(|qdisc| qdisc.kind.clone()).collect(),
-                missing_offload: offloads.as_mut().and_then(|all| all.missing(index)),
+                missing_offload: offloads.as_mut().and_then(|all| all.missing_offload(index)),
                 mtus: forwarded_mtus(&link, role),
                 link,
                 ..Observed::default()
@@ -179,7 +179,7 @@ impl Hooks {
         has_traffic: impl Fn() -> bool,
     ) -> Result<bool, Error> {
         let link = &seen.link;
-        self.note(link.index);
+        self.record_first_seen(link.index);
         let age = self.first_seen[&link.index].elapsed();
         let has_clsact = seen.has_qdisc(CLSACT);
         let has_tcx = self.tcx.is_attached(link.index, role);
@@ -278,7 +278,7 @@ fn forwarded_mtus(link: &Link, role: Role) -> [u32; 2] {
     }
     let name = &link.name;
     let number = |path: &str| {
-        setting(path)
+        read_sysctl(path)
             .and_then(|text| text.parse::<u32>().ok())
             .unwrap_or(0)
     };

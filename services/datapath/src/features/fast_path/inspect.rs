@@ -108,12 +108,12 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
         counts.chain(listed.into_iter().map(pod_line)),
         limit,
     );
-    text += &left_to_kernel(&folder, limit)?;
+    text += &exceptions_section(&folder, limit)?;
     let flows = flows::list(&folder)?;
     let lines = if lists_all {
         Vec::from_iter(flows.iter().map(|flow| flow_line(flow, &pods)))
     } else {
-        tally(flows.iter().map(|flow| kind(flow).join(", "))).collect()
+        tally(flows.iter().map(|flow| protocol_and_state(flow).join(", "))).collect()
     };
     text += &section("Flows on the fast path", lines.into_iter(), limit);
     let counts = layout::VERDICTS.sums(&folder)?.into_iter().zip(VERDICTS);
@@ -133,7 +133,7 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
 
 /// Returns the report section that lists the traffic excluded from the fast path. Returns an empty
 /// string if no traffic is excluded.
-fn left_to_kernel(folder: &Path, limit: usize) -> Result<String, Error> {
+fn exceptions_section(folder: &Path, limit: usize) -> Result<String, Error> {
     // Treat a missing map as empty, because an agent from an earlier release does not create it.
     let mut lines = Vec::from_iter(
         exceptions::list(folder)
@@ -197,7 +197,7 @@ fn pod_line((address, pod): (&IpAddr, &PodValue)) -> String {
 }
 
 /// Returns the names of the flow's protocol and of its state.
-fn kind(flow: &Flow) -> [&'static str; 2] {
+fn protocol_and_state(flow: &Flow) -> [&'static str; 2] {
     match (flow.protocol, flow.is_established) {
         (6, true) => ["TCP", "established"],
         (6, false) => ["TCP", "opening or closed"],
@@ -207,7 +207,7 @@ fn kind(flow: &Flow) -> [&'static str; 2] {
 }
 
 fn flow_line(flow: &Flow, pods: &Pods) -> String {
-    let [protocol, state] = kind(flow);
+    let [protocol, state] = protocol_and_state(flow);
     let end = |end: SocketAddr| match pods.get(&end.ip()) {
         Some(pod) => format!("{end} ({})", read_name(&pod.name)),
         None => end.to_string(),
@@ -223,18 +223,18 @@ fn denial_lines() -> Vec<String> {
         Nftables::open().map(|mut nftables| Counters::default().read(&mut nftables, &mut denials)),
     );
     let mut lines = Vec::new();
-    for (denied, whose) in [
+    for (denied, policy_kind) in [
         (denials.ingress, "the destination's ingress"),
         (denials.egress, "the source's egress"),
     ] {
-        lines.extend(denied.flows.iter().map(|one| {
+        lines.extend(denied.flows.iter().map(|flow| {
             format!(
-                "{:>12}  {} {} -> {} port {}, by {whose} policies",
-                one.packets,
-                one.protocol_name(),
-                one.source,
-                one.destination,
-                one.port
+                "{:>12}  {} {} -> {} port {}, by {policy_kind} policies",
+                flow.packets,
+                flow.protocol_name(),
+                flow.source,
+                flow.destination,
+                flow.port
             )
         }));
     }

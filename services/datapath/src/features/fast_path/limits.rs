@@ -111,7 +111,7 @@ pub struct Limits(BTreeMap<Source, Vec<Limit>>);
 impl Limit {
     /// Creates a fast-path restriction that is caused by a setting on the node. The setting may be
     /// deliberate, so the message says "if that is not intended, undo it".
-    pub fn to_obey(traffic: Traffic, setting: &str) -> Self {
+    pub fn for_setting(traffic: Traffic, setting: &str) -> Self {
         let cause = format!("{setting}; if that is not intended, undo it, and full speed returns");
         Self { traffic, cause }
     }

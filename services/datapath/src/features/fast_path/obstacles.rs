@@ -78,19 +78,23 @@ impl Observed {
     pub fn limit(&self, role: Role) -> Option<Limit> {
         let users = Traffic::Link(self.link.index);
         let to_obey = |traffic, setting: Option<String>| {
-            Some(Limit::to_obey(
+            Some(Limit::for_setting(
                 traffic,
                 &format!("{} {}", self.link.name, setting?),
             ))
         };
         match role {
             Role::Watched => None,
-            Role::Underlay => to_obey(Traffic::Tunnel, self.at_hooks()),
-            Role::Outside => to_obey(users, self.at_hooks()),
-            Role::Device => to_obey(users, self.at_hooks())
-                .or_else(|| to_obey(Traffic::Tunnel, self.in_vxlan_driver())),
+            Role::Underlay => to_obey(Traffic::Tunnel, self.obstacle_at_hooks()),
+            Role::Outside => to_obey(users, self.obstacle_at_hooks()),
+            Role::Device => to_obey(users, self.obstacle_at_hooks())
+                .or_else(|| to_obey(Traffic::Tunnel, self.obstacle_in_vxlan_driver())),
             Role::Pod if !self.is_ready(role) => None,
-            Role::Pod => to_obey(users, self.at_hooks().or_else(|| self.in_veth_driver())),
+            Role::Pod => to_obey(
+                users,
+                self.obstacle_at_hooks()
+                    .or_else(|| self.obstacle_in_veth_driver()),
+            ),
         }
     }
 
@@ -99,7 +103,7 @@ impl Observed {
     ///
     /// Some other settings matter only when the fast path skips the interface's driver. The
     /// settings checked here matter for every fast-path packet.
-    fn at_hooks(&self) -> Option<String> {
+    fn obstacle_at_hooks(&self) -> Option<String> {
         let setting = if !self.is_ethernet() {
             "is no Ethernet interface"
         } else if self.link.controller.is_some() {
@@ -114,7 +118,7 @@ impl Observed {
         Some(setting.into())
     }
 
-    fn in_vxlan_driver(&self) -> Option<String> {
+    fn obstacle_in_vxlan_driver(&self) -> Option<String> {
         let setting = if self.link.has_xdp {
             "has an XDP program"
         } else if self.link.has_header_options {
@@ -122,19 +126,19 @@ impl Observed {
         } else if !self.link.is_up {
             "is down"
         } else {
-            return self.on_egress();
+            return self.obstacle_on_egress();
         };
         Some(setting.into())
     }
 
-    fn in_veth_driver(&self) -> Option<String> {
+    fn obstacle_in_veth_driver(&self) -> Option<String> {
         if self.link.max_mtu < VETH_MAX_MTU {
             return Some("has an XDP program on the pod's end".into());
         }
-        self.on_egress()
+        self.obstacle_on_egress()
     }
 
-    fn on_egress(&self) -> Option<String> {
+    fn obstacle_on_egress(&self) -> Option<String> {
         if let Some(kind) = self.shaper() {
             Some(format!("has the qdisc `{kind}`"))
         } else if self.has_egress_filter {

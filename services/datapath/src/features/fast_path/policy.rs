@@ -238,10 +238,10 @@ impl PolicyMaps {
             self.members.remove(&member(id, gone))?;
         }
         let new = wanted.members.difference(&before.members);
-        let missing = new.skip_while(|one| self.members.insert(&member(id, one), &1).is_ok());
+        let missing = new.skip_while(|added| self.members.insert(&member(id, added), &1).is_ok());
         let mut written = Arc::clone(wanted);
-        for one in missing {
-            Arc::make_mut(&mut written).members.remove(one);
+        for unwritten in missing {
+            Arc::make_mut(&mut written).members.remove(unwritten);
             self.is_complete = false;
         }
         self.sets.insert(id, written);

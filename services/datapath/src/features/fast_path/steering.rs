@@ -84,14 +84,17 @@ impl FastTraffic {
         let kernel = &mut Kernel::open()?;
         let rules = kernel.foreign_rules()?;
         let policies = xfrm::policies()?;
-        if let Some(policy) = policies.iter().find(|one| self.is_covered(kernel, one)) {
-            return Ok(Some(Limit::to_obey(Traffic::Node, &policy.to_string())));
+        if let Some(policy) = policies
+            .iter()
+            .find(|policy| self.is_covered(kernel, policy))
+        {
+            return Ok(Some(Limit::for_setting(Traffic::Node, &policy.to_string())));
         }
         for scope in &self.scopes {
             let own = scope.own_rules();
             for rule in scope.earlier_rules(&rules).into_iter().chain(&own) {
-                if let Some(cause) = self.of_rule(kernel, scope, rule, found)? {
-                    return Ok(Some(Limit::to_obey(Traffic::Node, &cause)));
+                if let Some(cause) = self.check_rule(kernel, scope, rule, found)? {
+                    return Ok(Some(Limit::for_setting(Traffic::Node, &cause)));
                 }
             }
         }
@@ -127,7 +130,7 @@ impl FastTraffic {
     ///
     /// There are too many destinations to look up one by one, so this reads the rule's whole
     /// routing table.
-    fn of_rule(
+    fn check_rule(
         &self,
         kernel: &mut Kernel,
         scope: &Scope,
@@ -197,6 +200,6 @@ pub fn fallback(cause: &str) -> Problem {
 fn is_own_address(kernel: &mut Kernel, network: IpNet) -> bool {
     network.prefix_len() == network.max_prefix_len()
         && kernel
-            .way_to(network.addr())
+            .look_up_route(network.addr())
             .is_some_and(|way| way.link == LOOPBACK)
 }

@@ -11,7 +11,7 @@ use aya::programs::{SchedClassifier, TcAttachType};
 
 use super::Role;
 use crate::kernel::Link;
-use crate::kernel::bpf::{Classifier, Object, cause};
+use crate::kernel::bpf::{Classifier, Object, to_io_error};
 use crate::kernel::tc::Side;
 use crate::model::error::{During, Error};
 
@@ -66,7 +66,7 @@ impl Tcx {
         let program: Result<&mut SchedClassifier, _> = self.object.program(wanted.name)?.try_into();
         let pin = folder.join(wanted.name);
         let attached = program
-            .map_err(cause)
+            .map_err(to_io_error)
             .and_then(|program| replace(program, &pin).or_else(|_| add(program, link, side, &pin)));
         if attached.is_err() {
             drop(fs::remove_dir_all(&folder));
@@ -92,7 +92,7 @@ impl Tcx {
 pub fn programs(link: &Link, side: Side) -> Result<Vec<u32>, Error> {
     let listed = SchedClassifier::query_tcx(&link.name, attach_type(side));
     let (_, programs) = listed
-        .map_err(cause)
+        .map_err(to_io_error)
         .during("list an interface's tcx programs")?;
     Ok(programs.iter().map(|program| program.id()).collect())
 }
@@ -105,11 +105,11 @@ fn attach_type(side: Side) -> TcAttachType {
 }
 
 fn replace(program: &mut SchedClassifier, pin: &Path) -> io::Result<()> {
-    let link = FdLink::from(PinnedLink::from_pin(pin).map_err(cause)?);
+    let link = FdLink::from(PinnedLink::from_pin(pin).map_err(to_io_error)?);
     let id = program
-        .attach_to_link(link.try_into().map_err(cause)?)
-        .map_err(cause)?;
-    program.take_link(id).map(drop).map_err(cause)
+        .attach_to_link(link.try_into().map_err(to_io_error)?)
+        .map_err(to_io_error)?;
+    program.take_link(id).map(drop).map_err(to_io_error)
 }
 
 fn add(program: &mut SchedClassifier, device: &Link, side: Side, pin: &Path) -> io::Result<()> {
@@ -127,7 +127,8 @@ fn add(program: &mut SchedClassifier, device: &Link, side: Side, pin: &Path) -> 
             attach_type(side),
             TcAttachOptions::TcxOrder(order),
         )
-        .map_err(cause)?;
-    let link = FdLink::try_from(program.take_link(id).map_err(cause)?).map_err(cause)?;
-    link.pin(pin).map(drop).map_err(cause)
+        .map_err(to_io_error)?;
+    let link =
+        FdLink::try_from(program.take_link(id).map_err(to_io_error)?).map_err(to_io_error)?;
+    link.pin(pin).map(drop).map_err(to_io_error)
 }

@@ -12,7 +12,7 @@ use super::layout::{
 use crate::Pace;
 use crate::kernel::bpf::Map;
 use crate::kernel::conntrack::{Conntrack, Phase, TCP};
-use crate::kernel::setting;
+use crate::kernel::read_sysctl;
 use crate::model::error::{During, Error};
 
 /// The timeout of the conntrack entries that the agent creates for fast-path connections.
@@ -173,7 +173,9 @@ impl Entries {
             states.insert(key, &state)?;
         }
         let latest = self.flow(key).filter(|latest| latest.state == FAST);
-        let has_closed = latest.as_ref().is_some_and(|it| !it.is_open(now_seconds()));
+        let has_closed = latest
+            .as_ref()
+            .is_some_and(|flow| !flow.is_open(now_seconds()));
         if has_closed || !self.has_current_pods(key, flow) {
             let removed = self.conntrack.remove(key.request(flow));
             return removed.during("delete a conntrack entry");
@@ -227,6 +229,6 @@ impl Entries {
 }
 
 fn close_wait_seconds() -> Option<u32> {
-    let text = setting("netfilter/nf_conntrack_tcp_timeout_close_wait").unwrap_or_default();
+    let text = read_sysctl("netfilter/nf_conntrack_tcp_timeout_close_wait").unwrap_or_default();
     text.trim().parse().ok()
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
-use super::{CHAIN, Side, named_side, sets};
+use super::{CHAIN, Side, active_side, sets};
 use crate::kernel::nftables::{
     Chain, Element, Family, Field, Hook, Key, Nftables, Rule, Set, SetKind, Step, Table, TableId,
     Transaction,
@@ -55,9 +55,11 @@ impl ProxyFence {
         let (mut now, mut confirmed) = (Transaction::default(), Transaction::default());
         for is_ipv6 in [false, true] {
             let id = id(is_ipv6);
-            let own = addresses.iter().filter(|one| one.is_ipv6() == is_ipv6);
-            let elements: Vec<Element> = own.map(|one| octets(*one).into()).collect();
-            let named = named_side(&self.nftables.rules(&id, None)?);
+            let own = addresses
+                .iter()
+                .filter(|address| address.is_ipv6() == is_ipv6);
+            let elements: Vec<Element> = own.map(|address| octets(*address).into()).collect();
+            let named = active_side(&self.nftables.rules(&id, None)?);
             if elements.is_empty() {
                 if named.is_some() {
                     confirmed.delete_table(&id);
@@ -93,7 +95,7 @@ impl ProxyFence {
         let mut leases = BTreeMap::new();
         for is_ipv6 in [false, true] {
             let id = id(is_ipv6);
-            let Some(side) = named_side(&self.nftables.rules(&id, None)?) else {
+            let Some(side) = active_side(&self.nftables.rules(&id, None)?) else {
                 continue;
             };
             let armed = self.nftables.element_keys(&id, side.set(is_ipv6))?;

@@ -49,7 +49,7 @@ const FIRST_WORD: Field = Field::Transport {
 pub struct Recorder {
     table: ManagedTable,
     suspects: Vec<Suspect>,
-    dropped: BTreeMap<Call, Drops>,
+    dropped: BTreeMap<ConnectionAttempt, Drops>,
     /// The kinds of traffic that had too many different connections for drop detection to work.
     /// They are stored so that the warning is not logged again until the firewall changes.
     overflowed: BTreeSet<Direction>,
@@ -71,7 +71,7 @@ pub enum Direction {
 
 /// A connection attempt that Berth recorded just before or just after a firewall chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Call {
+pub struct ConnectionAttempt {
     pub direction: Direction,
     /// The netfilter priority of the firewall chain at which the connection was recorded.
     pub priority: i32,
@@ -107,7 +107,7 @@ impl Direction {
     }
 }
 
-impl Call {
+impl ConnectionAttempt {
     /// Returns the address of the end of the connection that is known to be a pod.
     pub fn pod(&self) -> IpAddr {
         if self.direction == Direction::ToPod {
@@ -133,12 +133,12 @@ impl Recorder {
         host: &Host,
         scope: &Scope,
         suspects: &[Suspect],
-    ) -> Result<Vec<Call>, Error> {
+    ) -> Result<Vec<ConnectionAttempt>, Error> {
         let mut places = BTreeSet::new();
         for Suspect { chain, .. } in suspects {
             let directions = Direction::ALL
                 .into_iter()
-                .filter(|one| one.hook() == chain.hook);
+                .filter(|direction| direction.hook() == chain.hook);
             places.extend(directions.map(|direction| (direction, chain.priority)));
         }
         let table = table(&places, scope, &host.addresses()?);
@@ -195,7 +195,7 @@ impl Recorder {
             let services = BTreeSet::from_iter(services.map(|(_, own)| own.addr()));
             dropped.retain(|call, _| {
                 let open = if call.protocol == TCP { &tcp } else { &udp };
-                open.iter().any(|listener| answers(listener, call))
+                open.iter().any(|listener| is_listening_for(listener, call))
                     || services.contains(&call.server)
             });
         }
@@ -214,13 +214,13 @@ impl Recorder {
         stage: &str,
         direction: Direction,
         priority: i32,
-    ) -> Result<BTreeMap<Call, u64>, Error> {
+    ) -> Result<BTreeMap<ConnectionAttempt, u64>, Error> {
         let mut all = BTreeMap::new();
         for is_ipv6 in [false, true] {
             let set = set_name(&name(stage, direction, priority), is_ipv6);
             let flows = self.table.socket()?.recorded_flows(&id(), &set);
             for (flow, packets) in flows.during("read which connections the firewall drops")? {
-                let call = Call {
+                let call = ConnectionAttempt {
                     direction,
                     priority,
                     port: flow.port,
@@ -361,6 +361,6 @@ fn record(direction: Direction, subnet: IpNet, is_shared: bool, set: &str) -> Ve
     rules
 }
 
-fn answers(listener: &SocketAddr, call: &Call) -> bool {
+fn is_listening_for(listener: &SocketAddr, call: &ConnectionAttempt) -> bool {
     listener.port() == call.port && (listener.ip().is_unspecified() || listener.ip() == call.server)
 }

@@ -54,7 +54,7 @@ pub fn open(
 /// Adds the accept rules for a subnet with iptables-legacy. Errors are ignored: the chain then
 /// keeps dropping packets, and that is detected and reported separately.
 fn open_legacy(host: &Host, listed: &ListedChain, refusal: Option<usize>, subnet: &IpNet) {
-    let family = Family::of(subnet.addr());
+    let family = Family::for_address(subnet.addr());
     let add = refusal.map_or(format!("--append {CHAIN}"), |at| {
         format!("--insert {CHAIN} {}", at + 1)
     });
@@ -76,7 +76,7 @@ fn open_legacy(host: &Host, listed: &ListedChain, refusal: Option<usize>, subnet
 
 /// Removes Berth's `FORWARD` rules for a subnet that the overlay no longer carries.
 pub fn close(subnet: IpNet) -> Result<(), Error> {
-    let table = TableId::new(Family::of(subnet.addr()), "filter");
+    let table = TableId::new(Family::for_address(subnet.addr()), "filter");
     if has_legacy_table(&table) {
         for side in ["-s", "-d"] {
             // Ignore errors, because the command fails if the rule does not exist.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::drops::{Call, Direction};
+use super::drops::{ConnectionAttempt, Direction};
 use crate::Host;
 use crate::host::networks::LinkKind;
 use crate::host::rules::evaluate::{Packets, Seen, findings};
@@ -38,10 +38,10 @@ pub struct Suspect {
     /// The pod subnets that appear explicitly in a rule that drops or rejects packets. Such a rule
     /// shows that the administrator has decided what these pods may do, so their dropped packets
     /// are not reported.
-    refused: Vec<IpNet>,
+    explicitly_refused: Vec<IpNet>,
     /// The pod subnets that appear as the source in any rule. Such a rule shows that the
     /// administrator has decided which outside hosts these pods may connect to.
-    named: Vec<IpNet>,
+    named_as_source: Vec<IpNet>,
     is_ufw: bool,
     /// The number of rules that are reachable from the chain. A change in this number shows that
     /// the firewall has changed.
@@ -51,7 +51,7 @@ pub struct Suspect {
 impl Suspect {
     /// Reads a base chain and all chains reachable from it. Returns `None` if none of them can drop
     /// or reject a packet.
-    pub fn of(
+    pub fn from_chain(
         reader: &mut RuleReader,
         chain: BaseChain,
         subnets: &[IpNet],
@@ -80,16 +80,19 @@ impl Suspect {
             let sides = [Field::Source, Field::Destination];
             refusals
                 .iter()
-                .any(|rule| sides.iter().any(|side| names(rule, *side, *subnet)))
+                .any(|rule| sides.iter().any(|side| names_subnet(rule, *side, *subnet)))
         };
-        let is_named =
-            |subnet: &IpNet| rules.iter().any(|rule| names(rule, Field::Source, *subnet));
+        let is_named = |subnet: &IpNet| {
+            rules
+                .iter()
+                .any(|rule| names_subnet(rule, Field::Source, *subnet))
+        };
         Ok(
             (chain.has_drop_policy || !refusals.is_empty()).then(|| Self {
                 chain,
                 subnets: subnets.to_vec(),
-                refused: subnets.iter().copied().filter(is_refused).collect(),
-                named: subnets.iter().copied().filter(is_named).collect(),
+                explicitly_refused: subnets.iter().copied().filter(is_refused).collect(),
+                named_as_source: subnets.iter().copied().filter(is_named).collect(),
                 is_ufw: seen.iter().any(|name| name.starts_with("ufw")),
                 rule_count: rules.len(),
             }),
@@ -108,7 +111,7 @@ impl Suspect {
     pub fn remedy(&self, subnet: IpNet) -> String {
         let BaseChain { table, name, .. } = &self.chain;
         let id = table.id();
-        let ip = Family::of(subnet.addr()).name();
+        let ip = Family::for_address(subnet.addr()).name();
         let variant = if matches!(table, Table::Legacy(_)) {
             "-legacy"
         } else {
@@ -135,22 +138,23 @@ impl Suspect {
 ///
 /// `usual` is the dropped connection with its addresses and port replaced by placeholders, so that
 /// no rule for a specific host or port matches it.
-pub fn blame<'a>(
+pub fn find_culprits<'a>(
     host: &Host,
     suspects: &'a [Suspect],
-    usual: &Call,
+    usual: &ConnectionAttempt,
     subnet: IpNet,
 ) -> io::Result<Vec<&'a Suspect>> {
-    let mut culprits = Vec::from_iter(suspects.iter().filter(|one| {
-        one.chain.hook == usual.direction.hook()
-            && one.chain.priority == usual.priority
-            && one.subnets.contains(&subnet)
+    let mut culprits = Vec::from_iter(suspects.iter().filter(|suspect| {
+        suspect.chain.hook == usual.direction.hook()
+            && suspect.chain.priority == usual.priority
+            && suspect.subnets.contains(&subnet)
     }));
     let is_to_outside = usual.direction == Direction::FromPod && FAR_AWAY.contains(&usual.server);
-    let is_meant = |one: &&Suspect| {
-        one.refused.contains(&subnet) || is_to_outside && one.named.contains(&subnet)
+    let is_intentional = |suspect: &&Suspect| {
+        suspect.explicitly_refused.contains(&subnet)
+            || is_to_outside && suspect.named_as_source.contains(&subnet)
     };
-    if culprits.iter().any(is_meant) {
+    if culprits.iter().any(is_intentional) {
         return Ok(Vec::new());
     }
     if usual.direction == Direction::ToNode {
@@ -160,7 +164,7 @@ pub fn blame<'a>(
     // `usual`. Policy engines drop packets at the same hook on purpose, and so do rules for single
     // pods or ports. They must not be blamed.
     let packets = packets(host, usual)?;
-    let mut reader = host.rules(Family::of(subnet.addr()), Depth::Sets)?;
+    let mut reader = host.rules(Family::for_address(subnet.addr()), Depth::Sets)?;
     reader.readable_legacy_chains("filter")?;
     let mut rules = |table: &Table, name: &str| {
         if !is_firewall(name) {
@@ -178,29 +182,29 @@ pub fn blame<'a>(
             .cloned()
             .collect())
     };
-    let mut guilty = Vec::new();
-    for one in culprits.drain(..) {
-        let found = findings(&one.chain, packets.clone(), &mut rules)?;
-        guilty.extend(
+    let mut confirmed = Vec::new();
+    for suspect in culprits.drain(..) {
+        let found = findings(&suspect.chain, packets.clone(), &mut rules)?;
+        confirmed.extend(
             found
                 .iter()
-                .any(|it| it.effect == Effect::Drop)
-                .then_some(one),
+                .any(|finding| finding.effect == Effect::Drop)
+                .then_some(suspect),
         );
     }
-    Ok(guilty)
+    Ok(confirmed)
 }
 
 /// Describes the connection's first packet, or its first reply, for rule evaluation. The packet may
 /// enter and leave through any interface that carries pod traffic.
-fn packets(host: &Host, call: &Call) -> io::Result<Packets> {
+fn packets(host: &Host, call: &ConnectionAttempt) -> io::Result<Packets> {
     let networks = host.networks()?;
     let cards = networks
         .all
         .iter()
-        .filter(|one| one.kind != LinkKind::Private);
+        .filter(|network| network.kind != LinkKind::Private);
     let own = [format!("{MAIN_PREFIX}+"), DEVICE.to_owned()];
-    let links = Values::of_links(cards.map(|one| &one.link).chain(&own));
+    let links = Values::of_links(cards.map(|network| &network.link).chain(&own));
     let single = |address: IpAddr| Values::of_networks([address.into()]);
     let all = Packets::all(Seen::None)
         .with(Field::SourceType, Values::of([UNICAST]))
@@ -256,7 +260,7 @@ pub fn is_iptables(chain: &BaseChain) -> bool {
         && ["INPUT", "FORWARD"].contains(&chain.name.as_str())
 }
 
-fn names(rule: &Rule, side: Field, subnet: IpNet) -> bool {
+fn names_subnet(rule: &Rule, side: Field, subnet: IpNet) -> bool {
     rule.contains(&Step::Is(side, Values::of_networks([subnet])))
 }
 

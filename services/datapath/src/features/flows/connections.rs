@@ -107,11 +107,11 @@ impl Reading {
             let earlier = before
                 .pairs
                 .get(pair)
-                .filter(|one| one.expires_at.is_some());
+                .filter(|usage| usage.expires_at.is_some());
             let called_at = called_at.get(pair).copied();
             let begun_at = called_at.filter(|at| earlier.is_none() || *at <= from + SECOND);
             let open = match usage.open {
-                0 => earlier.map_or(0, |one| one.open),
+                0 => earlier.map_or(0, |usage| usage.open),
                 open => open,
             };
             if open > 0 {

@@ -94,7 +94,8 @@ fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arrivin
     // connections.
     let if_untracked =
         |steps: Vec<Step>| [vec![Field::ConnectionState.has_any(UNTRACKED)], steps].concat();
-    let is_other = [Transport::Tcp, Transport::Udp].map(|one| !Field::Protocol.is(&[one as u8]));
+    let is_other =
+        [Transport::Tcp, Transport::Udp].map(|transport| !Field::Protocol.is(&[transport as u8]));
     let untracked = [is_other.into()].into_iter().chain(sets.untracked_rules());
     let steps = ignored
         .into_iter()

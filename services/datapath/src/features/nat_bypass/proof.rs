@@ -45,7 +45,7 @@ pub(super) struct Exceptions {
 }
 
 impl Classes {
-    pub fn of(scope: &Scope) -> Self {
+    pub fn from_scope(scope: &Scope) -> Self {
         Self {
             subnets: scope.pods.subnets().collect(),
             service_cidrs: scope.service_cidrs.clone(),

@@ -8,7 +8,7 @@ use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Set, Step, Table
 use crate::pods::netfilter::LOCAL;
 
 /// Builds the bypass table. It is empty if no connection may skip the other NAT chains.
-pub(super) fn of(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
+pub(super) fn build(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
     let mut table = Table::empty(TableId::new(Family::Inet, "berth-nat-bypass"));
     let mut rules = Vec::new();
     for (proof, is_ipv6) in proofs.iter().zip([false, true]) {

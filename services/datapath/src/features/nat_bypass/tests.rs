@@ -20,7 +20,13 @@ fn exceptions(rules: &str) -> String {
     };
     scope.pods.exclusive.insert(parse("10.88.0.0/16"));
     let mut chains = |_: &Table, name: &str| Ok(listing.rules(name, &mut Sets).into());
-    let proof = Proof::new(&Classes::of(&scope), false, &listing.bases, &mut chains).unwrap();
+    let proof = Proof::new(
+        &Classes::from_scope(&scope),
+        false,
+        &listing.bases,
+        &mut chains,
+    )
+    .unwrap();
     let mut words = Vec::new();
     for (class, found) in [("pods", proof.pods), ("tunnel", proof.tunnel)] {
         let mut own = BTreeSet::from_iter(found.destinations.iter().map(ToString::to_string));

@@ -75,7 +75,7 @@ impl Routes {
 /// tunnel needs a UDP checksum, and only the driver can offload that to the network card.
 fn tunnel(kernel: &mut Kernel, uplink: &Uplink, node: IpAddr) -> RoutePath {
     let way = kernel
-        .way_to(node)
+        .look_up_route(node)
         .filter(|way| node.is_ipv4() && way.link == uplink.link.index);
     // Use the routed variant even for a directly connected node. The kernel then chooses the next
     // hop, so a route change takes effect immediately.

@@ -56,8 +56,8 @@ pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
             // Priority -90 makes this chain run after DNAT, so that a Service cannot be used to
             // reach the tunnel's UDP port.
             Chain::filter("prerouting", Hook::Prerouting, -90, prerouting(&to_port)),
-            Chain::regular("answer", answers()),
-            Chain::regular("to_port", strangers()),
+            Chain::regular("answer", mark_replies_to_nodes()),
+            Chain::regular("to_port", drop_foreign_vxlan()),
             Chain::regular("from_pod", from_pod(ranges, &to_port)),
             Chain::regular("from_tunnel", from_tunnel(has_fences)),
             Chain::regular("transit", plan.transit.prerouting(ranges)),
@@ -150,7 +150,7 @@ fn prerouting(to_port: &[Step]) -> Vec<Rule> {
 ///
 /// Replies to other hosts are not marked, because that could break another program's rule that
 /// compares the whole mark.
-fn answers() -> Vec<Rule> {
+fn mark_replies_to_nodes() -> Vec<Rule> {
     let to_node = [false, true].map(|is_ipv6| {
         let is_node = Field::Destination { is_ipv6 }.is_in(NODE_ADDRESSES[usize::from(is_ipv6)]);
         Rule::from([Step::family(is_ipv6), is_node, Step::AddMark(MARK)])
@@ -164,7 +164,7 @@ fn comes_from(group: u32) -> Step {
 
 /// Builds the rules that drop VXLAN packets from hosts that are not cluster nodes. They drop only
 /// packets with Berth's VNI, because the host may have other VXLAN devices on the same port.
-fn strangers() -> Vec<Rule> {
+fn drop_foreign_vxlan() -> Vec<Rule> {
     let nodes = [false, true].map(|is_ipv6| {
         let is_node = Field::Source { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]);
         Rule::from([Step::family(is_ipv6), is_node, Step::Accept])
@@ -177,7 +177,7 @@ fn strangers() -> Vec<Rule> {
             Step::family(is_ipv6),
             !Field::Destination { is_ipv6 }.is_in(NODE_ADDRESSES[usize::from(is_ipv6)]),
             Field::DestinationType.is(&UNICAST.to_ne_bytes()),
-            !Field::HasPathBack.is(&[0; 4]),
+            !Field::RoutesBackThroughInput.is(&[0; 4]),
             !Field::ConnectionStatus.has_any(DNAT),
             Step::Accept,
         ])

@@ -10,10 +10,10 @@ use super::transit::Transit;
 use crate::host::networks::LinkKind;
 use crate::host::other_plugin::OtherPlugin;
 use crate::kernel::foreign::ForeignRule;
-use crate::kernel::{Item, Link, Selector, set};
+use crate::kernel::{Item, Link, Selector, link_sysctl};
 use crate::model::cluster::{ClusterState, Location, NodeId, Peer, tunnel_mac};
 use crate::pods::plan::{
-    Items, METRIC, POD_TABLE, enable_ipv6, forwarding, is_like, rule, unmarked_from,
+    Items, METRIC, POD_TABLE, enable_ipv6, forwarding, is_same_family, rule, unmarked_from,
 };
 use crate::pods::ranges;
 use crate::{
@@ -127,7 +127,7 @@ pub fn is_unused(state: &ClusterState, subnet: IpNet) -> bool {
 impl Plan {
     pub fn new(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Self {
         let subnets = subnets(state, settings, underlay);
-        let ranges = PodRanges::of(&subnets, state, settings, &underlay.networks);
+        let ranges = PodRanges::for_subnets(&subnets, state, settings, &underlay.networks);
         let mut plan = Self {
             transit: Transit::new(state, &ranges, underlay),
             subnets,
@@ -141,7 +141,7 @@ impl Plan {
             plan.fenced.extend(addresses.map(|address| (*address, id)));
         }
         plan.add_subnets(state, underlay);
-        plan.loosen_cards(state, underlay);
+        plan.loosen_reverse_path_filters(state, underlay);
         if let Some(device) = &underlay.device {
             plan.add_device(device, &underlay.uplink);
         }
@@ -238,7 +238,7 @@ impl Plan {
             // Use loose reverse-path filtering on the uplink. Another node's request to a NodePort
             // arrives on the uplink, while the route back from the pod points to the tunnel.
             self.items
-                .insert(set("ipv4/conf", uplink.name(), "rp_filter", "2"));
+                .insert(link_sysctl("ipv4/conf", uplink.name(), "rp_filter", "2"));
         }
     }
 
@@ -248,7 +248,7 @@ impl Plan {
     /// Such pods are not masqueraded, so their packets can arrive directly on another node's second
     /// card. The route back to the pod uses the overlay, so strict filtering would drop those
     /// packets.
-    fn loosen_cards(&mut self, state: &ClusterState, underlay: &Underlay) {
+    fn loosen_reverse_path_filters(&mut self, state: &ClusterState, underlay: &Underlay) {
         let mut settings = self
             .subnets
             .iter()
@@ -260,7 +260,7 @@ impl Plan {
                 .iter()
                 .filter(|own| own.is_strict && own.kind != LinkKind::Private);
             self.items
-                .extend(strict.map(|own| set("ipv4/conf", &own.link, "rp_filter", "2")));
+                .extend(strict.map(|own| link_sysctl("ipv4/conf", &own.link, "rp_filter", "2")));
         }
     }
 
@@ -295,7 +295,7 @@ impl Plan {
         }
         self.items.insert(Item::Up { link });
         self.items
-            .insert(set("ipv4/conf", DEVICE, "forwarding", "1"));
+            .insert(link_sysctl("ipv4/conf", DEVICE, "forwarding", "1"));
     }
 
     fn add_peer(
@@ -320,7 +320,7 @@ impl Plan {
             .addresses
             .first()
             .copied()
-            .filter(|ip| is_like(*ip, own));
+            .filter(|ip| is_same_family(*ip, own));
         let may_be_direct = overlay.direct_routes && !underlay.uplink.link.lacks_arp;
         let hops = [false, true].map(|is_ipv6| {
             let inner = peer

@@ -46,7 +46,7 @@ impl Overlay {
             .and_then(|(_, plan)| plan.hop_of(state, address));
         hop.is_some_and(|hop| {
             self.kernel
-                .way_to(address)
+                .look_up_route(address)
                 .is_none_or(|way| way.link != hop.link)
         })
     }

@@ -40,7 +40,7 @@ impl Transit {
                 .map(|own| own.link.as_str())
                 .chain([underlay.uplink.name()])
                 .chain(underlay.networks.link_of(subnet))
-                .chain(settings.and_then(|it| it.interface.as_deref()));
+                .chain(settings.and_then(|outside| outside.interface.as_deref()));
             (subnet, names.map(str::to_owned).collect())
         };
         let shared = ranges.shared.iter().copied();
@@ -67,7 +67,7 @@ impl Transit {
             Field::ConnectionStatus.has_any(DNAT),
             Step::Accept,
         ])];
-        rules.extend(self.bridges.skip());
+        rules.extend(self.bridges.skip_rules());
         // Prevent a routing loop for unused addresses. These subnets have no `unreachable` route,
         // and the router may send packets for an unused address straight back to this node. So drop
         // a packet for a non-pod address if it would leave through the interface on which it
@@ -79,7 +79,7 @@ impl Transit {
                 Step::destination(*subnet),
                 !PodRanges::is_listed(is_ipv6, Field::Destination { is_ipv6 }),
                 !Field::DestinationType.is(&LOCAL.to_ne_bytes()),
-                !Field::HasPathBack.is(&[0; 4]),
+                !Field::RoutesBackThroughInput.is(&[0; 4]),
                 Step::Count,
                 Step::Drop,
             ])

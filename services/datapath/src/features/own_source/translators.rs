@@ -55,7 +55,7 @@ pub struct Translator {
 ///
 /// NAT chains with a priority above `last_priority` are ignored, because they did not run for this
 /// connection.
-pub fn of_call(
+pub fn find_for_connection(
     host: &Host,
     call: &RecordedFlow,
     last_priority: i32,
@@ -76,17 +76,21 @@ pub fn of_call(
         // Also search the `mangle` table, which is where the IPv6 target `SNPT` is used.
         search.add_legacy("mangle");
     }
-    if let Some(first) = search.find(&packets, Doubt::Acquits)?.into_iter().next() {
+    if let Some(first) = search
+        .find(&packets, UnknownConditions::NeverMatch)?
+        .into_iter()
+        .next()
+    {
         return Ok(vec![first]);
     }
-    let mut suspects = search.find(&packets, Doubt::Suspects)?;
+    let mut suspects = search.find(&packets, UnknownConditions::MayMatch)?;
     suspects.truncate(SUSPECTS_MAX);
     Ok(suspects)
 }
 
 /// Returns the nftables rules that definitely translate the source of some packets from `pods` to
 /// outside hosts. All pods must have the same IP family.
-pub fn of_pods(
+pub fn find_for_pods(
     host: &Host,
     pods: &BTreeSet<IpAddr>,
     peers: &PodRanges,
@@ -100,14 +104,15 @@ pub fn of_pods(
     links.retain(|link| link.is_up && !link.is_loopback && !link.is_berths());
     let listed = peers.pods.iter().copied().map(IpNet::from);
     let inside = listed.chain(peers.exclusive.iter().copied());
-    let inside = Values::of_networks(inside.filter(|one| one.addr().is_ipv6() == pod.is_ipv6()));
+    let inside =
+        Values::of_networks(inside.filter(|network| network.addr().is_ipv6() == pod.is_ipv6()));
     let packets = first_packets(pods.iter().copied())
         .with(Field::Destination, inside.complement())
         .with(
             Field::OutLink,
             Values::of_links(links.iter().map(|link| &link.name)),
         );
-    search.find(&packets, Doubt::Acquits)
+    search.find(&packets, UnknownConditions::NeverMatch)
 }
 
 fn first_packets(pods: impl IntoIterator<Item = IpAddr>) -> Packets {
@@ -125,9 +130,9 @@ fn first_packets(pods: impl IntoIterator<Item = IpAddr>) -> Packets {
 /// What to assume about a NAT rule if Berth cannot evaluate its conditions: either that the rule
 /// does not apply, or that it may apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Doubt {
-    Acquits,
-    Suspects,
+enum UnknownConditions {
+    NeverMatch,
+    MayMatch,
 }
 
 struct Search<'a> {
@@ -139,10 +144,11 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn open(host: &'a Host, pod: IpAddr, last_priority: i32) -> io::Result<Self> {
-        let mut reader = host.rules(Family::of(pod), Depth::Sets)?;
+        let mut reader = host.rules(Family::for_address(pod), Depth::Sets)?;
         let mut bases = reader.nftables_chains()?;
-        bases
-            .retain(|base| is_on_the_way(base) && (!base.is_nat || base.priority <= last_priority));
+        bases.retain(|base| {
+            sees_forwarded_packets(base) && (!base.is_nat || base.priority <= last_priority)
+        });
         // Sort the chains into execution order. Among chains with the same priority, the kernel
         // runs the newest first.
         bases.reverse();
@@ -159,10 +165,11 @@ impl<'a> Search<'a> {
     /// iptables-legacy binary, are ignored, because the rule may still be found in nftables.
     fn add_legacy(&mut self, table: &str) {
         let bases = self.reader.legacy_chains(&[table]).unwrap_or_default();
-        self.bases.extend(bases.into_iter().filter(is_on_the_way));
+        self.bases
+            .extend(bases.into_iter().filter(sees_forwarded_packets));
     }
 
-    fn find(&mut self, packets: &Packets, doubt: Doubt) -> io::Result<Vec<Translator>> {
+    fn find(&mut self, packets: &Packets, doubt: UnknownConditions) -> io::Result<Vec<Translator>> {
         let mut all = Vec::new();
         for base in self.bases.clone() {
             let mut rules = |table: &Table, name: &str| self.rules(table, name, doubt);
@@ -170,7 +177,7 @@ impl<'a> Search<'a> {
                 if let Effect::Other(place) = found.effect {
                     all.push(Translator {
                         is_allowed: self.allowed.contains(&place),
-                        is_certain: doubt == Doubt::Acquits,
+                        is_certain: doubt == UnknownConditions::NeverMatch,
                         place,
                     });
                 }
@@ -180,7 +187,12 @@ impl<'a> Search<'a> {
         Ok(all)
     }
 
-    fn rules(&mut self, table: &Table, chain: &str, doubt: Doubt) -> io::Result<Rc<[Rule]>> {
+    fn rules(
+        &mut self,
+        table: &Table,
+        chain: &str,
+        doubt: UnknownConditions,
+    ) -> io::Result<Rc<[Rule]>> {
         let listed = self.reader.chain(table, chain)?;
         let mut rules = Vec::new();
         for (rule, origin) in listed.rules.iter().zip(listed.origins.iter()) {
@@ -191,7 +203,7 @@ impl<'a> Search<'a> {
                     origin.id
                 ),
             };
-            rules.push(doubt.settle(labelled(rule.clone(), &place)));
+            rules.push(doubt.resolve_unknown(label_translation(rule.clone(), &place)));
             self.allowed
                 .extend(origin.mentions(ALLOW_COMMENT).then_some(place));
         }
@@ -199,7 +211,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn is_on_the_way(base: &BaseChain) -> bool {
+fn sees_forwarded_packets(base: &BaseChain) -> bool {
     base.hook == Hook::Postrouting
         || !base.is_nat && !matches!(base.hook, Hook::Input | Hook::Output)
 }
@@ -207,7 +219,7 @@ fn is_on_the_way(base: &BaseChain) -> bool {
 /// Strips all effects from a rule except its source translation, if it has one. The translation is
 /// labelled with `place`, the rule's location. The result of evaluating a chain then shows which
 /// rule translated the packets.
-fn labelled(rule: Rule, place: &str) -> Rule {
+fn label_translation(rule: Rule, place: &str) -> Rule {
     let mut kept = Vec::new();
     let mut steps = rule.into_iter().peekable();
     while let Some(step) = steps.next() {
@@ -226,8 +238,8 @@ fn labelled(rule: Rule, place: &str) -> Rule {
     kept
 }
 
-impl Doubt {
-    fn settle(self, mut rule: Rule) -> Rule {
+impl UnknownConditions {
+    fn resolve_unknown(self, mut rule: Rule) -> Rule {
         let is_unknown = |step: &Step| {
             matches!(
                 step,
@@ -237,7 +249,7 @@ impl Doubt {
             )
         };
         let leads_on = |step: &Step| matches!(step, Step::Effect(_)) || step.next_chain().is_some();
-        if self == Self::Suspects {
+        if self == Self::MayMatch {
             // Treat conditions on the packet mark as unknown, because an earlier chain may have set
             // any mark.
             for step in rule.iter_mut().filter(|step| matches!(step, Step::Mark(_))) {

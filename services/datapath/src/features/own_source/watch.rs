@@ -8,7 +8,7 @@ use berth_conventions::reason::Reason;
 use tracing::debug;
 
 use super::translators::{self, ALLOW_COMMENT, Translator};
-use super::{Ground, OwnSources, PRIORITY, Scope, TRANSLATED};
+use super::{KeepReason, OwnSources, PRIORITY, Scope, TRANSLATED};
 use crate::kernel::nftables::{Nftables, RecordedFlow};
 use crate::pods::netfilter;
 use crate::{Host, Problem};
@@ -16,11 +16,11 @@ use crate::{Host, Problem};
 /// How long a connection whose source was translated stays in the problem report, if the
 /// responsible rule is not known for certain. This is more than five minutes, because a pod in
 /// CrashLoopBackOff retries only that often.
-const REMEMBERED_FOR: Duration = Duration::from_secs(360);
+const REPORT_UNCERTAIN_FOR: Duration = Duration::from_secs(360);
 /// How long a connection whose source was translated stays in the problem report, if no rule
 /// explains the translation. The time is short, because the rule was most likely removed just after
 /// the packet passed.
-const UNEXPLAINED_FOR: Duration = Duration::from_secs(15);
+const REPORT_UNEXPLAINED_FOR: Duration = Duration::from_secs(15);
 
 /// Detects unwanted source NAT of pod traffic in the calling thread's network namespace.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub struct SourceWatch {
     /// The source NAT rules that were found by reading the rule set, rather than by observing a
     /// connection. Observing is not enough, because it misses untracked packets and translations at
     /// an interface's egress hook.
-    foreseen: BTreeMap<Scope, Translator>,
+    predicted: BTreeMap<Scope, Translator>,
 }
 
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl SourceWatch {
             sources.scope_of(seen.call.source, seen.call.destination) == Some(scope)
                 && !seen.has_expired()
         });
-        self.foreseen
+        self.predicted
             .retain(|scope, _| sources.scopes.contains_key(scope));
         if sources.scopes.is_empty() {
             return Vec::new();
@@ -80,13 +80,13 @@ impl SourceWatch {
         });
         let mut foreseen = BTreeMap::new();
         for (scope, pods) in &sources.scopes {
-            if scope.ground == Ground::Announced {
-                let rules = translators::of_pods(host, pods, &sources.peers, PRIORITY)?;
+            if scope.ground == KeepReason::Announced {
+                let rules = translators::find_for_pods(host, pods, &sources.peers, PRIORITY)?;
                 let worst = rules.into_iter().min_by_key(|rule| rule.is_allowed);
                 foreseen.extend(worst.map(|rule| (scope.clone(), rule)));
             }
         }
-        self.foreseen = foreseen;
+        self.predicted = foreseen;
         Ok(())
     }
 
@@ -129,7 +129,7 @@ impl SourceWatch {
             );
             describe(scope, &evidence, &seen.suspects)
         });
-        let foreseen = self.foreseen.get(scope).map(|rule| {
+        let foreseen = self.predicted.get(scope).map(|rule| {
             describe(
                 scope,
                 "their source is changed by",
@@ -137,15 +137,15 @@ impl SourceWatch {
             )
         });
         let both = seen.into_iter().chain(foreseen);
-        both.min_by_key(|one| one.reason == Reason::SourceTranslatedAsAllowed)
+        both.min_by_key(|problem| problem.reason == Reason::SourceTranslatedAsAllowed)
     }
 }
 
 impl Sighting {
     fn has_expired(&self) -> bool {
         match self.suspects.first() {
-            Some(rule) => !rule.is_certain && self.last_at.elapsed() > REMEMBERED_FOR,
-            None => self.last_at.elapsed() > UNEXPLAINED_FOR,
+            Some(rule) => !rule.is_certain && self.last_at.elapsed() > REPORT_UNCERTAIN_FOR,
+            None => self.last_at.elapsed() > REPORT_UNEXPLAINED_FOR,
         }
     }
 }
@@ -156,7 +156,7 @@ fn suspects(host: &Host, scope: &Scope, call: &RecordedFlow) -> io::Result<Vec<T
     } else {
         i32::MAX
     };
-    translators::of_call(host, call, last_priority)
+    translators::find_for_connection(host, call, last_priority)
 }
 
 /// Builds the problem report for a source translation. The subnet must appear as a separate word in

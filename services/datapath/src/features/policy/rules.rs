@@ -31,7 +31,12 @@ struct Lookup {
 
 /// Converts `list` into nftables rules that each `return` when they match an allowed packet. The
 /// sets that the rules use are added to `sets`.
-pub fn allowing(policies: &Policies, list: &Rules, layout: Layout, sets: &mut Sets) -> Vec<Rule> {
+pub fn allow_rules(
+    policies: &Policies,
+    list: &Rules,
+    layout: Layout,
+    sets: &mut Sets,
+) -> Vec<Rule> {
     let mut matches = Vec::new();
     for PeerRule { peer, ports } in list.iter() {
         match peer {
@@ -56,7 +61,7 @@ pub fn allowing(policies: &Policies, list: &Rules, layout: Layout, sets: &mut Se
 
 /// Classifies a peer set: 0 if it is empty, 1 if its keys include a port, and 2 otherwise.
 ///
-/// The rules that [`allowing`] builds depend only on this class, not on the set's members. An empty
+/// The rules that [`allow_rules`] builds depend only on this class, not on the set's members. An empty
 /// set has its own class, because no rule is built for it.
 pub fn shape(set: &Set) -> u8 {
     match set.key {

@@ -26,9 +26,9 @@ pub fn id_in_pod() -> TableId {
 /// sees frames from packet sockets, which any container can open with the default `NET_RAW`
 /// capability.
 pub fn in_pod(interfaces: &[Interface]) -> Table {
-    let chain = |one: &Interface| {
-        let hook = Hook::Egress(one.name.clone());
-        Chain::filter(&one.name, hook, 0, frame_rules(one))
+    let chain = |interface: &Interface| {
+        let hook = Hook::Egress(interface.name.clone());
+        Chain::filter(&interface.name, hook, 0, frame_rules(interface))
     };
     Table {
         id: id_in_pod(),

@@ -184,8 +184,8 @@ impl Builder<'_> {
                 .into_iter()
                 .map(|(name, rules)| Chain::regular(&name, rules)),
         );
-        regular.sort_by(|one, other| one.name.cmp(&other.name));
-        regular.dedup_by(|one, other| one.name == other.name);
+        regular.sort_by(|left, right| left.name.cmp(&right.name));
+        regular.dedup_by(|left, right| left.name == right.name);
         chains.extend(regular);
         let peers = self
             .set_ids
@@ -194,7 +194,7 @@ impl Builder<'_> {
             .flatten();
         let mut sets = Vec::from_iter(peers.filter(|set| !set.elements.is_empty()).cloned());
         sets.extend(self.sets.into_values());
-        sets.sort_by(|one, other| one.name.cmp(&other.name));
+        sets.sort_by(|left, right| left.name.cmp(&right.name));
         Table {
             id: id(),
             sets,
@@ -207,7 +207,7 @@ impl Builder<'_> {
         for direction in Direction::BOTH {
             let mut jumps = [BTreeSet::new(), BTreeSet::new()];
             for link in links {
-                let Some(list) = link.isolation.of(direction) else {
+                let Some(list) = link.isolation.rules_for(direction) else {
                     continue;
                 };
                 let chains = self.add_chains(direction, list);
@@ -377,7 +377,7 @@ fn compile(policies: &Policies, direction: Direction, list: &Rules) -> Compiled 
     let mut sets = Sets::new();
     let chains = [false, true].map(|is_reply| {
         let flow = Flow::new(direction, is_reply);
-        let mut rules = rules::allowing(policies, list, flow.layout(), &mut sets);
+        let mut rules = rules::allow_rules(policies, list, flow.layout(), &mut sets);
         rules.push(Rule::from([Step::Goto(flow.refusal())]));
         let hash = policies.hasher.hash_one(&rules);
         Chain::regular(&format!("{}_{hash:016x}", flow.name()), rules)

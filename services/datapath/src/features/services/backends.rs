@@ -44,8 +44,9 @@ impl Backends {
             ..key
         };
         let mut page = self.0.get(&first).unwrap_or(EMPTY);
-        page.slots[place as usize] =
-            backend.map_or(BackendValue::UNUSED, |one| BackendValue::new(key, one));
+        page.slots[place as usize] = backend.map_or(BackendValue::UNUSED, |backend| {
+            BackendValue::new(key, backend)
+        });
         match page == EMPTY {
             true => self.0.remove(&first),
             false => self.0.insert(&first, &page),

@@ -128,7 +128,7 @@ impl Catalog {
                 .flat_map(|name| self.set_slice(name, None)),
         );
         for service in touched {
-            self.plan_again(service, &mut changes);
+            self.replan_service(service, &mut changes);
         }
         changes
     }
@@ -155,7 +155,7 @@ impl Catalog {
         let service = self.target(frontend).map(|(name, _)| Name::from(name));
         let slices = service.iter().flat_map(|name| self.slices_of(name));
         let endpoints = slices.flat_map(|slice| slice.endpoints);
-        let addresses = endpoints.filter_map(|one| parse_address(&one.address));
+        let addresses = endpoints.filter_map(|endpoint| parse_address(&endpoint.address));
         self.has_snapshot.then(|| addresses.collect())
     }
 
@@ -231,7 +231,7 @@ impl Catalog {
         }
     }
 
-    fn plan_again(&mut self, name: Name, changes: &mut Changes) {
+    fn replan_service(&mut self, name: Name, changes: &mut Changes) {
         let slices = self.slices_of(&name);
         let slices = Vec::from_iter(&slices);
         let service = self.services.get(&name);
@@ -242,11 +242,12 @@ impl Catalog {
                 (frontend, kind, name.clone()),
                 planned.get(&(frontend, kind)),
             );
-            let stays = |one| next.is_some_and(|next| next.serving.binary_search(&one).is_ok());
+            let still_serves =
+                |backend| next.is_some_and(|next| next.serving.binary_search(&backend).is_ok());
             changes.strands_udp |= self
                 .claims
                 .get(&claim)
-                .is_some_and(|former| !former.serving.backends().all(stays));
+                .is_some_and(|former| !former.serving.backends().all(still_serves));
             if next.is_none() {
                 self.claims.remove(&claim);
                 changes.frontends.insert(frontend);

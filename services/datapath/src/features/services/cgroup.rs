@@ -47,13 +47,13 @@ fn is_whole_machine() -> bool {
 /// differ from the mount's.
 fn find(tree: &Path, pid: u32) -> Option<PathBuf> {
     let pid = pid.to_string();
-    let own = search(tree, &|pids| pids.lines().any(|one| one == pid))?;
-    let mut above = own.ancestors().take_while(|one| *one != tree);
-    let pods = above.find(|one| is_kubepods(one))?;
+    let own = search(tree, &|pids| pids.lines().any(|line| line == pid))?;
+    let mut above = own.ancestors().take_while(|ancestor| *ancestor != tree);
+    let pods = above.find(|ancestor| is_kubepods(ancestor))?;
     let node = pods.parent()?;
     // Only the machine's root cgroup has no `cgroup.events` file.
     let is_machine = !node.join("cgroup.events").exists();
-    let is_foreign = |pids: &str| !pids.is_empty() && pids.lines().all(|one| one == FOREIGN_PID);
+    let is_foreign = |pids: &str| !pids.is_empty() && pids.lines().all(|line| line == FOREIGN_PID);
     (!is_machine && search(pods, &is_foreign).is_none()).then(|| node.to_owned())
 }
 

@@ -30,8 +30,8 @@ impl ClusterIps {
     /// Session affinity is excluded because kube-proxy always handles some of a Service's
     /// connections. To keep a client on one backend, kube-proxy must then handle all of them.
     pub fn set(&mut self, frontend: Frontend, target: Option<&Target>) -> Result<(), Error> {
-        let is_plain = |one: &Target| {
-            one.keeps_source && one.affinity_seconds == 0 && !one.backends.is_empty()
+        let is_plain = |target: &Target| {
+            target.keeps_source && target.affinity_seconds == 0 && !target.backends.is_empty()
         };
         let key = Endpoint::of_frontend(frontend);
         match (

@@ -99,7 +99,10 @@ impl Limits {
         if !self.cluster_ips.contains(frontend) {
             return Some(format!("    {frontend} is left to kube-proxy\n"));
         }
-        let diverted = self.diverted.iter().find(|one| one.contains(frontend))?;
+        let diverted = self
+            .diverted
+            .iter()
+            .find(|destination| destination.contains(frontend))?;
         Some(format!(
             "    {frontend} is left to the node, which has an address or a rule for {diverted}\n"
         ))

@@ -39,7 +39,7 @@ pub struct Diversions([Vec<Destination>; 3]);
 
 /// The destination address and port that a netfilter rule matches. Conditions that cannot be
 /// interpreted are ignored, so this may match more packets than the rule does.
-struct Tested {
+struct RuleMatch {
     network: Option<IpNet>,
     port: Option<u16>,
     /// True if the rule tests the address or the port in any way, including with a set, a range or
@@ -52,12 +52,12 @@ impl Diversions {
     /// intercepted destinations to match.
     pub fn update(&mut self, host: &Host, folder: &Path) -> Result<(), Error> {
         let ipvs = host.ipvs_link()?;
-        let in_nftables = in_rules(host, ipvs.is_some(), |reader| reader.nftables_chains());
-        let in_legacy = in_rules(host, ipvs.is_some(), |reader| {
+        let in_nftables = find_in_rules(host, ipvs.is_some(), |reader| reader.nftables_chains());
+        let in_legacy = find_in_rules(host, ipvs.is_some(), |reader| {
             reader.legacy_chains(&LEGACY_TABLES)
         });
         let sources = [
-            in_routing(ipvs),
+            find_in_routing(ipvs),
             in_nftables.during("list the node's nftables rules"),
             in_legacy.during("list the rules of iptables-legacy"),
         ];
@@ -73,17 +73,17 @@ impl Diversions {
         let present = BTreeSet::from_iter(map.keys());
         wanted
             .difference(&present)
-            .try_for_each(|one| map.insert(one, &1))?;
+            .try_for_each(|destination| map.insert(destination, &1))?;
         present
             .difference(&wanted)
-            .try_for_each(|one| map.remove(one))?;
+            .try_for_each(|destination| map.remove(destination))?;
         outcome
     }
 }
 
 /// Returns the destinations that are local to the node. Addresses on the interface `ipvs` are
 /// ignored, because kube-proxy in IPVS mode puts every Service's address there.
-fn in_routing(ipvs: Option<u32>) -> Result<Vec<Destination>, Error> {
+fn find_in_routing(ipvs: Option<u32>) -> Result<Vec<Destination>, Error> {
     let servers = ipvs.and_then(|_| File::open("/proc/thread-self/net/ip_vs").ok());
     if servers.is_some_and(|file| has_other_scheduler(BufReader::new(file))) {
         return Ok(vec![Destination::new(None, None)]);
@@ -107,7 +107,7 @@ fn has_other_scheduler(servers: impl BufRead) -> bool {
     first.is_some_and(|line| !matches!(line.split_whitespace().nth(2), Some("rr" | "wrr")))
 }
 
-fn in_rules(
+fn find_in_rules(
     host: &Host,
     has_ipvs: bool,
     base_chains: impl Fn(&mut RuleReader) -> io::Result<Vec<BaseChain>>,
@@ -124,7 +124,7 @@ fn in_rules(
             ) || base.hook == Hook::Input && has_ipvs;
             if sees_services && base.table.id().name != NFTABLES_TABLE {
                 let chains: &mut Chains = &mut |table, name| Ok(reader.chain(table, name)?.rules);
-                found.extend(follow(&base, family == Family::Ip6, chains)?);
+                found.extend(find_in_chains(&base, family == Family::Ip6, chains)?);
             }
         }
     }
@@ -136,7 +136,11 @@ fn in_rules(
 ///
 /// A destination is returned if a rule redirects it. It is also returned if a rule matches it,
 /// because that rule would no longer match once the Service's address is replaced with a backend's.
-fn follow(base: &BaseChain, is_ipv6: bool, chains: &mut Chains) -> io::Result<Vec<Destination>> {
+fn find_in_chains(
+    base: &BaseChain,
+    is_ipv6: bool,
+    chains: &mut Chains,
+) -> io::Result<Vec<Destination>> {
     let mut pending = vec![(base.name.clone(), None)];
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
@@ -151,7 +155,7 @@ fn follow(base: &BaseChain, is_ipv6: bool, chains: &mut Chains) -> io::Result<Ve
             }
             let may_be_tcp =
                 conditions(rule, Field::Protocol).all(|protocols| protocols.contains(TCP.into()));
-            let original = Tested::new(
+            let original = RuleMatch::new(
                 rule,
                 Field::OriginalDestination,
                 Field::OriginalPort,
@@ -160,7 +164,7 @@ fn follow(base: &BaseChain, is_ipv6: bool, chains: &mut Chains) -> io::Result<Ve
             if original.is_tested && may_be_tcp {
                 found.push(Destination::new(original.network, original.port));
             }
-            let packet = Tested::new(rule, Field::Destination, Field::DestinationPort, is_ipv6);
+            let packet = RuleMatch::new(rule, Field::Destination, Field::DestinationPort, is_ipv6);
             let sees_service = match base.hook {
                 Hook::Prerouting => {
                     rule.iter().any(diverts)
@@ -192,7 +196,7 @@ fn diverts(step: &Step) -> bool {
     matches!(step, Step::Effect(Effect::Other(name)) if DIVERTING.contains(&name.as_str()))
 }
 
-impl Tested {
+impl RuleMatch {
     fn new(rule: &Rule, address: Field, port: Field, is_ipv6: bool) -> Self {
         let network = conditions(rule, address).find_map(|values| {
             match Vec::from_iter(values.networks(is_ipv6).take(2))[..] {

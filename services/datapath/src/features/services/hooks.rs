@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::backends::Backends;
 use super::layout::{EXPIRY, Expiry};
-use crate::kernel::bpf::{Object, cause};
+use crate::kernel::bpf::{Object, to_io_error};
 use crate::model::error::{During, Error};
 
 /// The file system type of a cgroup v2 mount (`CGROUP2_SUPER_MAGIC` in the kernel).
@@ -70,7 +70,7 @@ pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLi
             Error::Config(format!(
                 "the cgroup does not take the eBPF program {name} ({}); `bpftool cgroup tree` shows whether another program holds \
                  that hook exclusively",
-                cause(error)
+                to_io_error(error)
             ))
         })
     };
@@ -79,7 +79,7 @@ pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLi
         let next = folder.join("next_link");
         // Remove a temporary pin that a crash may have left behind.
         drop(fs::remove_file(&next));
-        let pinned = attach(name)?.pin(&next).map_err(cause);
+        let pinned = attach(name)?.pin(&next).map_err(to_io_error);
         let renamed = pinned.and_then(|_| fs::rename(&next, &pin));
         renamed.during(format_args!("pin {}", pin.display()))?;
     }
@@ -102,7 +102,7 @@ fn load(folder: &Path, has_kube_proxy: bool) -> Result<Object, Error> {
         let mut object = Object::load(bytes, folder, &constants, &sizes)?;
         let mut names = HOOKS.into_iter().chain([UNPINNED_HOOK]);
         let verified = names.try_for_each(|name| {
-            let loaded = verify(object.program(name)?).map_err(cause);
+            let loaded = verify(object.program(name)?).map_err(to_io_error);
             loaded.during(format_args!("load the eBPF program {name}"))
         });
         match verified {

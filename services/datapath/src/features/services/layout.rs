@@ -204,7 +204,7 @@ impl Member {
 impl PodAddresses {
     pub fn new(addresses: impl Iterator<Item = IpAddr>) -> Self {
         let mut both = [Ipv6Addr::UNSPECIFIED; 2];
-        addresses.for_each(|one| both[usize::from(one.is_ipv6())] = mapped(one));
+        addresses.for_each(|address| both[usize::from(address.is_ipv6())] = mapped(address));
         let [ipv4, ipv6] = both;
         Self { ipv4, ipv6 }
     }

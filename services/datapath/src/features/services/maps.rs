@@ -42,13 +42,13 @@ impl Maps {
         // Sort the keys, so that each frontend is recorded in one call. Every call to `record`
         // repacks that frontend's lists.
         for pages in
-            sorted(self.backends.pages()).chunk_by(|one, next| one.frontend == next.frontend)
+            sorted(self.backends.pages()).chunk_by(|key, next| key.frontend == next.frontend)
         {
             let slots = pages.iter().flat_map(|first| self.backends.slots(*first));
             let writes = slots.map(|(number, backend)| Write::Slot(number, backend));
             table.record(pages[0].frontend.to_frontend(), writes);
         }
-        for keys in sorted(self.members.keys()).chunk_by(|one, next| one.frontend == next.frontend)
+        for keys in sorted(self.members.keys()).chunk_by(|key, next| key.frontend == next.frontend)
         {
             let writes = keys
                 .iter()

@@ -111,7 +111,7 @@ impl Namespaces {
     /// at the socket would therefore change their outgoing interface and source address.
     pub fn veth_pods(&self) -> impl Iterator<Item = (Cookie, &Attachment)> {
         let pods = self.pods.values().map(|(pod, cookie)| (*cookie, pod));
-        pods.filter(|(_, pod)| pod.request.mode.direct().is_none())
+        pods.filter(|(_, pod)| pod.request.mode.direct_mac().is_none())
     }
 
     /// Opens the network namespace that has this cookie. The calling thread must be in the node's
@@ -136,7 +136,7 @@ impl Namespaces {
 /// only if it has routes that lead through the node.
 pub fn reaches_kube_proxy(pod: &Attachment) -> bool {
     let mut routes = pod.request.routes.iter();
-    pod.request.mode.direct().is_none()
+    pod.request.mode.direct_mac().is_none()
         || routes.any(|route| route.via_node && route.to.addr() != crate::NODE_LOCAL_DNS)
 }
 

@@ -81,7 +81,7 @@ impl PlainPods {
         let Some(namespace) = pod.namespace() else {
             return Ok(());
         };
-        let (subscription, addition) = namespace.inside(|kernel| {
+        let (subscription, addition) = namespace.run_with_kernel(|kernel| {
             // Subscribe before examining the pod, so that no change between the two steps is
             // missed.
             let subscription = self
@@ -117,14 +117,14 @@ impl PlainPods {
             *swept_at = Instant::now();
         }
         for (cookie, watched) in pods {
-            let stays = match watched {
+            let is_still_plain = match watched {
                 Some((pod, subscription)) if notified.contains(cookie) => {
                     subscription.clear() && is_plain(pod, |kernel| find_addition(kernel, pod))
                 }
                 Some((pod, _)) if sweeps => is_plain(pod, |_| Ok(find_legacy_table())),
                 _ => true,
             };
-            if !stays {
+            if !is_still_plain {
                 map.remove(cookie)?;
                 *watched = None;
             }
@@ -137,7 +137,7 @@ impl PlainPods {
     ///
     /// The eBPF programs delete that entry whenever a raw socket is opened, because it may mean
     /// that iptables-legacy is adding rules. So this function restores the entry afterwards.
-    pub fn keeping<T>(&self, cookie: Cookie, open: impl FnOnce() -> T) -> T {
+    pub fn preserve_entry<T>(&self, cookie: Cookie, open: impl FnOnce() -> T) -> T {
         let map = &mut self.state().map;
         let before = map.get(&cookie);
         let opened = open();
@@ -164,7 +164,7 @@ fn is_plain(
 ) -> bool {
     let found = pod
         .namespace()
-        .and_then(|namespace| namespace.inside(find).ok());
+        .and_then(|namespace| namespace.run_with_kernel(find).ok());
     if let Some(Some(addition)) = found {
         log(pod, addition);
     }

@@ -113,7 +113,9 @@ fn candidates<'a>(
     let mut all = Vec::new();
     for slice in slices {
         let mut ports = slice.ports.iter();
-        let named = ports.find(|one| one.name == port.name && one.protocol == port.protocol);
+        let named = ports.find(|slice_port| {
+            slice_port.name == port.name && slice_port.protocol == port.protocol
+        });
         let Some(number) = named.and_then(|named| parse_port(named.number)) else {
             continue;
         };
@@ -156,11 +158,11 @@ impl PortPlanner<'_> {
                 );
             }
         };
-        let nearest = self.target(&self.candidates, self.nearest());
+        let nearest = self.target(&self.candidates, self.nearest_backends());
         let local = service.internal_local.then(|| {
             let own = self.candidates.iter().copied();
-            self.among(&Vec::from_iter(
-                own.filter(|(_, one)| one.node == self.topology.node),
+            self.target_among(&Vec::from_iter(
+                own.filter(|(_, endpoint)| endpoint.node == self.topology.node),
             ))
         });
         let internal = local.as_ref().unwrap_or(&nearest);
@@ -184,9 +186,9 @@ impl PortPlanner<'_> {
     /// Returns true if all endpoints are in the pod network. An endpoint outside the cluster has no
     /// node name, and an endpoint with host networking has its node's address.
     fn has_only_pods(&self) -> bool {
-        self.candidates.iter().all(|(at, one)| {
-            let node = self.topology.addresses.get(&one.node);
-            !one.node.is_empty() && node.is_none_or(|own| !own.contains(&at.ip()))
+        self.candidates.iter().all(|(at, endpoint)| {
+            let node = self.topology.addresses.get(&endpoint.node);
+            !endpoint.node.is_empty() && node.is_none_or(|own| !own.contains(&at.ip()))
         })
     }
 
@@ -196,12 +198,18 @@ impl PortPlanner<'_> {
     fn local_node_ports(&self) -> impl Iterator<Item = (&[IpAddr], Target)> {
         let mut by_node = BTreeMap::<&str, Vec<Candidate<'_>>>::new();
         if self.service.external_local && self.port.node_port != 0 {
-            for one in &self.candidates {
-                by_node.entry(&one.1.node).or_default().push(*one);
+            for candidate in &self.candidates {
+                by_node
+                    .entry(&candidate.1.node)
+                    .or_default()
+                    .push(*candidate);
             }
         }
         by_node.into_iter().filter_map(|(node, candidates)| {
-            let (addresses, target) = (self.topology.addresses.get(node)?, self.among(&candidates));
+            let (addresses, target) = (
+                self.topology.addresses.get(node)?,
+                self.target_among(&candidates),
+            );
             (!target.backends.is_empty()).then_some((&addresses[..], target))
         })
     }
@@ -212,29 +220,34 @@ impl PortPlanner<'_> {
     /// - all usable endpoints
     ///
     /// Hints are used only if every ready endpoint has one.
-    fn nearest(&self) -> Vec<SocketAddr> {
+    fn nearest_backends(&self) -> Vec<SocketAddr> {
         let hinted = |hints: fn(&ServiceEndpoint) -> &[String], own: &String| {
-            let mut all = self.candidates.iter().filter(|(_, one)| one.ready);
-            let is_complete = all.all(|(_, one)| !hints(one).is_empty());
-            let found = select(&self.candidates, |one| {
-                is_complete && one.ready && hints(one).contains(own)
+            let mut all = self
+                .candidates
+                .iter()
+                .filter(|(_, endpoint)| endpoint.ready);
+            let is_complete = all.all(|(_, endpoint)| !hints(endpoint).is_empty());
+            let found = select(&self.candidates, |endpoint| {
+                is_complete && endpoint.ready && hints(endpoint).contains(own)
             });
             (!found.is_empty()).then_some(found)
         };
-        hinted(|one| &one.for_nodes, &self.topology.node)
-            .or_else(|| hinted(|one| &one.for_zones, &self.topology.zone))
-            .unwrap_or_else(|| usable(&self.candidates))
+        hinted(|endpoint| &endpoint.for_nodes, &self.topology.node)
+            .or_else(|| hinted(|endpoint| &endpoint.for_zones, &self.topology.zone))
+            .unwrap_or_else(|| usable_backends(&self.candidates))
     }
 
-    fn among(&self, candidates: &[Candidate<'_>]) -> Target {
-        self.target(candidates, usable(candidates))
+    fn target_among(&self, candidates: &[Candidate<'_>]) -> Target {
+        self.target(candidates, usable_backends(candidates))
     }
 
     fn target(&self, candidates: &[Candidate<'_>], backends: Vec<SocketAddr>) -> Target {
         let is_udp = self.port.protocol() == IpProtocol::Udp;
         Target {
             backends,
-            serving: select(candidates, |one| is_udp && (one.ready || one.serving)),
+            serving: select(candidates, |endpoint| {
+                is_udp && (endpoint.ready || endpoint.serving)
+            }),
             affinity_seconds: self.service.affinity_seconds,
             keeps_source: false,
         }
@@ -243,9 +256,11 @@ impl PortPlanner<'_> {
 
 /// Returns the ready endpoints. If there are none, returns the terminating endpoints that are still
 /// serving.
-fn usable(candidates: &[Candidate<'_>]) -> Vec<SocketAddr> {
-    match select(candidates, |one| one.ready) {
-        ready if ready.is_empty() => select(candidates, |one| one.serving && one.terminating),
+fn usable_backends(candidates: &[Candidate<'_>]) -> Vec<SocketAddr> {
+    match select(candidates, |endpoint| endpoint.ready) {
+        ready if ready.is_empty() => select(candidates, |endpoint| {
+            endpoint.serving && endpoint.terminating
+        }),
         ready => ready,
     }
 }
@@ -256,6 +271,8 @@ fn select(
     candidates: &[Candidate<'_>],
     is_wanted: impl Fn(&ServiceEndpoint) -> bool,
 ) -> Vec<SocketAddr> {
-    let wanted = candidates.iter().filter(|(_, one)| is_wanted(one));
+    let wanted = candidates
+        .iter()
+        .filter(|(_, endpoint)| is_wanted(endpoint));
     Vec::from_iter(BTreeSet::from_iter(wanted.map(|(backend, _)| *backend)))
 }

@@ -13,7 +13,7 @@ use super::Services;
 use super::layout::{Cookie, TCP_CONNECTIONS, TcpConnection};
 use super::verdict::{Evidence, is_lost};
 use crate::kernel::bpf::Map;
-use crate::kernel::tcp::{Ends, Inspector, Progress};
+use crate::kernel::tcp::{Ends, Inspector, TcpStatus};
 use crate::model::error::{During, Error};
 
 /// How often to scan for connections to dead backends even if no endpoints have changed. Endpoint
@@ -33,12 +33,12 @@ pub struct Resets {
     scanned_at: Option<Instant>,
     /// The connections whose backend may be gone, keyed by namespace cookie and then by socket
     /// cookie.
-    suspects: BTreeMap<Cookie, BTreeMap<Cookie, Suspect>>,
+    suspects: BTreeMap<Cookie, BTreeMap<Cookie, SuspectConnection>>,
 }
 
 /// A TCP connection whose Service backend may be gone.
 #[derive(Debug)]
-struct Suspect {
+struct SuspectConnection {
     evidence: Evidence,
     /// The time at which the backend's pod was found to have left this node. It is reset to `None`
     /// if the backend's address sends something after that.
@@ -111,7 +111,7 @@ impl Services {
                 let suspects = resets.suspects.entry(connection.namespace).or_default();
                 suspects.insert(
                     socket,
-                    Suspect {
+                    SuspectConnection {
                         evidence,
                         departed_at,
                         retrying_since,
@@ -129,12 +129,15 @@ impl Services {
     fn reset_lost(
         &self,
         connections: &mut Connections,
-        suspects: &mut BTreeMap<Cookie, Suspect>,
+        suspects: &mut BTreeMap<Cookie, SuspectConnection>,
     ) -> io::Result<usize> {
         let mut inspector = Inspector::open()?;
         let mut count = 0;
         for (socket, suspect) in suspects {
-            let Some(connection) = connections.get(socket).filter(|one| one.local.port != 0) else {
+            let Some(connection) = connections
+                .get(socket)
+                .filter(|connection| connection.local.port != 0)
+            else {
                 continue;
             };
             let ends = Ends {
@@ -147,10 +150,10 @@ impl Services {
                 connections.remove(socket)?;
                 continue;
             };
-            if suspect.judge(progress) {
+            if suspect.should_reset(progress) {
                 let raw = self
                     .plain_pods
-                    .keeping(connection.namespace, || ends.raw_socket())?;
+                    .preserve_entry(connection.namespace, || ends.raw_socket())?;
                 ends.reset(
                     &raw,
                     connection
@@ -164,10 +167,10 @@ impl Services {
     }
 }
 
-impl Suspect {
+impl SuspectConnection {
     /// Updates the evidence from the socket's current state, and returns true if the connection
     /// should be reset now.
-    fn judge(&mut self, progress: Progress) -> bool {
+    fn should_reset(&mut self, progress: TcpStatus) -> bool {
         let silent_for = progress.peer_silent_for;
         self.departed_at
             .take_if(|at| at.elapsed() > silent_for + CLOCK_TICKS);

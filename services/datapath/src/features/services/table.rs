@@ -132,14 +132,14 @@ impl Entries {
             backends: backends.len() as u32,
             affinity_seconds: target.affinity_seconds,
         });
-        let is_sticky = frontend.is_udp || header.iter().any(|one| one.affinity_seconds > 0);
+        let is_sticky = frontend.is_udp || header.iter().any(|header| header.affinity_seconds > 0);
         let members = BTreeSet::from_iter(backends.iter().copied().filter(|_| is_sticky));
         let joining = members.difference(&self.members);
-        let mut writes = Vec::from_iter(joining.map(|one| Write::Member(*one, true)));
+        let mut writes = Vec::from_iter(joining.map(|backend| Write::Member(*backend, true)));
         writes.extend(self.fill_slots(backends));
         writes.extend((header != self.header).then_some(Write::Header(header)));
         let leaving = self.members.difference(&members);
-        writes.extend(leaving.map(|one| Write::Member(*one, false)));
+        writes.extend(leaving.map(|backend| Write::Member(*backend, false)));
         let surplus = (backends.len()..self.slots.len()).rev();
         writes.extend(surplus.map(|number| Write::Slot(number as u32, None)));
         writes

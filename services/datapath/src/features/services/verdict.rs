@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::kernel::tcp::Progress;
+use crate::kernel::tcp::TcpStatus;
 
 /// How long to wait before resetting a connection whose backend has very likely terminated. The
 /// socket must have been retransmitting without a reply for this long.
@@ -28,7 +28,7 @@ pub struct Evidence {
 
 /// Returns true if the connection should be reset because its backend is gone. `retrying_for` is
 /// how long the socket has been retransmitting without a reply.
-pub fn is_lost(evidence: Evidence, socket: Progress, retrying_for: Duration) -> bool {
+pub fn is_lost(evidence: Evidence, socket: TcpStatus, retrying_for: Duration) -> bool {
     match (evidence.is_unlisted, evidence.has_left) {
         // The backend is certainly gone, so reset the connection at once if the socket is
         // retransmitting. Otherwise, do not reset it if it has unread data or the peer has closed
@@ -53,10 +53,10 @@ mod tests {
                 is_unlisted,
                 has_left,
             };
-            let socket = Progress {
+            let socket = TcpStatus {
                 is_closed_by_peer,
                 is_retrying: true,
-                ..Progress::default()
+                ..TcpStatus::default()
             };
             (0..900).find(|seconds| is_lost(evidence, socket, Duration::from_secs(*seconds)))
         };

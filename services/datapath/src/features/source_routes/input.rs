@@ -113,7 +113,7 @@ impl Input {
     }
 
     /// Returns true if `self` and `other` result in the same routes.
-    pub fn routes_like(&self, other: &Self) -> bool {
+    pub fn gives_same_routes(&self, other: &Self) -> bool {
         self.subnets == other.subnets
             && self.peers == other.peers
             && self.cluster == other.cluster

@@ -46,7 +46,13 @@ impl Liveness {
     }
 
     /// Updates a router's record from the state of its entry in the kernel's neighbour table.
-    pub fn note(&mut self, router: Neighbour, is_confirmed: bool, mac: Option<Mac>, now: Instant) {
+    pub fn record_entry(
+        &mut self,
+        router: Neighbour,
+        is_confirmed: bool,
+        mac: Option<Mac>,
+        now: Instant,
+    ) {
         let record = self.0.entry(router).or_default();
         record.mac = mac.or(record.mac);
         record.has_answered |= is_confirmed;
@@ -56,38 +62,41 @@ impl Liveness {
             .is_some_and(|since| now >= since + SILENT_AFTER);
     }
 
-    pub fn note_request(&mut self, router: Neighbour, now: Instant) {
+    pub fn record_probe(&mut self, router: Neighbour, now: Instant) {
         self.0.entry(router).or_default().asked_at = Some(now);
     }
 
-    pub fn is_due(&self, router: Neighbour, now: Instant) -> bool {
-        let asked_at = self.0.get(&router).and_then(|one| one.asked_at);
+    pub fn is_probe_due(&self, router: Neighbour, now: Instant) -> bool {
+        let asked_at = self.0.get(&router).and_then(|record| record.asked_at);
         asked_at.is_none_or(|at| now >= at + CHECK_EVERY)
     }
 
-    pub fn answers(&self, router: Neighbour) -> bool {
+    pub fn is_responsive(&self, router: Neighbour) -> bool {
         self.has_answered(router) && !self.is_silent(router)
     }
 
     pub fn has_answered(&self, router: Neighbour) -> bool {
-        self.0.get(&router).is_some_and(|one| one.has_answered)
+        self.0
+            .get(&router)
+            .is_some_and(|record| record.has_answered)
     }
 
     pub fn is_silent(&self, router: Neighbour) -> bool {
-        self.0.get(&router).is_some_and(|one| one.is_silent)
+        self.0.get(&router).is_some_and(|record| record.is_silent)
     }
 
     /// Returns true if some router has not replied yet, but has not timed out either.
-    pub fn is_in_doubt(&self) -> bool {
+    pub fn is_awaiting_reply(&self) -> bool {
         self.0
             .values()
-            .any(|one| one.unconfirmed_since.is_some() && !one.is_silent)
+            .any(|record| record.unconfirmed_since.is_some() && !record.is_silent)
     }
 
     /// Returns true if the two addresses belong to the same router interface: they are equal, or
     /// they have the same MAC address on the same link.
-    pub fn is_same(&self, one: Neighbour, other: Neighbour) -> bool {
+    pub fn is_same_interface(&self, first: Neighbour, second: Neighbour) -> bool {
         let mac = |router| self.0.get(&router)?.mac;
-        one == other || one.link == other.link && mac(one).is_some() && mac(one) == mac(other)
+        first == second
+            || first.link == second.link && mac(first).is_some() && mac(first) == mac(second)
     }
 }

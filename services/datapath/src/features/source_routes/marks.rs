@@ -9,7 +9,7 @@ use super::routing::Routing;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::kernel::{DEVICE, MARK};
 use crate::pods::netfilter::{DNAT, NEW, POD_LINKS, REPLY, SNAT};
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 
 const FROM_POD: &str = "from_pod";
 const TO_POD: &str = "to_pod";
@@ -61,7 +61,7 @@ pub fn table(plans: &[Plan<'_>], routing: &Routing) -> Table {
                 .outside
                 .exempt
                 .iter()
-                .filter(|cidr| is_like(cidr.addr(), subnet.addr()));
+                .filter(|cidr| is_same_family(cidr.addr(), subnet.addr()));
             from_pod.extend(exempt.map(|cidr| from(&[Step::destination(*cidr), Step::Accept])));
             from_pod.push(from(&[
                 Field::ConnectionState.has_any(NEW),
@@ -95,13 +95,12 @@ pub fn table(plans: &[Plan<'_>], routing: &Routing) -> Table {
 fn masquerading_addresses(plan: &Plan<'_>, routing: &Routing) -> Vec<IpAddr> {
     let like = plan.subnet.addr();
     let defaults = routing.default_hops(like);
-    let stays = |link: u32| {
+    let keeps_link = |link: u32| {
         plan.routers.iter().all(|router| router.link != link)
             || !defaults.is_empty() && defaults.iter().all(|hop| hop.link == link)
     };
-    let all = routing
-        .addresses
-        .iter()
-        .filter(|(link, own)| is_like(*own, like) && plan.lans.contains(link) && stays(*link));
+    let all = routing.addresses.iter().filter(|(link, own)| {
+        is_same_family(*own, like) && plan.lans.contains(link) && keeps_link(*link)
+    });
     all.map(|(_, own)| *own).collect()
 }

@@ -11,7 +11,7 @@ use super::routing::{Routing, has_gateway, is_link_local};
 use crate::kernel::paths::{NextHop, NextHops, Paths};
 use crate::kernel::reachability::Neighbour;
 use crate::model::settings::overlap;
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 use crate::{Announce, Outside};
 
 /// The IPv4 link-local range. Routers do not forward packets to these addresses (RFC 3927 §2.7).
@@ -83,9 +83,9 @@ impl<'a> Plan<'a> {
         for route in routing
             .routes
             .iter()
-            .filter(|route| is_like(route.to.addr(), like))
+            .filter(|route| is_same_family(route.to.addr(), like))
         {
-            if self.keeps(route, input) {
+            if self.applies_to_pods(route, input) {
                 self.routes.entry(route.to).or_default();
             } else if !has_gateway(route) {
                 // Add an explicit route that sends traffic for this directly connected LAN through
@@ -100,7 +100,10 @@ impl<'a> Plan<'a> {
         // node, such as kube-vip's. Use the normal routes for it. That node replies directly, so
         // the router would see only one direction of the connection.
         for &(address, mac) in &routing.neighbours {
-            if input.node_macs.contains(&mac) && is_like(address, like) && !is_link_local(address) {
+            if input.node_macs.contains(&mac)
+                && is_same_family(address, like)
+                && !is_link_local(address)
+            {
                 self.routes.insert(address.into(), NextHops::new());
             }
         }
@@ -117,14 +120,14 @@ impl<'a> Plan<'a> {
             .iter()
             .copied()
             .chain([self.subnet, LINK_LOCAL]);
-        for to in inside.filter(|to| is_like(to.addr(), like)) {
+        for to in inside.filter(|to| is_same_family(to.addr(), like)) {
             self.routes.insert(to.trunc(), NextHops::new());
         }
     }
 
     /// Returns true if the pods should also use this route from the node's main table, instead of
     /// sending the traffic to their subnet's routers.
-    fn keeps(&self, route: &Paths, input: &Input) -> bool {
+    fn applies_to_pods(&self, route: &Paths, input: &Input) -> bool {
         // Keep a route that uses none of the routers' LANs. Examples are the routes of bridges,
         // VPNs and additional network cards, and routes that reject packets.
         if !route.hops.iter().any(|hop| self.lans.contains(&hop.link)) {

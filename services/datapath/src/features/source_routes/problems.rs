@@ -15,7 +15,7 @@ use crate::kernel::foreign::{Action, ForeignRule};
 use crate::kernel::paths::Origin;
 use crate::kernel::{FAR_AWAY, Kernel, MAIN};
 use crate::model::settings::overlap;
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 use crate::{Error, Host, Problem};
 
 /// The kinds of problem that are only warnings, because the pods may work correctly in spite of
@@ -25,7 +25,7 @@ pub const WARNINGS: [Reason; 2] = [Reason::AsymmetricRoute, Reason::RouterSilent
 /// Checks the route that packets from a subnet take out of the node. Returns a problem if the
 /// subnet's router is unreachable, or if replies take a different path than requests. Returns
 /// `None` if the subnet has no pods on this node.
-pub fn of_way_out(
+pub fn check_outgoing_route(
     kernel: &mut Kernel,
     candidates: &Candidates<'_>,
     plan: Option<&Plan<'_>>,
@@ -50,7 +50,7 @@ pub fn of_way_out(
     // unresponsive router only if it seems to be needed. That is the case if routing is asymmetric,
     // if the router replied earlier, or if it is outside the subnet.
     if let Some(router) = candidates
-        .named
+        .configured
         .filter(|router| liveness.is_silent(*router))
         && (differs || liveness.has_answered(router) || !subnet.contains(&router.address))
     {
@@ -73,9 +73,9 @@ pub fn of_way_out(
         return Some(Problem::new(Reason::RouterSilent, message));
     }
     if let Some(router) = candidates
-        .named_address()
+        .configured_address()
         .filter(|router| !subnet.contains(router))
-        && candidates.named.is_none()
+        && candidates.configured.is_none()
         && plan.is_none()
         && !routing.has_address_in(router.into())
     {
@@ -87,7 +87,7 @@ pub fn of_way_out(
     }
     let is_decided = candidates
         .neighbours()
-        .all(|one| liveness.has_answered(one) || liveness.is_silent(one));
+        .all(|router| liveness.has_answered(router) || liveness.is_silent(router));
     if plan.is_some() || !is_decided {
         return None;
     }
@@ -123,7 +123,7 @@ fn lan_answered_directly(
     routing: &Routing,
 ) -> Option<IpNet> {
     let connected = routing.routes.iter().filter(|route| {
-        is_like(route.to.addr(), origin.address)
+        is_same_family(route.to.addr(), origin.address)
             && !has_gateway(route)
             && route
                 .hops
@@ -151,7 +151,7 @@ fn lan_answered_directly(
 /// Reports routing rules of other programs that send pod-to-pod traffic out of the cluster. Such a
 /// rule matches the pods' source addresses, and looks up a table whose default route also captures
 /// packets for other pods.
-pub fn of_foreign_rules(
+pub fn check_foreign_rules(
     host: &Host,
     kernel: &mut Kernel,
     input: &Input,
@@ -164,16 +164,16 @@ pub fn of_foreign_rules(
         }
         for &subnet in input.subnets.keys() {
             if rule.from.contains(&subnet) {
-                problems.extend(of_rule(kernel, rule, subnet, input, routing));
+                problems.extend(check_rule(kernel, rule, subnet, input, routing));
             } else if subnet.contains(&rule.from) {
-                problems.extend(of_rule(kernel, rule, rule.from, input, routing));
+                problems.extend(check_rule(kernel, rule, rule.from, input, routing));
             }
         }
     }
     Ok(problems)
 }
 
-fn of_rule(
+fn check_rule(
     kernel: &mut Kernel,
     rule: &ForeignRule,
     from: IpNet,
@@ -197,7 +197,8 @@ fn of_rule(
     };
     let (to, _) = input.samples.iter().find(|(to, remote)| {
         let local = routing.pods_in(**to).find(|pod| *pod != origin.address);
-        is_like(to.addr(), from.addr()) && local.into_iter().chain(**remote).any(&mut is_diverted)
+        is_same_family(to.addr(), from.addr())
+            && local.into_iter().chain(**remote).any(&mut is_diverted)
     })?;
     let message = format!(
         "the routing rule {} leads packets from {from} to table {table}, which sends those for the pods of {to} out of the cluster (see \
@@ -212,7 +213,7 @@ fn of_rule(
 /// lookup.
 fn origin(kernel: &mut Kernel, range: IpNet, routing: &Routing) -> Option<Origin> {
     let address = routing.pods_in(range).next()?;
-    let link = kernel.way_to(address)?.link;
+    let link = kernel.look_up_route(address)?.link;
     Some(Origin { address, link })
 }
 

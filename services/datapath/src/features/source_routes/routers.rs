@@ -11,7 +11,7 @@ use super::routing::{Routing, is_link_local};
 use super::{BgpRouter, SessionState};
 use crate::Outside;
 use crate::kernel::reachability::Neighbour;
-use crate::pods::plan::is_like;
+use crate::pods::plan::is_same_family;
 
 pub type Routers = BTreeSet<Neighbour>;
 
@@ -24,7 +24,7 @@ pub struct Candidates<'a> {
     pub inputs: BTreeSet<u32>,
     /// The router that is configured for the vSwitch. This is `None` if there is none, or if its
     /// address is not on any network that this node is directly connected to.
-    pub named: Option<Neighbour>,
+    pub configured: Option<Neighbour>,
     /// The directly connected eBGP peers, both IPv4 and IPv6, with the state of their sessions.
     peers: Vec<(Neighbour, SessionState)>,
     /// The node's default gateways that might be one of the BGP peers. They share a link with a
@@ -47,7 +47,7 @@ impl<'a> Candidates<'a> {
             subnet,
             outside,
             inputs: BTreeSet::from_iter(link),
-            named: None,
+            configured: None,
             peers: Vec::new(),
             gateways: Routers::new(),
         };
@@ -56,7 +56,7 @@ impl<'a> Candidates<'a> {
             all.add_peer(peer, routing);
         }
         if let Some(address) = all
-            .named_address()
+            .configured_address()
             .filter(|at| !routing.has_address_in((*at).into()))
         {
             let own_link = if is_link_local(address) {
@@ -66,7 +66,7 @@ impl<'a> Candidates<'a> {
             } else {
                 routing.link_of(address)
             };
-            all.named = link.or(own_link).map(|link| Neighbour { link, address });
+            all.configured = link.or(own_link).map(|link| Neighbour { link, address });
         }
         all
     }
@@ -87,21 +87,23 @@ impl<'a> Candidates<'a> {
             .iter()
             .filter(|hop| hop.link == link)
         {
-            let gateway = hop.gateway.filter(|address| is_like(*address, like));
+            let gateway = hop.gateway.filter(|address| is_same_family(*address, like));
             self.gateways
                 .extend(gateway.map(|address| Neighbour { link, address }));
         }
     }
 
-    pub fn named_address(&self) -> Option<IpAddr> {
+    pub fn configured_address(&self) -> Option<IpAddr> {
         let mut routers = self.outside.routers.iter().copied();
-        routers.find(|router| is_like(*router, self.subnet.addr()))
+        routers.find(|router| is_same_family(*router, self.subnet.addr()))
     }
 
     /// Returns all candidate routers, so that the caller can probe them by ARP or ND.
     pub fn neighbours(&self) -> impl Iterator<Item = Neighbour> {
         let peers = self.peers.iter().map(|(peer, _)| *peer);
-        peers.chain(self.named).chain(self.gateways.iter().copied())
+        peers
+            .chain(self.configured)
+            .chain(self.gateways.iter().copied())
     }
 
     /// Chooses the routers through which the subnet's packets leave the node.
@@ -112,7 +114,10 @@ impl<'a> Candidates<'a> {
     ///
     /// `in_use` holds the routers that the kernel's routes currently use.
     pub fn choose(&self, liveness: &Liveness, in_use: &Routers) -> Routers {
-        if let Some(named) = self.named.filter(|named| liveness.answers(*named)) {
+        if let Some(named) = self
+            .configured
+            .filter(|named| liveness.is_responsive(*named))
+        {
             return [named].into();
         }
         let mut all = Routers::new();
@@ -122,11 +127,11 @@ impl<'a> Candidates<'a> {
                 .gateways
                 .iter()
                 .copied()
-                .find(|gateway| liveness.is_same(peer, *gateway));
+                .find(|gateway| liveness.is_same_interface(peer, *gateway));
             let router = Some(peer)
-                .filter(|peer| is_like(peer.address, self.subnet.addr()))
+                .filter(|peer| is_same_family(peer.address, self.subnet.addr()))
                 .or(gateway);
-            let Some(router) = router.filter(|router| liveness.answers(*router)) else {
+            let Some(router) = router.filter(|router| liveness.is_responsive(*router)) else {
                 continue;
             };
             // Decide whether the peer has routes to this node. With BGP graceful restart, a peer

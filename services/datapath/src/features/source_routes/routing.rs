@@ -47,8 +47,8 @@ impl Routing {
                     .unwrap_or_default()
             }),
             uplink: uplink
-                .filter(|one| !one.link.lacks_arp)
-                .map(|one| one.link.index),
+                .filter(|uplink| !uplink.link.lacks_arp)
+                .map(|uplink| uplink.link.index),
             addresses: addresses
                 .iter()
                 .map(|(link, own)| (*link, own.addr()))

@@ -85,7 +85,7 @@ fn chosen(subnet: &str, named: &str, peers: &[BgpRouter], in_use: &[&str]) -> Ro
     let mut liveness = Liveness::default();
     for one in candidates.neighbours() {
         let last = one.address.to_string().into_bytes().pop().unwrap();
-        liveness.note(one, last != b'9', Some(Mac([last; 6])), Instant::now());
+        liveness.record_entry(one, last != b'9', Some(Mac([last; 6])), Instant::now());
     }
     candidates.choose(&liveness, &routers(in_use))
 }
@@ -150,7 +150,7 @@ fn silence_takes_time() {
     let start = Instant::now();
     let mut liveness = Liveness::default();
     liveness.watch(routers(&[FIRST, SECOND]).into_iter(), &routers(&[FIRST]));
-    assert!(!liveness.answers(router(SECOND)));
+    assert!(!liveness.is_responsive(router(SECOND)));
     for (halves, is_confirmed, answers) in [
         (0, false, true),
         (1, false, true),
@@ -158,13 +158,13 @@ fn silence_takes_time() {
         (3, true, true),
         (9, false, true),
     ] {
-        liveness.note(
+        liveness.record_entry(
             router(FIRST),
             is_confirmed,
             None,
             start + SILENT_AFTER / 2 * halves,
         );
-        assert_eq!(liveness.answers(router(FIRST)), answers, "{halves}");
+        assert_eq!(liveness.is_responsive(router(FIRST)), answers, "{halves}");
     }
 }
 

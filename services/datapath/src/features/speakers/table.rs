@@ -28,7 +28,7 @@ const HOOK_PRIORITY: i32 = -400;
 
 /// The kinds of BGP activity that the table records. Each kind has one IPv4 and one IPv6 set.
 #[derive(Clone, Copy)]
-pub enum Seen {
+pub enum Activity {
     /// Connections over which another program has sent a BGP message.
     Speaking,
     /// Pairs of local address and router for which another program has just sent a SYN.
@@ -37,7 +37,7 @@ pub enum Seen {
     Delayed,
 }
 
-impl Seen {
+impl Activity {
     pub fn name(self, is_ipv6: bool) -> String {
         let name = ["speaking", "dialing", "delayed"][self as usize];
         format!("{name}{}", if is_ipv6 { 6 } else { 4 })
@@ -82,7 +82,7 @@ impl Seen {
         ]
     }
 
-    fn has_it(self, is_ipv6: bool) -> Step {
+    fn lookup(self, is_ipv6: bool) -> Step {
         Step::lookup(self.fields(is_ipv6), &self.name(is_ipv6))
     }
 
@@ -105,9 +105,9 @@ pub fn table<'a>(peerings: impl Iterator<Item = &'a Peering>) -> Table {
         .chains
         .push(Chain::filter("output", Hook::Output, HOOK_PRIORITY, output));
     for is_ipv6 in [false, true] {
-        let sets = [Seen::Speaking, Seen::Dialing, Seen::Delayed];
+        let sets = [Activity::Speaking, Activity::Dialing, Activity::Delayed];
         table.sets.extend(sets.map(|seen| seen.set(is_ipv6)));
-        table.chains.push(others(is_ipv6));
+        table.chains.push(other_speakers_chain(is_ipv6));
     }
     table
 }
@@ -137,7 +137,7 @@ fn jumps(peering: &Peering) -> [Rule; 2] {
     })
 }
 
-fn others(is_ipv6: bool) -> Chain {
+fn other_speakers_chain(is_ipv6: bool) -> Chain {
     let is_syn = || has_bits(FLAGS_OFFSET, SYN | ACK, SYN);
     let mut rules = vec![
         // Drop the first SYN of another BGP speaker. That gives Berth time to close its own session
@@ -145,18 +145,18 @@ fn others(is_ipv6: bool) -> Chain {
         // and that speaker would wait for minutes before retrying.
         vec![
             is_syn(),
-            !Seen::Dialing.has_it(is_ipv6),
-            !Seen::Delayed.has_it(is_ipv6),
-            Seen::Dialing.record(is_ipv6),
-            Seen::Delayed.record(is_ipv6),
+            !Activity::Dialing.lookup(is_ipv6),
+            !Activity::Delayed.lookup(is_ipv6),
+            Activity::Dialing.record(is_ipv6),
+            Activity::Delayed.record(is_ipv6),
             Step::Drop,
         ],
-        vec![is_syn(), Seen::Dialing.record(is_ipv6), Step::Accept],
+        vec![is_syn(), Activity::Dialing.record(is_ipv6), Step::Accept],
         // Refresh the entry with every packet, so that its timeout counts from the end of the
         // connection.
         vec![
-            Seen::Speaking.has_it(is_ipv6),
-            Seen::Speaking.record(is_ipv6),
+            Activity::Speaking.lookup(is_ipv6),
+            Activity::Speaking.record(is_ipv6),
             Step::Accept,
         ],
     ];
@@ -169,7 +169,7 @@ fn others(is_ipv6: bool) -> Chain {
             // Ignore NOTIFICATION messages, because a listener may send one just to reject the
             // router's connection.
             !has_bytes(words * 4 + TYPE_OFFSET, &[NOTIFICATION]),
-            Seen::Speaking.record(is_ipv6),
+            Activity::Speaking.record(is_ipv6),
         ]
     }));
     // Start every rule with matches on the IP family and on TCP. Without them, `nft` would list the
@@ -207,7 +207,7 @@ pub fn key(ends: Ends) -> Vec<u8> {
 }
 
 /// Decodes a set key into the two ends of a connection. The local port is meaningless in keys from
-/// the [`Seen::Dialing`] sets.
+/// the [`Activity::Dialing`] sets.
 pub fn read_key(key: &[u8]) -> Option<Ends> {
     let (addresses, ports) = key.split_last_chunk::<8>()?;
     let (local, peer) = addresses.split_at(addresses.len() / 2);

@@ -92,7 +92,7 @@ impl Packets {
 
     /// Adjusts the fields of these packets to how they appear at the netfilter hook of the chain
     /// `base`. Returns `None` if none of the packets reach that chain.
-    fn entering(mut self, base: &BaseChain) -> Option<Self> {
+    fn at_hook_of(mut self, base: &BaseChain) -> Option<Self> {
         if base.is_before_conntrack() {
             self = self.with(Field::State, Values::of([INVALID]));
         }
@@ -152,11 +152,11 @@ pub fn findings(
         findings: Vec::new(),
         rule_count: 0,
     };
-    if let Some(packets) = packets.entering(base)
+    if let Some(packets) = packets.at_hook_of(base)
         && let Some(undecided) = walk.chain(&base.name, packets, 0)?
         && base.has_drop_policy
     {
-        walk.note(&base.name, &undecided, &Effect::Drop);
+        walk.record_effect(&base.name, &undecided, &Effect::Drop);
     }
     Ok(walk.findings)
 }
@@ -208,7 +208,7 @@ impl Walk<'_, '_> {
             };
             match found.verdict {
                 Verdict::Accept => {}
-                Verdict::Drop => self.note(name, &found.packets, &Effect::Drop),
+                Verdict::Drop => self.record_effect(name, &found.packets, &Effect::Drop),
                 Verdict::Continue => rest = joined(rest, Some(found.packets)),
                 Verdict::Return => returned = joined(returned, Some(found.packets)),
                 Verdict::Jump(next) => {
@@ -242,7 +242,7 @@ impl Walk<'_, '_> {
                     is_certain = false;
                     packets.may_differ = true;
                 }
-                Step::Effect(effect) => self.note(chain, &packets, effect),
+                Step::Effect(effect) => self.record_effect(chain, &packets, effect),
                 Step::Verdict(verdict) => {
                     return Some(Match {
                         packets,
@@ -255,7 +255,7 @@ impl Walk<'_, '_> {
         None
     }
 
-    fn note(&mut self, chain: &str, packets: &Packets, effect: &Effect) {
+    fn record_effect(&mut self, chain: &str, packets: &Packets, effect: &Effect) {
         if packets.would_miss(effect) {
             self.findings.push(Finding {
                 packets: packets.clone(),

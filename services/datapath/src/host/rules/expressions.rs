@@ -91,9 +91,9 @@ impl Translation<'_> {
                 Loaded::payload(number(2)?, number(3)?, number(4)?, self.is_ipv6),
             ),
             "meta" if number(1).is_none() && number(2)? == META_MARK => {
-                let stays = self.loaded(number(3)?).is_some_and(|mark| mark.is_zero());
+                let is_unchanged = self.loaded(number(3)?).is_some_and(|mark| mark.is_zero());
                 self.steps
-                    .extend((!stays).then_some(Step::Effect(Effect::Mark)));
+                    .extend((!is_unchanged).then_some(Step::Effect(Effect::Mark)));
             }
             "meta" => self.store(number(1)?, Loaded::meta(number(2)?, self.is_ipv6)),
             "ct" if number(1).is_some() => {
@@ -199,7 +199,7 @@ impl Translation<'_> {
             // selects the chain whose rules then decide.
             let tested = fields.filter(|field| !is_verdict_map || *field != Field::DestinationPort);
             self.steps
-                .extend(tested.map(Step::tests).chain([Step::PerPacket]));
+                .extend(tested.map(Step::opaque_test).chain([Step::PerPacket]));
             if !is_verdict_map {
                 return Some(());
             }
@@ -251,11 +251,13 @@ impl Translation<'_> {
     /// could satisfy these conditions with values from different elements, so the match is marked
     /// as uncertain.
     fn is_among(&mut self, register: u32, elements: &[ListedElement]) -> Rule {
-        let Some(key_bytes) = elements.first().map(|one| one.first.len()) else {
+        let Some(key_bytes) = elements.first().map(|element| element.first.len()) else {
             return vec![Step::Constant(false)];
         };
-        if elements.iter().any(|one| {
-            one.is_conditional || one.first.len() != key_bytes || one.last.len() != key_bytes
+        if elements.iter().any(|element| {
+            element.is_conditional
+                || element.first.len() != key_bytes
+                || element.last.len() != key_bytes
         }) {
             return vec![Step::PerPacket];
         }
@@ -267,9 +269,9 @@ impl Translation<'_> {
                 break;
             };
             let end = key_bytes.min(at + loaded.bytes);
-            let parts = elements
-                .iter()
-                .map(|one| padded(&one.first[at..end], 0)..=padded(&one.last[at..end], 0xff));
+            let parts = elements.iter().map(|element| {
+                padded(&element.first[at..end], 0)..=padded(&element.last[at..end], 0xff)
+            });
             steps.push(loaded.is_in(&parts.collect(), self.lookups));
             at = end.next_multiple_of(4);
         }

@@ -10,7 +10,7 @@ use crate::kernel::nftables::IpSet;
 
 /// Returns a safe approximation of the iptables match `name` that holds whatever its options are.
 /// Use it when the options cannot be interpreted.
-pub fn any_match(name: &str) -> Step {
+pub fn approximate_match(name: &str) -> Step {
     match name {
         "comment" | "nfacct" => Step::Constant(true),
         // These matches test IPv6 extension headers. They never match a fast-path packet, because
@@ -32,7 +32,7 @@ pub fn side_effect(name: &str) -> Option<Step> {
     }
 }
 
-pub fn any_target(name: &str) -> Step {
+pub fn approximate_target(name: &str) -> Step {
     match name {
         "REJECT" => Step::Verdict(Verdict::Drop),
         "LOG" | "NFLOG" => Step::Effect(Effect::Log),
@@ -97,10 +97,10 @@ pub struct Extension<'a> {
 impl Extension<'_> {
     pub fn as_match(&self, lookups: &mut dyn Lookups) -> Rule {
         let mut steps = Vec::from_iter(side_effect(self.name));
-        steps.extend(self.tested_destination().map(Step::tests));
+        steps.extend(self.tested_destination().map(Step::opaque_test));
         steps.extend(
             self.conditions(lookups)
-                .unwrap_or_else(|| vec![any_match(self.name)]),
+                .unwrap_or_else(|| vec![approximate_match(self.name)]),
         );
         steps
     }
@@ -109,7 +109,7 @@ impl Extension<'_> {
         // A target that clears the packet's mark, or copies it from the connection, changes nothing
         // for fast-path packets. Their mark is 0 both before and after.
         let is_idle = match (self.name, self.revision) {
-            ("MARK", 2) => self.word(0) == Some(0),
+            ("MARK", 2) => self.u32_at(0) == Some(0),
             ("CONNMARK", 1) => self.byte(12) == Some(2),
             ("CONNMARK", 2) => self.byte(14) == Some(2),
             _ => false,
@@ -117,7 +117,7 @@ impl Extension<'_> {
         if is_idle {
             Step::Constant(true)
         } else {
-            any_target(self.name)
+            approximate_target(self.name)
         }
     }
 
@@ -140,13 +140,13 @@ impl Extension<'_> {
                 vec![Step::Is(Field::SourcePort, codes).inverted_if(self.byte(3)? != 0)]
             }
             ("multiport", 1) => vec![self.multiport()?],
-            ("state", 0) => vec![state(self.word(0)? as u16)],
+            ("state", 0) => vec![state(self.u32_at(0)? as u16)],
             ("conntrack", 2 | 3) => self.conntrack()?,
             ("addrtype", 1) => {
-                let inverted = self.word(4).filter(|flags| *flags < 4)?;
+                let inverted = self.u32_at(4).filter(|flags| *flags < 4)?;
                 let sides = [
-                    (Field::SourceType, self.half(0)?, 1),
-                    (Field::DestinationType, self.half(2)?, 2),
+                    (Field::SourceType, self.u16_at(0)?, 1),
+                    (Field::DestinationType, self.u16_at(2)?, 2),
                 ];
                 let sides = sides.into_iter().filter(|(_, mask, _)| *mask != 0);
                 sides
@@ -155,9 +155,9 @@ impl Extension<'_> {
                     })
                     .collect()
             }
-            ("mark", 1) => vec![Step::Mark(self.word(0)? == 0).inverted_if(self.byte(8)? != 0)],
+            ("mark", 1) => vec![Step::Mark(self.u32_at(0)? == 0).inverted_if(self.byte(8)? != 0)],
             ("pkttype", 0) => {
-                vec![Step::Constant(self.word(0)? == 0).inverted_if(self.word(4)? != 0)]
+                vec![Step::Constant(self.u32_at(0)? == 0).inverted_if(self.u32_at(4)? != 0)]
             }
             ("rpfilter", 0) => vec![Step::Constant(self.byte(0)? & 8 == 0)],
             // The option `--physdev-is-bridged`, which never matches a routed packet.
@@ -168,7 +168,7 @@ impl Extension<'_> {
             // options for the ipset's counters.
             ("set", 1..=4) if self.options.iter().skip(4).all(|byte| *byte == 0) => {
                 let flags = self.byte(3)?;
-                let name = lookups.ip_set_name(self.half(0)?)?;
+                let name = lookups.ip_set_name(self.u16_at(0)?)?;
                 in_ip_set(lookups.ip_set(&name)?, flags & 2 != 0, flags & 1 != 0)
             }
             _ => return None,
@@ -199,13 +199,13 @@ impl Extension<'_> {
         const STATE_ALIAS: u16 = 1 << 13;
         const ORIGINAL_DESTINATION: u16 = 1 << 3;
         const ORIGINAL_PORT: u16 = 1 << 9;
-        let flags = self.half(146)?;
-        let inverted = self.half(148)?;
+        let flags = self.u16_at(146)?;
+        let inverted = self.u16_at(148)?;
         let mut steps = Vec::new();
         let mut add = |flag: u16, step: Step| {
             steps.extend((flags & flag != 0).then(|| step.inverted_if(inverted & flag != 0)));
         };
-        add(STATE, state(self.half(150)?));
+        add(STATE, state(self.u16_at(150)?));
         let address = padded(self.options.get(32..48)?, 0);
         let mask = padded(self.options.get(48..64)?, 0);
         let shift = if self.is_ipv6 { 0 } else { 96 };
@@ -215,7 +215,7 @@ impl Extension<'_> {
             Step::Is(Field::OriginalDestination, addresses),
         );
         let ports =
-            Values::range(self.half(140)?.into()..=self.half(156).unwrap_or(u16::MAX).into());
+            Values::range(self.u16_at(140)?.into()..=self.u16_at(156).unwrap_or(u16::MAX).into());
         add(ORIGINAL_PORT, Step::Is(Field::OriginalPort, ports));
         steps.extend((flags & !(STATE | STATE_ALIAS) != 0).then_some(Step::PerFlow));
         Some(steps)
@@ -224,7 +224,7 @@ impl Extension<'_> {
     fn ports(&self, inverted: u8) -> Option<Rule> {
         let range = |at| {
             Some(Values::range(
-                self.half(at)?.into()..=self.half(at + 2)?.into(),
+                self.u16_at(at)?.into()..=self.u16_at(at + 2)?.into(),
             ))
         };
         Some(vec![
@@ -243,7 +243,7 @@ impl Extension<'_> {
             } else {
                 places.next()?
             };
-            ranges.push(self.half(2 + 2 * first)?.into()..=self.half(2 + 2 * last)?.into());
+            ranges.push(self.u16_at(2 + 2 * first)?.into()..=self.u16_at(2 + 2 * last)?.into());
         }
         Some(Step::Is(field, Values::from_iter(ranges)).inverted_if(self.byte(47)? != 0))
     }
@@ -252,11 +252,11 @@ impl Extension<'_> {
         self.options.get(at).copied()
     }
 
-    fn half(&self, at: usize) -> Option<u16> {
+    fn u16_at(&self, at: usize) -> Option<u16> {
         Some(u16::from_ne_bytes(*self.options.get(at..)?.first_chunk()?))
     }
 
-    fn word(&self, at: usize) -> Option<u32> {
+    fn u32_at(&self, at: usize) -> Option<u32> {
         Some(u32::from_ne_bytes(*self.options.get(at..)?.first_chunk()?))
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use super::Lookups;
 use super::extensions::{
-    address_type, any_match, any_target, in_ip_set, side_effect, state, tcp_flags,
+    address_type, approximate_match, approximate_target, in_ip_set, side_effect, state, tcp_flags,
 };
 use super::model::{BaseChain, Field, Hook, Rule, Step, Table, Verdict};
 use super::values::Values;
@@ -44,7 +44,7 @@ pub struct Listing {
 impl Listing {
     pub fn new(table: &TableId, text: &str) -> Self {
         let mut listing = Self::default();
-        for line in without_texts(text).lines() {
+        for line in without_quoted_text(text).lines() {
             let mut parts = line.splitn(3, ' ');
             let [command, name, rest] = [(); 3].map(|()| parts.next().unwrap_or_default());
             // Skip kube-proxy's per-Service chains. They make up most of a large table, and only
@@ -114,30 +114,31 @@ impl Listing {
                     module = name;
                     steps.extend(side_effect(name));
                     steps.extend(
-                        (!BY_OPTIONS.contains(&name) || option.len() > 2).then(|| any_match(name)),
+                        (!BY_OPTIONS.contains(&name) || option.len() > 2)
+                            .then(|| approximate_match(name)),
                     );
                 }
                 ["--match-set", name, sides] => {
                     steps.extend(
                         sides
                             .contains("dst")
-                            .then(|| Step::tests(Field::Destination)),
+                            .then(|| Step::opaque_test(Field::Destination)),
                     );
                     steps.extend(lookups.ip_set(name).map_or(vec![Step::PerFlow], |set| {
                         in_ip_set(set, sides.starts_with("src"), is_inverted)
                     }))
                 }
                 ["--dst-range", _] => {
-                    steps.extend([Step::tests(Field::Destination), Step::PerFlow])
+                    steps.extend([Step::opaque_test(Field::Destination), Step::PerFlow])
                 }
                 ["--ports", _] => {
-                    steps.extend([Step::tests(Field::DestinationPort), Step::PerFlow])
+                    steps.extend([Step::opaque_test(Field::DestinationPort), Step::PerFlow])
                 }
                 ["-j", ..] => steps.push(Step::unknown("an unknown target")),
-                ref option => steps.push(
-                    condition(module, option)
-                        .map_or_else(|| any_match(module), |step| step.inverted_if(is_inverted)),
-                ),
+                ref option => steps.push(condition(module, option).map_or_else(
+                    || approximate_match(module),
+                    |step| step.inverted_if(is_inverted),
+                )),
             }
         }
         steps
@@ -151,14 +152,14 @@ impl Listing {
             "MARK" if line.contains("-j MARK --set-xmark 0x0/") => Step::Constant(true),
             "CONNMARK" if line.contains("-j CONNMARK --restore-mark") => Step::Constant(true),
             _ if self.chains.contains_key(name) => Step::Verdict(Verdict::Jump(name.to_owned())),
-            _ => any_target(name),
+            _ => approximate_target(name),
         }
     }
 }
 
 /// Removes everything inside quotes from an iptables listing, because text in a rule's comment
 /// could be mistaken for a rule.
-fn without_texts(listing: &str) -> String {
+fn without_quoted_text(listing: &str) -> String {
     let mut kept = String::new();
     let mut is_quoted = false;
     let mut letters = listing.chars();

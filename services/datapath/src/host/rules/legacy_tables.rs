@@ -44,7 +44,7 @@ impl LegacyTables {
         });
         if known.pace.is_due() {
             known.by_table.clear();
-            known.pace.note(mem::take(&mut known.cost));
+            known.pace.record_cost(mem::take(&mut known.cost));
         }
         if !known.by_table.contains_key(id) {
             let begun = Instant::now();

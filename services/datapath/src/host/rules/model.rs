@@ -145,7 +145,7 @@ impl Step {
 
     /// Returns a placeholder condition on `field`, which every packet satisfies. It records that a
     /// rule tests this field, in cases where we cannot interpret the test.
-    pub fn tests(field: Field) -> Self {
+    pub fn opaque_test(field: Field) -> Self {
         Self::Is(field, Values::range(0..=u128::MAX))
     }
 

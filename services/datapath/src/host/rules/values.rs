@@ -36,7 +36,7 @@ impl Values {
         numbers
             .into_iter()
             .map(Into::into)
-            .map(|one| one..=one)
+            .map(|number| number..=number)
             .collect()
     }
 
@@ -47,7 +47,7 @@ impl Values {
         };
         networks
             .into_iter()
-            .map(|one| number(one.network())..=number(one.broadcast()))
+            .map(|network| number(network.network())..=number(network.broadcast()))
             .collect()
     }
 

@@ -12,7 +12,7 @@ use super::{ADDRESSES, ANSWERED, GET, ORIGINAL, PORTS, PROTOCOL, REPLY, SCTP, ST
 use crate::kernel::netlink::{
     Socket, attributes, find, find_number, netfilter_body, netfilter_message,
 };
-use crate::kernel::{from_octets, setting};
+use crate::kernel::{from_octets, read_sysctl};
 
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
@@ -67,7 +67,7 @@ impl Timeouts {
     /// Conntrack entries with that timeout then appear to have just been used.
     pub fn read() -> Self {
         let read = |name: &str| {
-            let text = setting(&format!("netfilter/nf_conntrack_{name}"));
+            let text = read_sysctl(&format!("netfilter/nf_conntrack_{name}"));
             text.and_then(|text| text.parse().ok()).unwrap_or(0)
         };
         Self {

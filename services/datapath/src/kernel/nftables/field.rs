@@ -66,9 +66,9 @@ pub enum Field {
     HasReversePath,
     /// Non-zero if the route to the packet's destination uses the interface on which the packet
     /// arrived.
-    HasPathBack,
-    /// Like `HasPathBack`, but the route lookup also takes the packet's mark into account.
-    HasMarkedPathBack,
+    RoutesBackThroughInput,
+    /// Like `RoutesBackThroughInput`, but the route lookup also takes the packet's mark into account.
+    RoutesBackThroughInputWithMark,
     /// The name of the interface that the route to the packet's destination uses.
     RouteOutputName,
     /// The type of the destination address, such as local, unicast or broadcast.
@@ -193,8 +193,8 @@ impl Field {
             // The `fib` flags select the inputs of the lookup: 1 is the source, 2 the destination,
             // 4 the mark and 8 the input interface.
             Self::HasReversePath => fib(1, 1 | 8),
-            Self::HasPathBack => fib(1, 2 | 8),
-            Self::HasMarkedPathBack => fib(1, 2 | 4 | 8),
+            Self::RoutesBackThroughInput => fib(1, 2 | 8),
+            Self::RoutesBackThroughInputWithMark => fib(1, 2 | 4 | 8),
             Self::RouteOutputName => fib(2, 2),
             Self::DestinationType => fib(3, 2),
             Self::SourceType => fib(3, 1),

@@ -72,7 +72,7 @@ pub fn foreign_table(family: u8, body: &[u8]) -> Option<TableId> {
 }
 
 impl ForeignChain {
-    pub fn of(family: u8, chain: &[u8]) -> Option<Self> {
+    pub fn from_message(family: u8, chain: &[u8]) -> Option<Self> {
         let kind = find_text(chain, &[7])?;
         let links = attributes(find(chain, &[4, 4]).unwrap_or_default()).map(|(kind, name)| {
             // Attribute type 1 is `NFTA_DEVICE_NAME`. Any other type is `NFTA_DEVICE_PREFIX`, so
@@ -108,7 +108,7 @@ impl Nftables {
     /// Returns the base chains of other programs. This can be slow, because the kernel lists all
     /// chains, including kube-proxy's for every Service.
     pub fn foreign_base_chains(&mut self) -> io::Result<Vec<ForeignChain>> {
-        self.list(GET_CHAIN, 0, Attributes::new(), ForeignChain::of)
+        self.list(GET_CHAIN, 0, Attributes::new(), ForeignChain::from_message)
     }
 
     pub fn elements(&mut self, table: &TableId, set: &str) -> io::Result<Vec<ListedElement>> {
@@ -118,9 +118,9 @@ impl Nftables {
             find_number(netfilter_body(message)?.1, &[3])
         })?;
         let mut has_key_ends = false;
-        let elements = self.list_elements(table, set, |one| {
-            has_key_ends |= find(one, &[10]).is_some();
-            Some(element(one))
+        let elements = self.list_elements(table, set, |listed| {
+            has_key_ends |= find(listed, &[10]).is_some();
+            Some(element(listed))
         })?;
         // An interval set lists the start and the end of a range as separate elements. The
         // exception is a concatenated set (`NFT_SET_CONCAT`, 0x80), in which each element has both
@@ -206,23 +206,23 @@ fn element(listed: &[u8]) -> ListedElement {
 /// Converts the boundary elements of an interval set into ranges. Each range ends just before the
 /// next boundary.
 fn intervals(mut boundaries: Vec<ListedElement>) -> Vec<ListedElement> {
-    boundaries.sort_by(|one, other| {
-        one.first
-            .cmp(&other.first)
-            .then(other.ends_interval.cmp(&one.ends_interval))
+    boundaries.sort_by(|left, right| {
+        left.first
+            .cmp(&right.first)
+            .then(right.ends_interval.cmp(&left.ends_interval))
     });
     let mut next = None;
-    for one in boundaries.iter_mut().rev() {
-        one.last = next
-            .replace(one.first.clone())
-            .unwrap_or_else(|| vec![0; one.first.len()]);
-        for byte in one.last.iter_mut().rev() {
+    for boundary in boundaries.iter_mut().rev() {
+        boundary.last = next
+            .replace(boundary.first.clone())
+            .unwrap_or_else(|| vec![0; boundary.first.len()]);
+        for byte in boundary.last.iter_mut().rev() {
             *byte = byte.wrapping_sub(1);
             if *byte != u8::MAX {
                 break;
             }
         }
     }
-    boundaries.retain(|one| !one.ends_interval);
+    boundaries.retain(|boundary| !boundary.ends_interval);
     boundaries
 }

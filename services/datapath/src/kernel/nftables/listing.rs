@@ -69,7 +69,8 @@ impl Nftables {
 
     /// Returns the netlink attributes of a table, or `None` if the table does not exist.
     fn table(&mut self, table: &TableId) -> io::Result<Option<Vec<u8>>> {
-        let named = |_, one: &[u8]| (find_text(one, &[1])? == table.name).then(|| one.to_vec());
+        let named =
+            |_, listed: &[u8]| (find_text(listed, &[1])? == table.name).then(|| listed.to_vec());
         let found = self.list(GET_TABLE, table.family as u8, Attributes::new(), named);
         Ok(found?.pop())
     }
@@ -120,13 +121,15 @@ impl Nftables {
         let filter = Attributes::new().text(1, &table.name).text(2, set);
         let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
             let elements = attributes(find(list, &[3])?);
-            Some(Vec::from_iter(elements.filter_map(|(_, one)| read(one))))
+            Some(Vec::from_iter(
+                elements.filter_map(|(_, element)| read(element)),
+            ))
         });
         Ok(lists?.into_iter().flatten().collect())
     }
 
     pub fn element_keys(&mut self, table: &TableId, set: &str) -> io::Result<Vec<Vec<u8>>> {
-        self.list_elements(table, set, |one| Some(find(one, &[1, 1])?.to_vec()))
+        self.list_elements(table, set, |element| Some(find(element, &[1, 1])?.to_vec()))
     }
 
     /// Returns the connections that an nftables rule has recorded in `set`, each with its packet
@@ -137,7 +140,8 @@ impl Nftables {
         set: &str,
     ) -> io::Result<Vec<(RecordedFlow, u64)>> {
         let elements = self.counted_elements(table, set)?.into_iter();
-        let flows = elements.filter_map(|one| Some((RecordedFlow::decode(&one.key)?, one.packets)));
+        let flows = elements
+            .filter_map(|element| Some((RecordedFlow::decode(&element.key)?, element.packets)));
         Ok(flows.collect())
     }
 
@@ -146,11 +150,11 @@ impl Nftables {
         table: &TableId,
         set: &str,
     ) -> io::Result<Vec<CountedElement>> {
-        self.list_elements(table, set, |one| {
-            let expiration = find(one, &[5]).and_then(<[u8]>::first_chunk);
+        self.list_elements(table, set, |element| {
+            let expiration = find(element, &[5]).and_then(<[u8]>::first_chunk);
             Some(CountedElement {
-                key: find(one, &[1, 1])?.to_vec(),
-                packets: packets(find(one, &[7])?)?,
+                key: find(element, &[1, 1])?.to_vec(),
+                packets: packets(find(element, &[7])?)?,
                 expires_in: Duration::from_millis(
                     expiration.copied().map_or(0, u64::from_be_bytes),
                 ),
@@ -163,10 +167,13 @@ impl Nftables {
         &mut self,
         table: &TableId,
         chain: &str,
-        is_meant: impl Fn(&ListedRule) -> bool,
+        should_delete: impl Fn(&ListedRule) -> bool,
     ) -> io::Result<()> {
         let mut changes = Transaction::default();
-        let rules = self.rules(table, Some(chain))?.into_iter().filter(is_meant);
+        let rules = self
+            .rules(table, Some(chain))?
+            .into_iter()
+            .filter(should_delete);
         for handle in rules.filter_map(|rule| rule.handle()) {
             changes.delete_rule(table, chain, handle);
         }

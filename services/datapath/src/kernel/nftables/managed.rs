@@ -41,7 +41,7 @@ impl ManagedTable {
         let known = self.written.take();
         let is_owned = self.is_owned;
         let socket = self.socket()?;
-        let is_done = match known.and_then(|known| update::between(&known, &wanted)) {
+        let is_done = match known.and_then(|known| update::diff_tables(&known, &wanted)) {
             // An incremental update can fail if another program has changed the table. The whole
             // table is then replaced below.
             Some(changes) => socket.commit(changes).is_ok(),
@@ -67,7 +67,8 @@ impl ManagedTable {
     /// next write replaces the whole table.
     pub fn verify(&mut self) -> bool {
         let known = self.written.take();
-        self.written = known.filter(|table| self.socket().is_ok_and(|it| it.is_intact(table)));
+        self.written =
+            known.filter(|table| self.socket().is_ok_and(|socket| socket.is_intact(table)));
         self.written.is_some()
     }
 
@@ -109,7 +110,7 @@ impl ManagedTable {
 
     /// Gives up the socket and returns it, so that the caller can close it. An open socket would
     /// keep a pod's network namespace alive. The next operation opens a new socket.
-    pub fn close(&mut self) -> Option<Nftables> {
+    pub fn take_socket(&mut self) -> Option<Nftables> {
         self.socket.take()
     }
 

@@ -177,7 +177,9 @@ impl Transaction {
         elements: impl IntoIterator<Item = &'a Element>,
         timeout_ms: Option<u64>,
     ) {
-        let encoded = elements.into_iter().map(|one| one.encode(timeout_ms));
+        let encoded = elements
+            .into_iter()
+            .map(|element| element.encode(timeout_ms));
         self.push_elements((NEW_ELEMENTS, NLM_F_CREATE), table, set, encoded);
     }
 
@@ -201,7 +203,7 @@ impl Transaction {
         let mut elements = elements.peekable();
         while elements.peek().is_some() {
             let part = elements.by_ref().take(ELEMENTS_PER_MESSAGE);
-            let list = part.fold(Attributes::new(), |list, one| list.nested(1, one));
+            let list = part.fold(Attributes::new(), |list, element| list.nested(1, element));
             self.push(
                 kind,
                 flags,

@@ -8,7 +8,7 @@ use super::{Chain, Set, Table, Transaction};
 
 /// Returns the changes that turn `old` into `new`. Returns `None` if that cannot be done
 /// incrementally, so that the whole table must be replaced.
-pub fn between(old: &Table, new: &Table) -> Option<Transaction> {
+pub fn diff_tables(old: &Table, new: &Table) -> Option<Transaction> {
     if old.chains.is_empty() || new.chains.is_empty() {
         return None;
     }

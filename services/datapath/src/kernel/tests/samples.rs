@@ -257,7 +257,7 @@ fn traffic_control() -> Vec<Sample> {
     let offloads = answer(16, &[0], list().bytes(1, &[20, 0]).nested(4, active));
     vec![
         sample(&offloads, || {
-            Some(Offloads::open()?.missing(7)? == "tx-tcp-segmentation")
+            Some(Offloads::open()?.missing_offload(7)? == "tx-tcp-segmentation")
         }),
         sample(&qdisc, || Some(kernel().qdiscs().ok()?.pop()?.link == 7)),
         sample(&filter, || {

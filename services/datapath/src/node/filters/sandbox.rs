@@ -59,7 +59,8 @@ impl SandboxFilter {
         mode: Option<PolicyMode>,
         attachments: &[&Attachment],
     ) -> Result<(), Error> {
-        let link = |one: &&Attachment| policies.link(one, one.request.interface());
+        let link =
+            |attachment: &&Attachment| policies.link(attachment, attachment.request.interface());
         let links: Vec<Link<'_>> = attachments.iter().map(link).collect();
         let table = mode.map(|mode| policies.table(Place::Pod, mode, &links));
         let mut rules = table.unwrap_or_else(|| Table::empty(policy::id()));
@@ -71,23 +72,27 @@ impl SandboxFilter {
         let can_forward = is_enforced && !policies.is_virtual_machine(&pod);
         let first = attachments
             .iter()
-            .find(|one| can_forward && one.request.veth().is_some());
+            .find(|attachment| can_forward && attachment.request.veth().is_some());
         // Keep the chains that forward Service connections even when no policies remain, because
         // open connections still need them.
         rules
             .chains
             .extend(first.into_iter().flat_map(|_| detour::in_pod(is_confined)));
-        let first = first.filter(|_| policies.exist() && policies.is_known());
-        let detour_link = first.and_then(|one| Some(one.request.node_link()?.0));
+        let first = first.filter(|_| policies.any_pod_may_be_isolated() && policies.is_known());
+        let detour_link = first.and_then(|attachment| Some(attachment.request.node_link()?.0));
         let checked = links
             .iter()
-            .filter(|_| is_enforced && is_confined && policies.exist());
+            .filter(|_| is_enforced && is_confined && policies.any_pod_may_be_isolated());
         let sources = sources::in_pod(&Vec::from_iter(checked.map(interface)));
         let has_sources = self.sources.is(&sources) || self.refused.as_ref() == Some(&sources);
         if self.rules.is(&rules) && has_sources && self.detour_link == detour_link {
             return Ok(());
         }
-        let forwarded = Vec::from_iter(first.into_iter().flat_map(|one| one.request.ips()));
+        let forwarded = Vec::from_iter(
+            first
+                .into_iter()
+                .flat_map(|attachment| attachment.request.ips()),
+        );
         let sockets = self.inside(|this| {
             this.rules.write(rules)?;
             this.write_sources(sources);
@@ -139,7 +144,10 @@ impl SandboxFilter {
             .attachment
             .namespace()
             .map(|pod| pod.run(|| work(self)));
-        let sockets = [self.rules.table.close(), self.sources.table.close()];
+        let sockets = [
+            self.rules.table.take_socket(),
+            self.sources.table.take_socket(),
+        ];
         if let Some(done) = done {
             done.during("enter the pod's network namespace")??;
         }

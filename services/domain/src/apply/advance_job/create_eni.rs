@@ -1,7 +1,7 @@
 //! Handles the results of creating and attaching an ENI. If attaching fails, the job deletes the
 //! ENI again.
 
-use super::work::Working;
+use super::work::JobUpdate;
 use crate::apply::invalid;
 use crate::command::Report;
 use crate::id::{EniId, MacAddress};
@@ -11,19 +11,19 @@ use crate::row::{EniState, NO_NODE, Step};
 use std::net::IpAddr;
 
 pub(super) fn create<'a>(
-    mut working: Working<'a>,
+    mut working: JobUpdate<'a>,
     report: &Report,
-) -> Result<Option<Working<'a>>, Refusal> {
+) -> Result<Option<JobUpdate<'a>>, Refusal> {
     match report {
         Report::Created {
             eni,
             mac,
             addresses,
-        } => created(working, (eni, mac), addresses).map(Some),
+        } => on_created(working, (eni, mac), addresses).map(Some),
         // An earlier call with an unknown outcome may still create the ENI, so keep its addresses
         // reserved despite this refusal.
-        Report::Refused { cause, .. } if working.in_doubt() => {
-            working.trouble(*cause);
+        Report::Refused { cause, .. } if working.is_in_doubt() => {
+            working.record_failure(*cause);
             Ok(Some(working))
         }
         Report::Refused { foreign, .. } => {
@@ -37,13 +37,13 @@ pub(super) fn create<'a>(
     }
 }
 
-fn created<'a>(
-    mut working: Working<'a>,
+fn on_created<'a>(
+    mut working: JobUpdate<'a>,
     (eni, mac): (&EniId, &MacAddress),
-    there: &[IpAddr],
-) -> Result<Working<'a>, Refusal> {
-    let known = |address: &&IpAddr| !working.job.addresses.contains(address);
-    if let Some(other) = there.iter().find(known) {
+    assigned: &[IpAddr],
+) -> Result<JobUpdate<'a>, Refusal> {
+    let is_unrequested = |address: &&IpAddr| !working.job.addresses.contains(address);
+    if let Some(other) = assigned.iter().find(is_unrequested) {
         return Err(invalid(
             "addresses",
             format!(
@@ -52,7 +52,7 @@ fn created<'a>(
             ),
         ));
     }
-    if !there.contains(&working.eni.primary) {
+    if !assigned.contains(&working.eni.primary) {
         let reason = format!(
             "the new ENI does not have its primary address {}",
             working.eni.primary
@@ -62,32 +62,32 @@ fn created<'a>(
     working.eni.id = Some(eni.clone());
     working.eni.mac = Some(mac.clone());
     // Retries use the same idempotency token, so a delayed call cannot create a second ENI.
-    working.no_doubt();
+    working.clear_doubt();
     let missing = working
         .job
         .addresses
         .iter()
-        .filter(|at| !there.contains(at));
+        .filter(|at| !assigned.contains(at));
     let missing: Vec<IpAddr> = missing.copied().collect();
     working.free(&missing, &[]);
     if working.is_leaving() {
-        working.go(Step::Delete);
+        working.go_to_step(Step::Delete);
     } else if working.eni.node == NO_NODE {
         working.eni.state = EniState::Kept;
         let addresses = working.job.addresses.clone();
-        working.idle(&addresses);
+        working.mark_on_eni(&addresses);
         working.end();
     } else {
         working.eni.state = EniState::Available;
-        working.go(Step::Attach);
+        working.go_to_step(Step::Attach);
     }
     Ok(working)
 }
 
-pub(super) fn attach<'a>(mut working: Working<'a>, report: &Report) -> Option<Working<'a>> {
+pub(super) fn attach<'a>(mut working: JobUpdate<'a>, report: &Report) -> Option<JobUpdate<'a>> {
     match (working.job.step, report) {
         (Step::Attach, Report::Accepted) if !planted::has(Planted::GrantedBeforeAttached) => {
-            working.go(Step::AwaitAttached);
+            working.go_to_step(Step::AwaitAttached);
         }
         // Normally the arm above handles `Accepted`. It gets here only in tests that inject the bug
         // `GrantedBeforeAttached`.
@@ -96,20 +96,20 @@ pub(super) fn attach<'a>(mut working: Working<'a>, report: &Report) -> Option<Wo
             working.eni.state = EniState::InUse;
             working.eni.vlan = report.vlan();
             let addresses = working.job.addresses.clone();
-            working.idle(&addresses);
+            working.mark_on_eni(&addresses);
             working.end();
         }
         (step, Report::Refused { cause, .. }) => {
             working.eni.state = EniState::Leaving;
-            working.withdraw();
+            working.start_rollback();
             // If the attach call was rejected, delete the ENI directly. If it was accepted but
             // never completed, the ENI may be half attached, so detach it first.
             let back = match step {
                 Step::Attach => Step::Delete,
                 _ => Step::Detach,
             };
-            working.go(back);
-            working.trouble(*cause);
+            working.go_to_step(back);
+            working.record_failure(*cause);
         }
         _ => return None,
     }

@@ -2,25 +2,25 @@
 //! move is never rolled back. If the ENI cannot be attached to the new node, it stays detached
 //! until a pod needs it again.
 
-use super::work::Working;
+use super::work::JobUpdate;
 use crate::apply::begin_job::origin;
 use crate::command::Report;
 use crate::row::{Cause, EniState, NO_NODE, Step};
 
-pub(super) fn advance<'a>(mut working: Working<'a>, report: &Report) -> Option<Working<'a>> {
+pub(super) fn advance<'a>(mut working: JobUpdate<'a>, report: &Report) -> Option<JobUpdate<'a>> {
     match (working.job.step, report) {
-        (Step::Detach, Report::Accepted) => working.go(Step::AwaitDetached),
-        (Step::Detach | Step::AwaitDetached, Report::Detached) => detached(&mut working),
+        (Step::Detach, Report::Accepted) => working.go_to_step(Step::AwaitDetached),
+        (Step::Detach | Step::AwaitDetached, Report::Detached) => on_detached(&mut working),
         (Step::Detach | Step::AwaitDetached, Report::Refused { cause, .. }) => {
-            working.again(Step::Detach, *cause);
+            working.retry_from(Step::Detach, *cause);
         }
-        (Step::Attach, Report::Accepted) => working.go(Step::AwaitAttached),
+        (Step::Attach, Report::Accepted) => working.go_to_step(Step::AwaitAttached),
         (Step::Attach | Step::AwaitAttached, Report::Attached | Report::AttachedToTrunk { .. }) => {
             working.eni.vlan = report.vlan();
-            rest(&mut working, EniState::InUse);
+            finish(&mut working, EniState::InUse);
         }
         (Step::Attach | Step::AwaitAttached, Report::Refused { cause, .. }) => {
-            give_up(&mut working, *cause);
+            on_attach_refused(&mut working, *cause);
         }
         _ => return None,
     }
@@ -32,27 +32,27 @@ pub(super) fn advance<'a>(mut working: Working<'a>, report: &Report) -> Option<W
 ///
 /// The next step is to attach the ENI to the target node. That step is skipped if there is no
 /// target node, or if a delayed detach call could remove the ENI from that node again.
-fn detached(working: &mut Working) {
+fn on_detached(working: &mut JobUpdate) {
     working.remember_late_detach();
     working.job.from = None;
-    if working.is_threatened() {
+    if working.has_late_detach_risk() {
         working.eni.node = NO_NODE;
     }
     match working.eni.node == NO_NODE {
-        true => stay(working),
-        false => working.go(Step::Attach),
+        true => keep_or_delete(working),
+        false => working.go_to_step(Step::Attach),
     }
 }
 
 /// Handles the cloud's refusal to attach the ENI to the new node. If the ENI may be fully or partly
 /// attached to some instance, the job detaches it again.
-fn give_up(working: &mut Working, cause: Cause) {
+fn on_attach_refused(working: &mut JobUpdate, cause: Cause) {
     let (step, node) = (working.job.step, working.eni.node);
     working.eni.node = NO_NODE;
     if step == Step::Attach && cause != Cause::WrongState {
-        return stay(working);
+        return keep_or_delete(working);
     }
-    working.withdraw();
+    working.start_rollback();
     working.job.node = NO_NODE;
     working.job.from = match step {
         Step::AwaitAttached => working.node(node).map(|node| origin(node)),
@@ -60,26 +60,26 @@ fn give_up(working: &mut Working, cause: Cause) {
         // one.
         _ => None,
     };
-    working.go(Step::Detach);
-    working.trouble(cause);
+    working.go_to_step(Step::Detach);
+    working.record_failure(cause);
 }
 
 /// Handles an ENI that ends up on no node. The ENI is kept if a claim still owns its addresses, or
 /// if the job was only meant to detach it. Otherwise it is deleted.
-fn stay(working: &mut Working) {
+fn keep_or_delete(working: &mut JobUpdate) {
     if working.is_for_a_claim() || working.job.only_detaches() {
-        return rest(working, EniState::Kept);
+        return finish(working, EniState::Kept);
     }
     working.eni.state = EniState::Leaving;
     working.job.node = NO_NODE;
-    working.withdraw();
-    working.go(Step::Delete);
+    working.start_rollback();
+    working.go_to_step(Step::Delete);
 }
 
 /// Ends the job, leaves the ENI in `state`, and makes its addresses usable again.
-fn rest(working: &mut Working, state: EniState) {
+fn finish(working: &mut JobUpdate, state: EniState) {
     working.eni.state = state;
     let addresses = working.job.addresses.clone();
-    working.idle(&addresses);
+    working.mark_on_eni(&addresses);
     working.end();
 }

@@ -270,7 +270,7 @@ fn a_restore_forgets_jobs() {
 #[test]
 fn a_claim_is_lost_and_found() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(crate::version::STATIC);
+    cloud.world.raise(crate::version::V4);
     let eni = cloud.in_use(&["10.1.0.5"]);
     cloud.world.vswitch = cloud.vswitch;
     let claim = cloud.world.claim("10.1.0.6", Policy::Never);

@@ -7,13 +7,13 @@ use crate::row::{
     AddressState, CALL_LIFE_MS, Cause, Change, Claim, Eni, EniState, Job, LateDetach, Lost,
     NO_NODE, Node, OnEni, Step, Work,
 };
-use crate::version::INTEGRITY;
+use crate::version::V10;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Modifiable copies of a cloud job and its ENI, together with the address changes collected so
 /// far.
-pub(super) struct Working<'a> {
+pub(super) struct JobUpdate<'a> {
     context: &'a Context<'a>,
     before: &'a Arc<Job>,
     eni_before: &'a Arc<Eni>,
@@ -29,7 +29,7 @@ pub(super) struct Working<'a> {
 
 // === impl Working ===
 
-impl<'a> Working<'a> {
+impl<'a> JobUpdate<'a> {
     pub(super) fn new(context: &'a Context, job: &'a Arc<Job>, eni: &'a Arc<Eni>) -> Self {
         Self {
             context,
@@ -45,7 +45,7 @@ impl<'a> Working<'a> {
     }
 
     /// Moves the job to `step`, and resets its attempt counter and last error.
-    pub(super) fn go(&mut self, step: Step) {
+    pub(super) fn go_to_step(&mut self, step: Step) {
         self.job.step = step;
         self.job.attempt = 0;
         self.job.step_since_ms = self.context.now_ms;
@@ -53,29 +53,29 @@ impl<'a> Working<'a> {
     }
 
     /// Moves the job to `step` as a new attempt, after a call failed with `cause`.
-    pub(super) fn again(&mut self, step: Step, cause: Cause) {
+    pub(super) fn retry_from(&mut self, step: Step, cause: Cause) {
         let attempt = self.job.attempt.saturating_add(1);
-        self.go(step);
+        self.go_to_step(step);
         self.job.attempt = attempt;
         self.job.trouble = Some(cause);
     }
 
-    pub(super) fn trouble(&mut self, cause: Cause) {
+    pub(super) fn record_failure(&mut self, cause: Cause) {
         self.job.trouble = Some(cause);
     }
 
     /// Records that a call has an unknown outcome, and may still take effect during the next
     /// `CALL_LIFE_MS`.
-    pub(super) fn doubt(&mut self) {
+    pub(super) fn mark_in_doubt(&mut self) {
         self.job.doubt_until_ms = Some(self.context.now_ms.saturating_add(CALL_LIFE_MS));
     }
 
-    pub(super) fn no_doubt(&mut self) {
+    pub(super) fn clear_doubt(&mut self) {
         self.job.doubt_until_ms = None;
     }
 
     /// Returns true if an earlier call with an unknown outcome may still take effect.
-    pub(super) fn in_doubt(&self) -> bool {
+    pub(super) fn is_in_doubt(&self) -> bool {
         let until_ms = self.job.doubt_until_ms;
         until_ms.is_some_and(|until_ms| until_ms > self.context.now_ms)
     }
@@ -93,14 +93,14 @@ impl<'a> Working<'a> {
     pub(super) fn remember_late_detach(&mut self) {
         let now_ms = self.context.now_ms;
         let before = { self.eni.late_detach.take() }.filter(|late| now_ms < late.until_ms);
-        let until_ms = self.job.doubt_until_ms.filter(|_| self.in_doubt());
-        self.no_doubt();
+        let until_ms = self.job.doubt_until_ms.filter(|_| self.is_in_doubt());
+        self.clear_doubt();
         let instance = self.job.from.as_ref().map(|from| from.instance.clone());
         self.eni.late_detach = match (before, until_ms) {
             (before, None) => before,
             (None, Some(until_ms)) => Some(LateDetach { instance, until_ms }),
             (Some(before), Some(until_ms)) => Some(LateDetach {
-                instance: instance.filter(|of| before.instance.as_ref() == Some(of)),
+                instance: instance.filter(|current| before.instance.as_ref() == Some(current)),
                 until_ms: until_ms.max(before.until_ms),
             }),
         };
@@ -113,10 +113,11 @@ impl<'a> Working<'a> {
     }
 
     /// Returns true if a delayed detach call could remove the ENI from its target node.
-    pub(super) fn is_threatened(&self) -> bool {
+    pub(super) fn has_late_detach_risk(&self) -> bool {
         let (late, node) = (&self.eni.late_detach, self.node(self.eni.node));
         let now_ms = self.context.now_ms;
-        let threatens = |late: &LateDetach, node: &Node| late.threatens(&node.identity, now_ms);
+        let threatens =
+            |late: &LateDetach, node: &Node| late.may_detach_from(&node.identity, now_ms);
         { late.as_ref().zip(node) }.is_some_and(|(late, node)| threatens(late, node))
     }
 
@@ -128,19 +129,19 @@ impl<'a> Working<'a> {
         has_one.then_some(claim)
     }
 
-    /// Sorts addresses of one IP family by how well they pair with `there`, which holds the
+    /// Sorts addresses of one IP family by how well they pair with `assigned`, which holds the
     /// addresses of the other family that are on the ENI.
     ///
     /// A static address pairs only with the other address of the same claim. So the order is:
-    /// static addresses whose partner is in `there`, then dynamic addresses, then the remaining
+    /// static addresses whose partner is in `assigned`, then dynamic addresses, then the remaining
     /// static ones.
     pub(super) fn partners_first(
         &self,
         mut addresses: Vec<IpAddr>,
-        there: &[IpAddr],
+        assigned: &[IpAddr],
     ) -> Vec<IpAddr> {
         addresses.sort_by_key(|at| match self.context.ledger.claim_with(*at) {
-            Some(claim) if claim.addresses.iter().any(|at| there.contains(at)) => 0,
+            Some(claim) if claim.addresses.iter().any(|at| assigned.contains(at)) => 0,
             None => 1,
             Some(_) => 2,
         });
@@ -152,7 +153,7 @@ impl<'a> Working<'a> {
     ///
     /// Does nothing if the job covers several claims, because it is unknown which of them is
     /// affected. Those claims are later retried one by one.
-    pub(super) fn lose(&mut self, owner: &Owner) {
+    pub(super) fn mark_claim_lost(&mut self, owner: &Owner) {
         if self
             .claim()
             .is_some_and(|claim| self.before.addresses.len() > claim.addresses.len())
@@ -181,16 +182,16 @@ impl<'a> Working<'a> {
     /// Records that the cloud has confirmed these addresses on the ENI, and removes them from the
     /// job. Dynamic addresses become warm (pre-allocated). Static addresses are kept for their
     /// claim.
-    pub(super) fn idle(&mut self, addresses: &[IpAddr]) {
+    pub(super) fn mark_on_eni(&mut self, addresses: &[IpAddr]) {
         if !addresses.is_empty() {
             self.lost = Some(None);
         }
         let (node, eni) = (self.eni.node, self.eni.id.clone());
         let on = eni.clone().map(|eni| OnEni { node, eni });
         let after = AddressState::Idle { node, eni };
-        let held = self.kept(on);
-        self.pass(addresses, |at| held(at).unwrap_or_else(|| after.clone()));
-        self.leave(addresses);
+        let held = self.held_state_for(on);
+        self.set_states(addresses, |at| held(at).unwrap_or_else(|| after.clone()));
+        self.remove_from_job(addresses);
     }
 
     /// Records that the cloud has confirmed that these addresses are not on the ENI, and removes
@@ -209,22 +210,22 @@ impl<'a> Working<'a> {
                 since: self.context.revision,
             },
         };
-        let held = self.kept(None);
-        self.pass(addresses, |address| match held(address) {
+        let held = self.held_state_for(None);
+        self.set_states(addresses, |address| match held(address) {
             // A static address stays with its claim even if something else in the cloud took it.
             // The claim will try to get it again.
             Some(held) => held,
             None if foreign.contains(&address) => AddressState::Foreign,
             None => after.clone(),
         });
-        self.leave(addresses);
+        self.remove_from_job(addresses);
     }
 
     /// Returns the job's static addresses to their claim, without waiting for the job to end.
     ///
     /// The addresses have left the ENI, but an earlier call to remove them may still take effect.
     /// So the job lists them in `left`, which keeps them from returning to this ENI too early.
-    pub(super) fn let_go(&mut self) {
+    pub(super) fn release_claimed_early(&mut self) {
         let addresses = self.job.addresses.clone();
         let mut claims = addresses
             .iter()
@@ -237,7 +238,10 @@ impl<'a> Working<'a> {
 
     /// Returns a function that maps an address to its new state. A static address becomes `Held` on
     /// the ENI `on`. A dynamic address maps to `None`.
-    fn kept(&self, on: Option<OnEni>) -> impl Fn(IpAddr) -> Option<AddressState> + use<'a> {
+    fn held_state_for(
+        &self,
+        on: Option<OnEni>,
+    ) -> impl Fn(IpAddr) -> Option<AddressState> + use<'a> {
         let ledger = self.context.ledger;
         move |address| {
             let claim = ledger.claim_with(address)?.id;
@@ -253,28 +257,28 @@ impl<'a> Working<'a> {
         let others = ledger
             .jobs_of(self.eni.node)
             .filter(|job| job.eni == self.eni.number && job.id != self.job.id);
-        self.changes.extend(others.map(begin_job::ended));
+        self.changes.extend(others.map(begin_job::job_removal));
     }
 
     /// Marks all of the job's addresses as being removed from the ENI, in order to roll the job
     /// back.
-    pub(super) fn withdraw(&mut self) {
+    pub(super) fn start_rollback(&mut self) {
         let node = self.context.ledger.node(self.eni.node);
         let after = AddressState::Releasing {
             node: node.map(|row| row.id),
             job: self.job.id,
         };
         let addresses = self.job.addresses.clone();
-        self.pass(&addresses, |_| after.clone());
+        self.set_states(&addresses, |_| after.clone());
     }
 
-    fn pass(&mut self, addresses: &[IpAddr], after: impl Fn(IpAddr) -> AddressState) {
+    fn set_states(&mut self, addresses: &[IpAddr], after: impl Fn(IpAddr) -> AddressState) {
         for address in addresses {
             let before = self.context.ledger.address_state(*address);
             let mut after = after(*address);
             // After a restore, a node may report a running pod whose address is in a job. Older
             // releases left such an address in the job. Make sure that no other pod gets it now.
-            if self.context.ledger.version() >= INTEGRITY
+            if self.context.ledger.version() >= V10
                 && !matches!(after, AddressState::Releasing { .. })
             {
                 after = recovering::unless_contested(self.context, *address, after);
@@ -284,7 +288,7 @@ impl<'a> Working<'a> {
         }
     }
 
-    fn leave(&mut self, addresses: &[IpAddr]) {
+    fn remove_from_job(&mut self, addresses: &[IpAddr]) {
         self.job
             .addresses
             .retain(|address| !addresses.contains(address));

@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::{Announce, LabelSelector, Outside, PodNetworkingSpec, PodSelector};
-use crate::version::{INTEGRITY, LOSSES};
+use crate::version::{V10, V11};
 
 /// Beside the older vsw-a, which is a /24.
 fn create(world: &mut World, cidr: &str, outside: Outside) {
@@ -49,7 +49,7 @@ fn a_special_range_is_closed_for_good() {
     ] {
         for is_limited_first in [false, true] {
             let mut world = World::new();
-            world.raise(LOSSES);
+            world.raise(V11);
             if is_limited_first {
                 limit(&mut world, "vsw-a");
             }
@@ -65,7 +65,7 @@ fn a_special_range_is_closed_for_good() {
 fn a_rule_closes_its_new_vswitch() {
     for (is_limited, expected) in [(false, &["vsw-a"][..]), (true, &["vsw-a", "office"])] {
         let mut world = World::new();
-        world.raise(LOSSES);
+        world.raise(V11);
         if is_limited {
             limit(&mut world, "vsw-a");
         }
@@ -88,10 +88,10 @@ fn a_rule_closes_its_new_vswitch() {
 #[test]
 fn the_setting_wins() {
     let mut world = World::new();
-    world.raise(INTEGRITY);
+    world.raise(V10);
     let early = world.refused(note("vsw-a", Note::AutoAssign(false)));
     assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(LOSSES);
+    world.raise(V11);
     create(&mut world, "10.1.0.0/28", announced(Announce::Link));
     world.done(note("office", Note::AutoAssign(true)));
     world.done(note("vsw-a", Note::AutoAssign(false)));
@@ -107,11 +107,11 @@ fn an_upgrade_stores_the_guess() {
         for other in ways {
             for cidr in ["10.1.0.0/16", "10.1.0.0/24", "10.1.0.0/28"] {
                 let mut world = World::new();
-                world.raise(INTEGRITY);
+                world.raise(V10);
                 world.announce(own);
                 create(&mut world, cidr, announced(other));
                 let before = open(&world);
-                world.raise(LOSSES);
+                world.raise(V11);
                 assert_eq!(open(&world), before, "{own:?} beside {cidr} {other:?}");
             }
         }

@@ -1,6 +1,9 @@
 //! Starts a cloud job that adds addresses to an attached ENI.
 
-use super::{begun, in_use, job, of_a_cloud, one_call, paired, reserve, whole_claims};
+use super::{
+    attached_eni, check_fits_one_call, check_paired, check_whole_claims, new_job, reserve,
+    start_job, vpc_vswitch,
+};
 use crate::address::Family;
 use crate::apply::{Context, Decided, given, invalid};
 use crate::command::Plan;
@@ -16,8 +19,8 @@ pub(super) fn decide(
     eni: EniNumber,
     addresses: &[IpAddr],
 ) -> Decided {
-    let eni = in_use(context, node.row.id, eni)?;
-    let vswitch = of_a_cloud(context, eni.vswitch)?;
+    let eni = attached_eni(context, node.row.id, eni)?;
+    let vswitch = vpc_vswitch(context, eni.vswitch)?;
     if eni.kind == EniKind::Member {
         return Err(invalid(
             "eni",
@@ -26,16 +29,16 @@ pub(super) fn decide(
         ));
     }
     if Plan::is_large_assign(addresses) {
-        given::distinct(addresses)?;
+        given::check_distinct(addresses)?;
     } else {
-        one_call(addresses)?;
+        check_fits_one_call(addresses)?;
     }
-    paired(vswitch, addresses)?;
-    whole_claims(context, addresses)?;
+    check_paired(vswitch, addresses)?;
+    check_whole_claims(context, addresses)?;
     check_room(context, eni, addresses, node.row.addresses_per_eni)?;
-    let job = job(context, eni, Work::Assign, addresses.to_vec());
+    let job = new_job(context, eni, Work::Assign, addresses.to_vec());
     let changes = reserve(context, vswitch, &job)?;
-    Ok(begun(job, changes))
+    Ok(start_job(job, changes))
 }
 
 /// Checks that the addresses can be added to the ENI, which holds at most `capacity` addresses of
@@ -46,13 +49,13 @@ pub(super) fn check_room(
     addresses: &[IpAddr],
     capacity: u32,
 ) -> Result<(), Refusal> {
-    never_taken_back(context, eni, addresses)?;
+    check_no_late_unassign(context, eni, addresses)?;
     let on_it = context.ledger.addresses_on(eni);
     for family in Family::ALL {
-        let of = |at: &&IpAddr| Family::of(**at) == family;
-        let come = addresses.iter().filter(of).count() as u32;
-        let used = on_it.iter().filter(of).count() as u32;
-        if come > 0 && used.saturating_add(come) > capacity {
+        let is_of_family = |at: &&IpAddr| Family::of(**at) == family;
+        let incoming = addresses.iter().filter(is_of_family).count() as u32;
+        let used = on_it.iter().filter(is_of_family).count() as u32;
+        if incoming > 0 && used.saturating_add(incoming) > capacity {
             let eni = eni.number;
             return Err(Refusal::EniFull {
                 eni,
@@ -66,7 +69,11 @@ pub(super) fn check_room(
 
 /// Refuses to add an address to this ENI if an earlier API call could still remove it again. That
 /// is the case while the outcome of that call is unknown.
-fn never_taken_back(context: &Context, eni: &Eni, addresses: &[IpAddr]) -> Result<(), Refusal> {
+fn check_no_late_unassign(
+    context: &Context,
+    eni: &Eni,
+    addresses: &[IpAddr],
+) -> Result<(), Refusal> {
     let jobs = context.ledger.jobs_of(eni.node);
     let mut left = jobs
         .filter(|job| job.eni == eni.number && addresses.iter().any(|at| job.left.contains(at)));

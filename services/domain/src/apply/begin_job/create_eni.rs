@@ -1,19 +1,21 @@
 //! Starts a cloud job that creates an ENI. The command lists all of the ENI's addresses, including
 //! the primary one.
 
-use super::{begun, job, of_a_cloud, one_call, paired, reserve, whole_claim};
+use super::{
+    check_fits_one_call, check_paired, check_whole_claim, new_job, reserve, start_job, vpc_vswitch,
+};
 use crate::address::Family;
 use crate::apply::{Context, Decided, invalid, security_groups};
 use crate::id::{EniNumber, NodeId, SecurityGroup, VSwitchId};
 use crate::ledger::nodes;
 use crate::outcome::Refusal;
 use crate::row::{Change, Eni, EniKind, EniState, Node, VSwitch, Work};
-use crate::version::MACHINES;
+use crate::version::V5;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The requested properties of a new ENI.
-pub(super) struct Asked<'a> {
+pub(super) struct EniRequest<'a> {
     pub(super) vswitch: VSwitchId,
     pub(super) kind: EniKind,
     pub(super) has_own_groups: bool,
@@ -21,28 +23,28 @@ pub(super) struct Asked<'a> {
     pub(super) addresses: &'a [IpAddr],
 }
 
-pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &Asked) -> Decided {
-    let vswitch = of_a_cloud(context, asked.vswitch)?;
+pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &EniRequest) -> Decided {
+    let vswitch = vpc_vswitch(context, asked.vswitch)?;
     check_zone(node, vswitch)?;
     security_groups::sorted(asked.security_groups)?;
-    one_call(asked.addresses)?;
-    paired(vswitch, asked.addresses)?;
-    static_alone(context, node, asked)?;
+    check_fits_one_call(asked.addresses)?;
+    check_paired(vswitch, asked.addresses)?;
+    check_static_addresses(context, node, asked)?;
     match asked.kind {
         EniKind::Member => check_member(context, &node.row, asked.addresses)?,
         EniKind::Secondary | EniKind::Trunk => check_slot(context, &node.row)?,
     }
     check_room(context, &node.row, asked)?;
-    planned(context, node.row.id, vswitch, asked)
+    plan_eni(context, node.row.id, vswitch, asked)
 }
 
 /// Builds the decision that stores the planned ENI, reserves its addresses, and starts the job that
 /// creates it.
-pub(super) fn planned(
+pub(super) fn plan_eni(
     context: &Context,
     node: NodeId,
     vswitch: &VSwitch,
-    asked: &Asked,
+    asked: &EniRequest,
 ) -> Decided {
     let eni = Eni {
         number: EniNumber(context.revision.0),
@@ -57,23 +59,27 @@ pub(super) fn planned(
         late_detach: None,
         last_instance: None,
         vlan: None,
-        planned_at_ms: (context.ledger.version() >= MACHINES).then_some(context.now_ms),
+        planned_at_ms: (context.ledger.version() >= V5).then_some(context.now_ms),
         has_own_groups: asked.has_own_groups,
     };
-    let job = job(context, &eni, Work::CreateEni, asked.addresses.to_vec());
+    let job = new_job(context, &eni, Work::CreateEni, asked.addresses.to_vec());
     let mut changes = reserve(context, vswitch, &job)?;
     changes.push(Change::Eni {
         number: eni.number,
         before: None,
         after: Some(Arc::new(eni)),
     });
-    Ok(begun(job, changes))
+    Ok(start_job(job, changes))
 }
 
 /// Refuses to create a shared ENI with a static address. That address would become the ENI's
 /// primary address, which can never move to another ENI. An ENI for a single pod may have a static
 /// address, because the whole ENI can move.
-fn static_alone(context: &Context, node: &nodes::Entry, asked: &Asked) -> Result<(), Refusal> {
+fn check_static_addresses(
+    context: &Context,
+    node: &nodes::Entry,
+    asked: &EniRequest,
+) -> Result<(), Refusal> {
     let is_shared = node.row.addresses_per_eni != 1 && asked.kind != EniKind::Member;
     let mut claims = { asked.addresses }
         .iter()
@@ -87,7 +93,7 @@ fn static_alone(context: &Context, node: &nodes::Entry, asked: &Asked) -> Result
                 claim.name
             ),
         )),
-        _ => whole_claim(context, asked.addresses),
+        _ => check_whole_claim(context, asked.addresses),
     }
 }
 
@@ -146,17 +152,17 @@ pub(in crate::apply) fn check_slot(context: &Context, row: &Node) -> Result<(), 
     }
 }
 
-fn check_room(context: &Context, row: &Node, asked: &Asked) -> Result<(), Refusal> {
+fn check_room(context: &Context, row: &Node, asked: &EniRequest) -> Result<(), Refusal> {
     for family in Family::ALL {
-        let come = asked
+        let incoming = asked
             .addresses
             .iter()
             .filter(|at| Family::of(**at) == family);
-        let come = come.count() as u32;
-        if come > row.addresses_per_eni {
+        let incoming = incoming.count() as u32;
+        if incoming > row.addresses_per_eni {
             return Err(Refusal::EniFull {
                 eni: EniNumber(context.revision.0),
-                used: come,
+                used: incoming,
                 capacity: row.addresses_per_eni,
             });
         }

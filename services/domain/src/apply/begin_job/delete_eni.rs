@@ -1,11 +1,13 @@
 //! Starts a cloud job that deletes an ENI. None of its addresses may be in use.
 
-use super::{at_rest, begun, detached, ended, in_use, job, take_back};
+use super::{
+    attached_eni, detached, eni_without_job, job_removal, mark_releasing, new_job, start_job,
+};
 use crate::apply::{Context, Decided, recovering};
 use crate::id::{EniNumber, NodeId};
 use crate::outcome::Refusal;
 use crate::row::{Change, Eni, EniKind, EniState, NO_NODE, Step, Work};
-use crate::version::INTEGRITY;
+use crate::version::V10;
 use std::sync::Arc;
 
 /// Starts the deletion of an ENI of `node`. For a detached ENI, pass [`NO_NODE`].
@@ -15,21 +17,21 @@ pub(super) fn decide(
     number: EniNumber,
     trunk_too: bool,
 ) -> Decided {
-    recovering::has_reported(context, node)?;
+    recovering::check_node_reported(context, node)?;
     let eni = match node {
-        NO_NODE if context.ledger.version() >= INTEGRITY => detached::kept(context, number)?,
-        NO_NODE => at_rest(context, number)?,
-        _ => in_use(context, node, number)?,
+        NO_NODE if context.ledger.version() >= V10 => detached::detached_eni(context, number)?,
+        NO_NODE => eni_without_job(context, number)?,
+        _ => attached_eni(context, node, number)?,
     };
     if eni.kind == EniKind::Trunk && !trunk_too {
-        return Err(used(eni,
+        return Err(in_use_error(eni,
             "it is the node's trunk ENI, which pods need for their member ENIs; it is kept, and no action is needed".into(),
         ));
     }
     delete(context, eni)
 }
 
-fn used(eni: &Eni, by: String) -> Refusal {
+fn in_use_error(eni: &Eni, by: String) -> Refusal {
     Refusal::InUse {
         what: "ENI",
         name: eni.number.to_string(),
@@ -39,15 +41,15 @@ fn used(eni: &Eni, by: String) -> Refusal {
 
 /// Starts the job that deletes the ENI, without checking whether the ENI is attached or detached.
 pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
-    recovering::none_open(context)?;
-    recovering::has_no_unlisted_pod(context, eni)?;
+    recovering::check_not_recovering(context)?;
+    recovering::check_no_unlisted_pod(context, eni)?;
     let mut others = context.ledger.enis_of(eni.node);
-    let may_have_members = eni.node != NO_NODE || context.ledger.version() < INTEGRITY;
+    let may_have_members = eni.node != NO_NODE || context.ledger.version() < V10;
     if eni.kind == EniKind::Trunk
         && may_have_members
         && others.any(|other| other.kind == EniKind::Member)
     {
-        return Err(used(eni,
+        return Err(in_use_error(eni,
             "pods' member ENIs are still attached to this trunk; it can be deleted once those pods are gone".into(),
         ));
     }
@@ -58,9 +60,9 @@ pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
             .filter(|job| job.eni == eni.number)
     };
     if let Some(other) =
-        jobs().find(|job| !job.yields_to_deletion() || context.ledger.version() < INTEGRITY)
+        jobs().find(|job| !job.is_cancelled_by_eni_deletion() || context.ledger.version() < V10)
     {
-        return Err(used(
+        return Err(in_use_error(
             eni,
             format!(
                 "cloud job {} ({}) is still working on it; Berth retries by itself",
@@ -70,18 +72,18 @@ pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
         ));
     }
     let on_it = context.ledger.addresses_on(eni);
-    let mut job = job(context, eni, Work::DeleteEni, on_it);
+    let mut job = new_job(context, eni, Work::DeleteEni, on_it);
     if eni.state == EniState::Kept {
         job.step = Step::Delete;
     }
-    let mut changes = take_back(context, eni, &job)?;
-    changes.extend(jobs().map(ended));
-    changes.push(leaving(eni));
-    Ok(begun(job, changes))
+    let mut changes = mark_releasing(context, eni, &job)?;
+    changes.extend(jobs().map(job_removal));
+    changes.push(mark_leaving(eni));
+    Ok(start_job(job, changes))
 }
 
 /// Returns the change that marks the ENI as being deleted, so that it gets no more addresses.
-pub(in crate::apply) fn leaving(eni: &Arc<Eni>) -> Change {
+pub(in crate::apply) fn mark_leaving(eni: &Arc<Eni>) -> Change {
     Change::Eni {
         number: eni.number,
         before: Some(eni.clone()),

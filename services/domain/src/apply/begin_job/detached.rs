@@ -2,8 +2,8 @@
 //! does not give them to anything else.
 
 use super::{
-    assign, begun, create_eni, job, of_a_cloud, one_call, paired, reserve, whole_claim,
-    whole_claims,
+    assign, check_fits_one_call, check_paired, check_whole_claim, check_whole_claims, create_eni,
+    new_job, reserve, start_job, vpc_vswitch,
 };
 use crate::apply::{Context, Decided, invalid};
 use crate::id::EniNumber;
@@ -18,23 +18,23 @@ pub const DETACHED_ADDRESSES_MAX: u32 = 10;
 
 /// Starts a job that creates a detached ENI. The ENI gets either the addresses of one claim, or a
 /// spare primary address so that several claims' addresses can be added later.
-pub(super) fn create(context: &Context, asked: &create_eni::Asked) -> Decided {
-    let vswitch = of_a_cloud(context, asked.vswitch)?;
-    one_call(asked.addresses)?;
-    whole_claim(context, asked.addresses)?;
+pub(super) fn create(context: &Context, asked: &create_eni::EniRequest) -> Decided {
+    let vswitch = vpc_vswitch(context, asked.vswitch)?;
+    check_fits_one_call(asked.addresses)?;
+    check_whole_claim(context, asked.addresses)?;
     let is_a_claims = is_claimed(context, asked.addresses);
     if asked.kind != EniKind::Secondary || !is_a_claims && asked.addresses.len() != 1 {
         let reason = "a new ENI without a node must be an ordinary one, with one address or with those of one claim";
         return Err(invalid("addresses", reason));
     }
-    create_eni::planned(context, NO_NODE, vswitch, asked)
+    create_eni::plan_eni(context, NO_NODE, vswitch, asked)
 }
 
 pub(super) fn assign(context: &Context, number: EniNumber, addresses: &[IpAddr]) -> Decided {
-    let eni = kept(context, number)?;
-    let vswitch = of_a_cloud(context, eni.vswitch)?;
-    paired(vswitch, addresses)?;
-    whole_claims(context, addresses)?;
+    let eni = detached_eni(context, number)?;
+    let vswitch = vpc_vswitch(context, eni.vswitch)?;
+    check_paired(vswitch, addresses)?;
+    check_whole_claims(context, addresses)?;
     // If the ENI's primary address is static, the whole ENI must be able to move to that claim's
     // pod. Addresses of other claims would prevent that, so do not add any.
     let is_shareable = eni.kind == EniKind::Secondary && !is_claimed(context, &[eni.primary]);
@@ -43,14 +43,17 @@ pub(super) fn assign(context: &Context, number: EniNumber, addresses: &[IpAddr])
         return Err(invalid("addresses", reason));
     }
     assign::check_room(context, eni, addresses, DETACHED_ADDRESSES_MAX)?;
-    let job = job(context, eni, Work::Assign, addresses.to_vec());
+    let job = new_job(context, eni, Work::Assign, addresses.to_vec());
     let changes = reserve(context, vswitch, &job)?;
-    Ok(begun(job, changes))
+    Ok(start_job(job, changes))
 }
 
 /// Returns the ENI with this number, or an error unless it is detached and not being attached or
 /// deleted.
-pub(super) fn kept<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>, Refusal> {
+pub(super) fn detached_eni<'a>(
+    context: &Context<'a>,
+    number: EniNumber,
+) -> Result<&'a Arc<Eni>, Refusal> {
     let eni = context.ledger.eni(number);
     eni.filter(|eni| eni.state == EniState::Kept)
         .ok_or_else(|| Refusal::NotFound {

@@ -4,7 +4,7 @@
 //! The job only detaches the ENI. The addresses keep their state, and other jobs can remove them
 //! from the ENI meanwhile.
 
-use super::{begun, job, kept, origin};
+use super::{as_detached, new_job, origin, start_job};
 use crate::apply::{Context, Decided, invalid, recovering};
 use crate::outcome::Refusal;
 use crate::row::{AddressState, Change, Eni, EniKind, EniState, Job, NO_NODE, OnEni, Work};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// instance.
 pub(super) fn decide(context: &Context, eni: &Arc<Eni>) -> Decided {
     let ledger = context.ledger;
-    recovering::has_reported(context, eni.node)?;
+    recovering::check_node_reported(context, eni.node)?;
     let is_moving = ledger
         .jobs_of(eni.node)
         .any(|job| job.eni == eni.number && job.work == Work::MoveEni);
@@ -41,14 +41,14 @@ pub(super) fn decide(context: &Context, eni: &Arc<Eni>) -> Decided {
     if eni.node != NO_NODE {
         take_off_node(context, &mut changes, eni);
     }
-    Ok(begun(detach_job(context, eni), changes))
+    Ok(start_job(detach_job(context, eni), changes))
 }
 
 pub(in crate::apply) fn detach_job(context: &Context, eni: &Eni) -> Job {
     Job {
         node: NO_NODE,
         from: context.ledger.node(eni.node).map(|node| origin(node)),
-        ..job(context, eni, Work::MoveEni, Vec::new())
+        ..new_job(context, eni, Work::MoveEni, Vec::new())
     }
 }
 
@@ -76,7 +76,7 @@ pub(in crate::apply) fn take_off_node(
     changes.push(Change::Eni {
         number: eni.number,
         before: Some(eni.clone()),
-        after: Some(Arc::new(kept(context, eni))),
+        after: Some(Arc::new(as_detached(context, eni))),
     });
     for job in ledger.jobs_of(eni.node).filter(|job| job.eni == eni.number) {
         let after = Job {

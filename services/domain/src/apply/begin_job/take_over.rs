@@ -2,7 +2,7 @@
 //! respond. Once the cloud has removed the address from the ENI, that pod cannot use it, even if it
 //! still runs.
 
-use super::{begun, in_use, job, leaving};
+use super::{attached_eni, mark_leaving, new_job, start_job};
 use crate::apply::{Context, Decided, ending, invalid, recovering};
 use crate::id::{ClaimId, Generation};
 use crate::ledger::nodes;
@@ -16,7 +16,7 @@ pub(super) fn decide(
     id: ClaimId,
     generation: Generation,
 ) -> Decided {
-    recovering::none_open(context)?;
+    recovering::check_not_recovering(context)?;
     let missing = || Refusal::NotFound {
         what: "claim",
         name: id.to_string(),
@@ -32,21 +32,21 @@ pub(super) fn decide(
                 Berth manages; Berth retries by itself, but please report this if it persists",
         ));
     };
-    let eni = in_use(context, node.row.id, eni.number)?;
+    let eni = attached_eni(context, node.row.id, eni.number)?;
     let is_own = holder.addresses.contains(&eni.primary);
     let work = if is_own {
         Work::DeleteEni
     } else {
         Work::Unassign
     };
-    let job = job(context, eni, work, holder.addresses.clone());
+    let job = new_job(context, eni, work, holder.addresses.clone());
     let after = AddressState::Releasing {
         node: Some(eni.node),
         job: job.id,
     };
-    let mut changes = ended(context, (claim, holder), &after);
-    changes.extend(is_own.then(|| leaving(eni)));
-    Ok(begun(job, changes))
+    let mut changes = end_holder(context, (claim, holder), &after);
+    changes.extend(is_own.then(|| mark_leaving(eni)));
+    Ok(start_job(job, changes))
 }
 
 /// Returns the allocation that uses the claim, or an error unless it has the expected generation.
@@ -82,7 +82,7 @@ pub(super) fn holder<'a>(
 ///
 /// The changes also record the sandbox as deleted (a tombstone), so that a delayed ADD for it is
 /// refused. A delayed DEL has no effect.
-pub(super) fn ended(
+pub(super) fn end_holder(
     context: &Context,
     (claim, holder): (&Arc<Claim>, &Arc<Allocation>),
     after: &AddressState,
@@ -94,11 +94,11 @@ pub(super) fn ended(
             Change::address(claim.vswitch, *at, before, Some(after.clone()))
         })
         .collect();
-    changes.push(ending::row_removed(holder));
-    changes.push(ending::vacated(
+    changes.push(ending::allocation_removal(holder));
+    changes.push(ending::vacate_claim(
         context,
         claim,
-        ending::held(context, claim, 0),
+        ending::held_state(context, claim, 0),
     ));
     changes.push(ending::tombstone(
         context,

@@ -2,7 +2,10 @@
 //! (pre-allocated), or belong to a claim that has no pod. Addresses that are in use or were just
 //! released are never removed.
 
-use super::{begun, detached, in_use, job, one_call, take_back, whole_claim};
+use super::{
+    attached_eni, check_fits_one_call, check_whole_claim, detached, mark_releasing, new_job,
+    start_job,
+};
 use crate::apply::{Context, Decided, invalid, recovering};
 use crate::id::{EniNumber, NodeId};
 use crate::row::{NO_NODE, Work};
@@ -15,17 +18,17 @@ pub(super) fn decide(
     addresses: &[IpAddr],
 ) -> Decided {
     let eni = if node == NO_NODE {
-        recovering::none_open(context)?;
-        detached::kept(context, eni)?
+        recovering::check_not_recovering(context)?;
+        detached::detached_eni(context, eni)?
     } else {
         context.node(node)?;
         // After a recovery, wait for the node's report, because a pod may use an address that looks
         // unused.
-        recovering::has_reported(context, node)?;
-        in_use(context, node, eni)?
+        recovering::check_node_reported(context, node)?;
+        attached_eni(context, node, eni)?
     };
-    one_call(addresses)?;
-    whole_claim(context, addresses)?;
+    check_fits_one_call(addresses)?;
+    check_whole_claim(context, addresses)?;
     if addresses.contains(&eni.primary) {
         let reason = format!(
             "{} is the ENI's primary address, and can only be released by deleting the ENI",
@@ -33,7 +36,7 @@ pub(super) fn decide(
         );
         return Err(invalid("addresses", reason));
     }
-    let job = job(context, eni, Work::Unassign, addresses.to_vec());
-    let changes = take_back(context, eni, &job)?;
-    Ok(begun(job, changes))
+    let job = new_job(context, eni, Work::Unassign, addresses.to_vec());
+    let changes = mark_releasing(context, eni, &job)?;
+    Ok(start_job(job, changes))
 }

@@ -5,7 +5,7 @@ use crate::id::*;
 use crate::ledger::Chunk;
 use crate::outcome::Refusal;
 use crate::row::{BgpPeer, Community, NodeNames, Password};
-use crate::version::AUDIT;
+use crate::version::V7;
 use crate::{Ledger, invariant};
 
 const SECRET: &str = "correct horse";
@@ -16,7 +16,7 @@ fn world() -> World {
         world.refused(set_peer(tor())),
         Refusal::VersionTooLow { .. }
     ));
-    world.raise(AUDIT);
+    world.raise(V7);
     world
 }
 

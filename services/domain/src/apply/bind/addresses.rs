@@ -1,7 +1,7 @@
 //! Checks that the addresses chosen for an ADD are available, and that the node has room for them.
 
 use super::Lending;
-use super::claim::Wanted;
+use super::claim::ClaimUse;
 use crate::address::Family;
 use crate::apply::{Context, given};
 use crate::command::Bind;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// The addresses of an ADD in the command's order, each with its state before the ADD. `None` means
 /// that the address has no row, and so is free.
-pub(super) type Places = Vec<(IpAddr, Option<AddressState>)>;
+pub(super) type PreviousStates = Vec<(IpAddr, Option<AddressState>)>;
 
 /// Checks that the pod may get each chosen address, and returns the addresses with their current
 /// states.
@@ -29,49 +29,50 @@ pub(super) fn check(
     context: &Context,
     command: &Bind,
     vswitch: &VSwitch,
-    (wanted, lending): (&Wanted, Lending),
-) -> Result<Places, Refusal> {
-    if matches!(wanted, Wanted::Standby(..)) {
-        return Ok(Places::new()); // they stay bound to the sandbox in which the guest runs
+    (wanted, lending): (&ClaimUse, Lending),
+) -> Result<PreviousStates, Refusal> {
+    if matches!(wanted, ClaimUse::Standby(..)) {
+        return Ok(PreviousStates::new()); // they stay bound to the sandbox in which the guest runs
     }
     let mut places = Vec::with_capacity(command.addresses.len());
     let place = (command.node, command.eni.as_ref());
-    let of_the_cloud = is_ours(context, place.0, place.1);
+    let uses_managed_eni = is_managed_eni(context, place.0, place.1);
     for address in command.addresses.iter().copied() {
-        given::in_range(vswitch, address)?;
+        given::check_in_range(vswitch, address)?;
         let before = context.ledger.address_state(address);
-        let fit = match (wanted, &before) {
+        let is_available = match (wanted, &before) {
             // The pod's right to the claim was checked earlier. Here, check that the address
             // belongs to that claim and, in a cloud, is already on the pod's ENI.
-            (Wanted::Existing(claim), Some(AddressState::Held { claim: by, on })) => {
-                *by == claim.id && is_here(command, on.as_ref(), of_the_cloud)
+            (ClaimUse::Existing(claim), Some(AddressState::Held { claim: by, on })) => {
+                *by == claim.id && is_on_requested_eni(command, on.as_ref(), uses_managed_eni)
             }
-            (Wanted::Existing(_), Some(AddressState::Bound { key, .. })) => {
+            (ClaimUse::Existing(_), Some(AddressState::Bound { key, .. })) => {
                 let holder = context.ledger.allocation(key);
-                !of_the_cloud || holder.is_some_and(|holder| holder.eni == command.eni)
+                !uses_managed_eni || holder.is_some_and(|holder| holder.eni == command.eni)
             }
-            (Wanted::Existing(_), _) => false,
+            (ClaimUse::Existing(_), _) => false,
             // The primary address of a shared ENI cannot become static, because it could never move
             // to another node.
-            (Wanted::New { .. } | Wanted::Elsewhere(_), _)
-                if of_the_cloud && is_primary(context.ledger, place, address) =>
+            (ClaimUse::New { .. } | ClaimUse::Elsewhere(_), _)
+                if uses_managed_eni && is_shared_eni_primary(context.ledger, place, address) =>
             {
                 false
             }
             (_, Some(AddressState::Lent { node, eni, .. })) => {
-                let is_heard = lending != Lending::None || planted::has(Planted::LendingIgnored);
-                is_heard && *node == command.node && *eni == command.eni
+                let is_from_agent =
+                    lending != Lending::None || planted::has(Planted::LendingIgnored);
+                is_from_agent && *node == command.node && *eni == command.eni
             }
             _ if lending != Lending::None => false,
             // A free address can be assigned directly, unless the pod uses an ENI that Berth
             // manages. In that case, a cloud job must first add the address to the ENI.
-            (_, None | Some(AddressState::Free { .. })) => !of_the_cloud,
+            (_, None | Some(AddressState::Free { .. })) => !uses_managed_eni,
             (_, Some(AddressState::Idle { node, eni })) => {
                 *node == command.node && *eni == command.eni
             }
             _ => false,
         };
-        if !fit {
+        if !is_available {
             return Err(Refusal::Taken { address });
         }
         places.push((address, before));
@@ -81,16 +82,16 @@ pub(super) fn check(
 
 /// Returns true if a claim's unused address is where this ADD needs it. If the pod uses an ENI that
 /// Berth manages, the address must be on that ENI. Otherwise it must be on no ENI.
-fn is_here(command: &Bind, on: Option<&OnEni>, of_the_cloud: bool) -> bool {
+fn is_on_requested_eni(command: &Bind, on: Option<&OnEni>, uses_managed_eni: bool) -> bool {
     match on {
         Some(on) => on.node == command.node && Some(&on.eni) == command.eni.as_ref(),
-        None => !of_the_cloud,
+        None => !uses_managed_eni,
     }
 }
 
 /// Returns true if `address` is the primary address of a shared ENI. Unlike the other addresses, it
 /// cannot be removed from that ENI.
-pub(crate) fn is_primary(
+pub(crate) fn is_shared_eni_primary(
     ledger: &Ledger,
     (node, eni): (NodeId, Option<&EniId>),
     address: IpAddr,
@@ -104,7 +105,7 @@ pub(crate) fn is_primary(
         None => {
             let on_it = ledger.addresses_on(eni);
             node == crate::row::NO_NODE
-                && ledger.version() >= crate::version::OWNERS
+                && ledger.version() >= crate::version::V9
                 && on_it.iter().filter(|at| at.is_ipv4()).count() > 1
         }
     }
@@ -112,14 +113,18 @@ pub(crate) fn is_primary(
 
 /// Returns true if one of the allocation's addresses cannot leave its ENI, and so cannot become a
 /// static address.
-pub(in crate::apply) fn is_tied(ledger: &Ledger, row: &Allocation) -> bool {
+pub(in crate::apply) fn is_tied_to_eni(ledger: &Ledger, row: &Allocation) -> bool {
     let place = (row.node, row.eni.as_ref());
-    { row.addresses.iter() }.any(|at| is_primary(ledger, place, *at))
+    { row.addresses.iter() }.any(|at| is_shared_eni_primary(ledger, place, *at))
 }
 
 /// Returns true if Berth manages the ENI, so that only cloud jobs add and remove its addresses.
 /// This is always true on a node in a pool.
-pub(in crate::apply) fn is_ours(context: &Context, node: NodeId, eni: Option<&EniId>) -> bool {
+pub(in crate::apply) fn is_managed_eni(
+    context: &Context,
+    node: NodeId,
+    eni: Option<&EniId>,
+) -> bool {
     let row = context.ledger.node(node);
     row.is_some_and(|row| row.pool.is_some())
         || eni.is_some_and(|id| context.ledger.eni_named(node, id).is_some())
@@ -131,13 +136,13 @@ pub(in crate::apply) fn is_ours(context: &Context, node: NodeId, eni: Option<&En
 pub(super) fn check_room(
     command: &Bind,
     node: &nodes::Entry,
-    places: &Places,
+    places: &PreviousStates,
     ended: &[Arc<Allocation>],
 ) -> Result<(), Refusal> {
     if node.row.eni_slots == 0 || node.row.addresses_per_eni == 0 {
         return Ok(());
     }
-    let stands_here = |before: &Option<AddressState>| match before {
+    let is_on_node = |before: &Option<AddressState>| match before {
         Some(
             AddressState::Idle { node, .. }
             | AddressState::Lent { node, .. }
@@ -148,7 +153,7 @@ pub(super) fn check_room(
     };
     for (address, before) in places {
         let family = Family::of(*address);
-        let leaves = |before: &&Arc<Allocation>| {
+        let frees_room = |before: &&Arc<Allocation>| {
             let cools_here = before.eni.is_some() && before.claim.is_none();
             let of_family = before.addresses.iter().any(|at| Family::of(*at) == family);
             before.node == command.node
@@ -156,19 +161,19 @@ pub(super) fn check_room(
                 && !cools_here
                 && !before.addresses.contains(address)
         };
-        let come = u32::from(!stands_here(before));
-        given::room(
+        let incoming = u32::from(!is_on_node(before));
+        given::check_node_room(
             node,
             family,
-            come,
-            ended.iter().filter(leaves).count() as u32,
+            incoming,
+            ended.iter().filter(frees_room).count() as u32,
         )?;
     }
     Ok(())
 }
 
 /// Adds the changes that mark each address as bound to the allocation.
-pub(super) fn bind(changes: &mut Vec<Change>, allocation: &Allocation, places: Places) {
+pub(super) fn bind(changes: &mut Vec<Change>, allocation: &Allocation, places: PreviousStates) {
     for (address, before) in places {
         let after = AddressState::Bound {
             node: allocation.node,

@@ -13,12 +13,12 @@ use crate::outcome::Refusal;
 use crate::row::{
     AddressState, Allocation, Change, Claim, ClaimState, ClaimTemplate, Migration, Policy,
 };
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::sync::Arc;
 
 /// The claim that an ADD uses, if any, and how the ADD uses it. This is the result of validating
 /// the request.
-pub(super) enum Wanted {
+pub(super) enum ClaimUse {
     /// The addresses are dynamic, and belong to no claim.
     Dynamic,
     Existing(Arc<Claim>),
@@ -37,7 +37,7 @@ pub(super) enum Wanted {
 
 // === impl Wanted ===
 
-impl Wanted {
+impl ClaimUse {
     pub(super) fn id(&self, context: &Context) -> Option<ClaimId> {
         match self {
             Self::Dynamic => None,
@@ -50,21 +50,21 @@ impl Wanted {
 
     /// Returns true if the claim is moving to new addresses, and `before` is the allocation that
     /// has its old ones.
-    pub(super) fn leaves(&self, before: &Allocation) -> bool {
+    pub(super) fn moves_claim_away_from(&self, before: &Allocation) -> bool {
         matches!(self, Self::Elsewhere(claim) if before.claim == Some(claim.id))
     }
 }
 
 /// Validates the claim that the ADD requests, and returns how the ADD uses it. If the claim's
 /// previous sandbox is proven to be gone, its allocation is added to `ended`.
-pub(super) fn wanted(
+pub(super) fn resolve_claim_use(
     context: &Context,
     command: &Bind,
     lending: Lending,
     ended: &mut Vec<Arc<Allocation>>,
-) -> Result<Wanted, Refusal> {
+) -> Result<ClaimUse, Refusal> {
     let own = ClaimName::of_sandbox(&command.key, &command.pod, context.ledger.version());
-    let chosen_again = || Refusal::Taken {
+    let stale_choice = || Refusal::Taken {
         address: command.addresses[0],
     };
     match &command.claim {
@@ -72,37 +72,37 @@ pub(super) fn wanted(
             if !matches!(lending, Lending::Given { .. })
                 && has_own_claim(context, command, &own) =>
         {
-            Err(chosen_again())
+            Err(stale_choice())
         }
-        BindClaim::None => Ok(Wanted::Dynamic),
+        BindClaim::None => Ok(ClaimUse::Dynamic),
         BindClaim::New { name, policy } => {
             check_identity(context, command, name, &own)?;
             create_claim::check_policy(name, *policy)?;
             create_claim::check_name(context, name).map_err(|refusal| match refusal {
-                Refusal::AlreadyExists { .. } => chosen_again(),
+                Refusal::AlreadyExists { .. } => stale_choice(),
                 other => other,
             })?;
-            Ok(Wanted::New {
+            Ok(ClaimUse::New {
                 name: name.clone(),
                 policy: *policy,
                 security_groups: Vec::new(),
             })
         }
         BindClaim::Existing(id) => {
-            let claim = context.ledger.claim(*id).ok_or_else(chosen_again)?;
+            let claim = context.ledger.claim(*id).ok_or_else(stale_choice)?;
             // `Existing` is valid only for a claim that is named after a pod. A claim of a template
             // or with a key needs `Slot` or `Key`, which state why the pod may use it. Retries do
             // not get this far.
             if claim.name.pod().is_none() {
-                return Err(chosen_again());
+                return Err(stale_choice());
             }
             if !claim
                 .name
                 .admits(&command.key, &command.pod, context.ledger.version())
             {
-                return Err(anothers(&claim.name, &own));
+                return Err(wrong_claim_error(&claim.name, &own));
             }
-            existing(context, command, claim, ended)
+            use_existing_claim(context, command, claim, ended)
         }
         BindClaim::Elsewhere(id) => {
             let claim = context.ledger.claim(*id);
@@ -111,31 +111,31 @@ pub(super) fn wanted(
             let moves = |claim: &&Arc<Claim>| {
                 claim.name.pod().is_some() && claim.vswitch != command.vswitch
             };
-            let claim = claim.filter(moves).ok_or_else(chosen_again)?;
+            let claim = claim.filter(moves).ok_or_else(stale_choice)?;
             if !claim
                 .name
                 .admits(&command.key, &command.pod, context.ledger.version())
             {
-                return Err(anothers(&claim.name, &own));
+                return Err(wrong_claim_error(&claim.name, &own));
             }
             let vswitch = &context.vswitch(command.vswitch)?.row;
-            security_groups::of_claim(vswitch, &claim.security_groups)?;
+            security_groups::validate_for_claim(vswitch, &claim.security_groups)?;
             // A cloud job may be moving the claim's old addresses. Before cluster version 11, the
             // ADD waits for that job. Later versions do not wait, because the job cannot finish
             // while its zone is down. This is safe, because the old addresses cannot be reused
             // until the job ends.
-            if context.ledger.version() < crate::version::LOSSES {
-                check_arrived(context, claim)?;
+            if context.ledger.version() < crate::version::V11 {
+                check_not_moving(context, claim)?;
             }
-            check_holder(context, command, claim, ended)?;
-            Ok(Wanted::Elsewhere(claim.clone()))
+            check_previous_holder_gone(context, command, claim, ended)?;
+            Ok(ClaimUse::Elsewhere(claim.clone()))
         }
         // A claim that is named after the pod takes precedence over other claims. If there is one,
         // the leader must choose again.
         BindClaim::Slot { .. } | BindClaim::Key { .. } | BindClaim::Owned { .. }
             if has_own_claim(context, command, &own) =>
         {
-            Err(chosen_again())
+            Err(stale_choice())
         }
         BindClaim::Slot {
             template,
@@ -154,13 +154,13 @@ pub(super) fn wanted(
                     && row.permits(&command.addresses)
                     && row.vswitch == command.vswitch
             };
-            let row = row.filter(fits).ok_or_else(chosen_again)?;
-            let new = Wanted::New {
+            let row = row.filter(fits).ok_or_else(stale_choice)?;
+            let new = ClaimUse::New {
                 name: name.slot(*number),
                 policy: row.policy,
                 security_groups: row.security_groups.clone(),
             };
-            shared(context, command, new, ended)
+            use_or_create_shared_claim(context, command, new, ended)
         }
         BindClaim::Key { key, policy } => {
             let name = ClaimName {
@@ -168,26 +168,26 @@ pub(super) fn wanted(
                 ..own
             };
             create_claim::check_policy(&name, *policy)?;
-            let new = Wanted::New {
+            let new = ClaimUse::New {
                 name,
                 policy: *policy,
                 security_groups: Vec::new(),
             };
-            shared(context, command, new, ended)
+            use_or_create_shared_claim(context, command, new, ended)
         }
         BindClaim::Owned { name, policy } => {
             if !name.has_owner()
                 || !name.admits(&command.key, &command.pod, context.ledger.version())
             {
-                return Err(anothers(name, &own));
+                return Err(wrong_claim_error(name, &own));
             }
             create_claim::check_policy(name, *policy)?;
-            let new = Wanted::New {
+            let new = ClaimUse::New {
                 name: name.clone(),
                 policy: *policy,
                 security_groups: Vec::new(),
             };
-            shared(context, command, new, ended)
+            use_or_create_shared_claim(context, command, new, ended)
         }
         BindClaim::Standby {
             claim,
@@ -195,46 +195,46 @@ pub(super) fn wanted(
             instance,
             source,
         } => {
-            let claim = context.ledger.claim(*claim).ok_or_else(chosen_again)?;
+            let claim = context.ledger.claim(*claim).ok_or_else(stale_choice)?;
             let begun = migration::begin(context, command, (claim, source), (vm, instance), ended)?;
-            Ok(Wanted::Standby(claim.clone(), begun))
+            Ok(ClaimUse::Standby(claim.clone(), begun))
         }
     }
 }
 
 /// Checks that an existing claim has exactly the chosen addresses, and that its previous pod is
 /// gone.
-fn existing(
+fn use_existing_claim(
     context: &Context,
     command: &Bind,
     claim: &Arc<Claim>,
     ended: &mut Vec<Arc<Allocation>>,
-) -> Result<Wanted, Refusal> {
+) -> Result<ClaimUse, Refusal> {
     if claim.vswitch != command.vswitch || claim.addresses != command.addresses {
         return Err(Refusal::Taken {
             address: command.addresses[0],
         });
     }
-    check_holder(context, command, claim, ended)?;
+    check_previous_holder_gone(context, command, claim, ended)?;
     migration::check_next_holder(context, command, claim, ended)?;
-    Ok(Wanted::Existing(claim.clone()))
+    Ok(ClaimUse::Existing(claim.clone()))
 }
 
 /// Handles a claim that different pods use one after another, such as a claim of a template or with
 /// a key. `new` describes the claim as it would be created. If a claim with that name exists, it is
 /// used instead.
-fn shared(
+fn use_or_create_shared_claim(
     context: &Context,
     command: &Bind,
-    new: Wanted,
+    new: ClaimUse,
     ended: &mut Vec<Arc<Allocation>>,
-) -> Result<Wanted, Refusal> {
+) -> Result<ClaimUse, Refusal> {
     let known = match &new {
-        Wanted::New { name, .. } => context.ledger.claim_named(name),
+        ClaimUse::New { name, .. } => context.ledger.claim_named(name),
         _ => None,
     };
     match known {
-        Some(claim) => existing(context, command, claim, ended),
+        Some(claim) => use_existing_claim(context, command, claim, ended),
         None => Ok(new),
     }
 }
@@ -243,14 +243,14 @@ fn shared(
 /// network.
 fn has_own_claim(context: &Context, command: &Bind, own: &ClaimName) -> bool {
     let key = &command.key;
-    let is_positional = context.ledger.version() < AUDIT || key.is_of_cluster_network();
+    let is_positional = context.ledger.version() < V7 || key.is_of_cluster_network();
     context.ledger.claim_named(own).is_some_and(|claim| {
         is_positional
             || claim.vswitch == command.vswitch
                 && claim
                     .network()
                     .is_none_or(|network| *network == key.network)
-                && !claim.is_bound_beside(key)
+                && !claim.is_bound_to_sibling_interface(key)
     })
 }
 
@@ -263,14 +263,14 @@ fn check_identity(
     own: &ClaimName,
 ) -> Result<(), Refusal> {
     let is_secondary =
-        matches!(name.identity, ClaimIdentity::Interface(_)) && context.ledger.version() >= AUDIT;
-    match name == own || is_secondary && name.admits(&command.key, &command.pod, AUDIT) {
+        matches!(name.identity, ClaimIdentity::Interface(_)) && context.ledger.version() >= V7;
+    match name == own || is_secondary && name.admits(&command.key, &command.pod, V7) {
         true => Ok(()),
-        false => Err(anothers(name, own)),
+        false => Err(wrong_claim_error(name, own)),
     }
 }
 
-fn anothers(name: &ClaimName, own: &ClaimName) -> Refusal {
+fn wrong_claim_error(name: &ClaimName, own: &ClaimName) -> Refusal {
     let reason = format!("the pod cannot use claim {name}; it can only use claim {own}");
     invalid("claim", reason)
 }
@@ -283,7 +283,7 @@ fn anothers(name: &ClaimName, own: &ClaimName) -> Refusal {
 /// - The session of that node has expired, so the node has blocked the address.
 ///
 /// If the previous allocation still exists, it is added to `ended`.
-fn check_holder(
+fn check_previous_holder_gone(
     context: &Context,
     command: &Bind,
     claim: &Claim,
@@ -315,7 +315,7 @@ fn check_holder(
     // An imported sandbox may have no boot ID. In that case, a different boot ID does not prove a
     // reboot.
     let has_boot = |holder: &Allocation| {
-        !holder.boot.as_str().is_empty() || context.ledger.version() < crate::version::OVERLAY
+        !holder.boot.as_str().is_empty() || context.ledger.version() < crate::version::V6
     };
     match context.ledger.allocation(key) {
         Some(holder)
@@ -324,11 +324,11 @@ fn check_holder(
             ended.push(holder.clone());
             Ok(())
         }
-        Some(holder) if session::is_silenced(context, holder) => {
+        Some(holder) if session::is_fenced_by_expiry(context, holder) => {
             ended.push(holder.clone());
             Ok(())
         }
-        holder => Err(held_by(described(
+        holder => Err(held_by(describe_sandbox(
             context,
             key,
             holder.map(|holder| &**holder),
@@ -338,7 +338,7 @@ fn check_holder(
 
 /// Refuses the ADD while a cloud job is moving one of the claim's addresses. The previous pod may
 /// still use the address until the cloud has removed it from the old ENI.
-fn check_arrived(context: &Context, claim: &Claim) -> Result<(), Refusal> {
+fn check_not_moving(context: &Context, claim: &Claim) -> Result<(), Refusal> {
     let job_of = |at| match context.ledger.address_state(at) {
         Some(AddressState::Reserved { job, .. } | AddressState::Releasing { job, .. }) => Some(job),
         _ => None,
@@ -353,7 +353,7 @@ fn check_arrived(context: &Context, claim: &Claim) -> Result<(), Refusal> {
     }
 }
 
-fn described(context: &Context, key: &AttachmentKey, holder: Option<&Allocation>) -> String {
+fn describe_sandbox(context: &Context, key: &AttachmentKey, holder: Option<&Allocation>) -> String {
     let node = holder.and_then(|holder| context.ledger.node(holder.node));
     match node {
         Some(node) => format!("sandbox {} on node {}", key.container, node.name),
@@ -367,7 +367,7 @@ pub(super) fn bind(
     context: &Context,
     changes: &mut Vec<Change>,
     allocation: &Allocation,
-    wanted: &Wanted,
+    wanted: &ClaimUse,
 ) {
     let state = ClaimState::Bound {
         key: allocation.key.clone(),
@@ -375,9 +375,10 @@ pub(super) fn bind(
         node: allocation.node,
     };
     match wanted {
-        Wanted::Dynamic => {}
-        Wanted::Existing(claim) => {
-            let goes_on = migration::goes_on(context, claim, &allocation.pod, allocation.node);
+        ClaimUse::Dynamic => {}
+        ClaimUse::Existing(claim) => {
+            let goes_on =
+                migration::migration_continues(context, claim, &allocation.pod, allocation.node);
             let after = Claim {
                 state,
                 generation: allocation.generation,
@@ -385,16 +386,16 @@ pub(super) fn bind(
                 last_use: create_claim::last_use(context, &claim.name, allocation),
                 ..(**claim).clone()
             };
-            changes.push(ending::changed(claim, after));
+            changes.push(ending::claim_change(claim, after));
         }
-        Wanted::Standby(claim, migration) => {
+        ClaimUse::Standby(claim, migration) => {
             let after = Claim {
                 migration: Some(migration.clone()),
                 ..(**claim).clone()
             };
-            changes.push(ending::changed(claim, after));
+            changes.push(ending::claim_change(claim, after));
         }
-        Wanted::Elsewhere(claim) => {
+        ClaimUse::Elsewhere(claim) => {
             if let ClaimState::Held { .. } = claim.state {
                 delete_claim::cool(context, changes, claim);
             }
@@ -407,13 +408,13 @@ pub(super) fn bind(
                 last_use: create_claim::last_use(context, &claim.name, allocation),
                 ..(**claim).clone()
             };
-            changes.push(ending::changed(claim, after));
+            changes.push(ending::claim_change(claim, after));
         }
-        Wanted::New {
+        ClaimUse::New {
             name,
             policy,
             security_groups,
-        } => changes.push(create_claim::made(Claim {
+        } => changes.push(create_claim::claim_creation(Claim {
             id: ClaimId(context.revision.0),
             name: name.clone(),
             vswitch: allocation.vswitch,
@@ -428,7 +429,7 @@ pub(super) fn bind(
             last_use: create_claim::last_use(context, name, allocation),
             handover: 0,
             is_explicit: false,
-            first_add_wall_ms: if context.ledger.version() >= crate::version::OWNERS {
+            first_add_wall_ms: if context.ledger.version() >= crate::version::V9 {
                 context.wall_ms
             } else {
                 0

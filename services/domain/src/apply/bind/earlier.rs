@@ -23,7 +23,7 @@ pub(super) enum Earlier {
 
 /// Looks up the existing allocation of the ADD's interface. Returns an error if a newer DEL has
 /// already arrived, or if the interface was requested with other parameters or on another node.
-pub(super) fn of_key(
+pub(super) fn check_same_interface(
     context: &Context,
     command: &Bind,
     lending: Lending,
@@ -52,7 +52,7 @@ pub(super) fn of_key(
             false => Earlier::Ended(bound.clone()),
         });
     }
-    if bound.node == command.node && same_boot && is_asked_for(bound, command) {
+    if bound.node == command.node && same_boot && is_same_request(bound, command) {
         Ok(Earlier::Repeat(bound.clone()))
     } else if bound.node == command.node && !same_boot {
         Ok(Earlier::Ended(bound.clone()))
@@ -64,7 +64,7 @@ pub(super) fn of_key(
 /// Returns true if the ADD repeats the request that created the allocation. An allocation that was
 /// imported, recovered or made in advance has no recorded parameters, so it matches any ADD for the
 /// same pod.
-fn is_asked_for(bound: &Allocation, command: &Bind) -> bool {
+fn is_same_request(bound: &Allocation, command: &Bind) -> bool {
     match bound.parameters {
         UNKNOWN_PARAMETERS | BOUND_AHEAD => bound.pod == command.pod,
         parameters => parameters == command.parameters,
@@ -74,7 +74,7 @@ fn is_asked_for(bound: &Allocation, command: &Bind) -> bool {
 /// Adds the pod's older sandboxes to `ended`, because only a pod's newest sandbox can be running.
 /// This covers only allocations with the same node, network and interface name. Returns an error if
 /// a newer sandbox already has an allocation.
-pub(super) fn of_pod(
+pub(super) fn end_older_sandboxes(
     context: &Context,
     command: &Bind,
     ended: &mut Vec<Arc<Allocation>>,

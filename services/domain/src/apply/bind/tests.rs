@@ -86,7 +86,7 @@ fn another_boot_is_another_incarnation() {
 fn a_missing_boot_id_proves_no_reboot() {
     for (boot, is_taken_over) in [("", false), ("boot-0", true)] {
         let mut world = World::new();
-        world.raise(crate::version::OVERLAY);
+        world.raise(crate::version::V6);
         world.claim("10.0.0.5", Policy::Never);
         let mut holder = world.add_static("a", "10.0.0.5");
         holder.boot = name(boot, BootId::new);

@@ -3,12 +3,12 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Allocation, BOUND_AHEAD, Policy};
-use crate::version::STATIC;
+use crate::version::V4;
 use std::sync::Arc;
 
 fn world() -> World {
     let mut world = World::new();
-    world.done(Command::SetClusterVersion(SetClusterVersion { to: STATIC }));
+    world.done(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     world
 }
 

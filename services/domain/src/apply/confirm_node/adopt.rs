@@ -1,17 +1,17 @@
 //! Turns a sandbox that a node reported after a recovery into a normal allocation.
 
 use super::place::Fit;
-use super::{LIVE_MAX, Work};
+use super::{LIVE_MAX, ReportProcessor};
 use crate::apply::ending::{self, Ending};
 use crate::command::{Live, Word};
 use crate::id::{AttachmentKey, Generation};
 use crate::row::{AddressState, Allocation, Change, ClaimState, Eni, EniState, UNKNOWN_PARAMETERS};
-use crate::version::INTEGRITY;
+use crate::version::V10;
 use std::sync::Arc;
 
 // === impl Work ===
 
-impl Work<'_, '_> {
+impl ReportProcessor<'_, '_> {
     pub(super) fn adopt(&mut self, live: &Live, fit: Fit, generation: Generation) {
         let allocation = Arc::new(self.allocation(live, &fit, generation));
         let before = fit.ended.iter().find(|row| row.key == allocation.key);
@@ -20,7 +20,7 @@ impl Work<'_, '_> {
             before: before.cloned(),
             after: Some(allocation.clone()),
         }];
-        changes.extend(self.follow(live));
+        changes.extend(self.move_dedicated_eni(live));
         for address in &allocation.addresses {
             let after = AddressState::Bound {
                 node: allocation.node,
@@ -41,7 +41,7 @@ impl Work<'_, '_> {
                 generation: allocation.generation,
                 node: allocation.node,
             };
-            changes.push(ending::replaced(claim, state));
+            changes.push(ending::claim_state_change(claim, state));
         }
         for gone in &fit.ended {
             let ending = Ending {
@@ -50,10 +50,10 @@ impl Work<'_, '_> {
             };
             ending::end(self.context, &mut changes, gone, ending);
             if gone.key != allocation.key {
-                changes.push(ending::row_removed(gone));
+                changes.push(ending::allocation_removal(gone));
             }
         }
-        self.change(changes);
+        self.record_changes(changes);
         self.adopted += 1;
     }
 
@@ -62,16 +62,16 @@ impl Work<'_, '_> {
     ///
     /// If the ledger shows no free ENI slot on that node, the ENI's row is deleted instead. Berth
     /// then does not touch the ENI while its pod runs.
-    fn follow(&self, live: &Live) -> Option<Change> {
+    fn move_dedicated_eni(&self, live: &Live) -> Option<Change> {
         let ledger = self.context.ledger;
         let node = ledger.node(self.command.node)?;
-        let is_it = |row: &&Arc<Eni>| row.id.is_some() && row.id == live.eni;
-        let row = { ledger.enis() }.find(is_it)?;
+        let is_reported_eni = |row: &&Arc<Eni>| row.id.is_some() && row.id == live.eni;
+        let row = { ledger.enis() }.find(is_reported_eni)?;
         let is_alone = { ledger.addresses_on(row) }
             .iter()
             .all(|at| live.addresses.contains(at));
-        let has_job = ledger.version() >= INTEGRITY
-            && ledger.jobs_of(row.node).any(|job| job.eni == row.number);
+        let has_job =
+            ledger.version() >= V10 && ledger.jobs_of(row.node).any(|job| job.eni == row.number);
         if row.node == node.id || !is_alone || has_job {
             return None;
         }

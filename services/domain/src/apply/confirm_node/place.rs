@@ -2,12 +2,12 @@
 //! rules are those of an ADD, except that the node's capacity is not checked, because the sandbox
 //! already runs.
 
-use super::Work;
+use super::ReportProcessor;
 use crate::apply::given;
 use crate::command::Live;
 use crate::id::VSwitchId;
 use crate::row::{AddressState, Allocation, Claim, ReportedBind, StrayCause};
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -39,15 +39,15 @@ impl Fit {
 
 // === impl Work ===
 
-impl Work<'_, '_> {
-    pub(super) fn place(&self, live: &Live) -> Result<Fit, StrayCause> {
+impl ReportProcessor<'_, '_> {
+    pub(super) fn find_fit(&self, live: &Live) -> Result<Fit, StrayCause> {
         let ledger = self.context.ledger;
         let first = ledger.vswitch_containing(live.addresses[0]);
         let vswitch = first.ok_or(StrayCause::OutOfRange)?;
         for address in &live.addresses {
-            given::in_range(vswitch, *address).map_err(|_| StrayCause::OutOfRange)?;
+            given::check_in_range(vswitch, *address).map_err(|_| StrayCause::OutOfRange)?;
         }
-        if given::families_complete(vswitch, &live.addresses).is_err() {
+        if given::check_families_complete(vswitch, &live.addresses).is_err() {
             return Err(StrayCause::Families);
         }
         // For a claim of a template or with a key, only the claim's name is checked here. The
@@ -62,7 +62,7 @@ impl Work<'_, '_> {
             ended: Vec::new(),
         };
         if let Some(bound) = ledger.allocation(&live.key) {
-            self.end(&mut fit, live, bound, StrayCause::BoundElsewhere)?;
+            self.replace_conflicting(&mut fit, live, bound, StrayCause::BoundElsewhere)?;
         }
         for address in &live.addresses {
             self.check_address(&mut fit, live, *address)?;
@@ -72,13 +72,13 @@ impl Work<'_, '_> {
 
     fn check_address(&self, fit: &mut Fit, live: &Live, address: IpAddr) -> Result<(), StrayCause> {
         let ledger = self.context.ledger;
-        if self.now.contains_key(&address) || ledger.is_contested(address) {
+        if self.pending_states.contains_key(&address) || ledger.is_contested(address) {
             return Err(StrayCause::UsedTwice);
         }
         match ledger.address_state(address) {
             Some(AddressState::Bound { key, .. }) => {
                 let bound = ledger.allocation(&key).ok_or(StrayCause::BoundToAnother)?;
-                self.end(fit, live, bound, StrayCause::BoundToAnother)
+                self.replace_conflicting(fit, live, bound, StrayCause::BoundToAnother)
             }
             Some(AddressState::Held { claim, .. }) => {
                 match fit.claim.as_ref().is_some_and(|own| own.id == claim) {
@@ -94,7 +94,7 @@ impl Work<'_, '_> {
                 | AddressState::Cooling { .. }
                 | AddressState::Answered { .. },
             ) => Ok(()),
-            Some(AddressState::Foreign) if ledger.version() >= AUDIT => Ok(()),
+            Some(AddressState::Foreign) if ledger.version() >= V7 => Ok(()),
             Some(_) => Err(StrayCause::UsedTwice),
         }
     }
@@ -105,7 +105,7 @@ impl Work<'_, '_> {
     /// - The report does not list it, or `live` replaces it.
     /// - This report has not changed any of its addresses yet.
     /// - It has no claim, or the same claim as `live`.
-    fn end(
+    fn replace_conflicting(
         &self,
         fit: &mut Fit,
         live: &Live,
@@ -114,8 +114,11 @@ impl Work<'_, '_> {
     ) -> Result<(), StrayCause> {
         let replaced = *bound.key == live.key;
         let gone = bound.node == self.command.node
-            && (replaced || !self.named.contains(&*bound.key))
-            && !bound.addresses.iter().any(|at| self.now.contains_key(at));
+            && (replaced || !self.reported_keys.contains(&*bound.key))
+            && !bound
+                .addresses
+                .iter()
+                .any(|at| self.pending_states.contains_key(at));
         let own_claim = match bound.claim {
             None => true,
             Some(id) => fit.claim.as_ref().is_some_and(|own| own.id == id),

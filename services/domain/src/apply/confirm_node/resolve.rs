@@ -4,7 +4,7 @@
 //! Such conflicts come from changes that were made after the backup, and then lost. Once all nodes
 //! have reported, this module makes those changes again, one step at a time.
 
-use super::Work;
+use super::ReportProcessor;
 use super::place::Fit;
 use crate::apply::ending::{self, Ending};
 use crate::apply::{Context, SETTLE_MS, create_claim, delete_claim, given, recovering};
@@ -41,7 +41,7 @@ pub(crate) fn resolve_stray(context: &Context, stray: &Arc<Stray>) -> Option<Vec
     }
     let vswitch = fitting_vswitch(ledger, stray)?;
     match addresses().find_map(|address| ledger.claim_with(address)) {
-        Some(claim) if is_own(ledger, claim, stray) => {
+        Some(claim) if is_strays_own_claim(ledger, claim, stray) => {
             Some(adopt(context, stray, vswitch, Some(claim)))
         }
         Some(claim) => end_claim(context, stray, claim),
@@ -61,7 +61,7 @@ fn end_earlier(context: &Context, stray: &Stray, earlier: &Arc<Allocation>) -> O
     }
     let mut changes = Vec::new();
     ending::end(context, &mut changes, earlier, Ending::default());
-    changes.push(ending::row_removed(earlier));
+    changes.push(ending::allocation_removal(earlier));
     Some(changes)
 }
 
@@ -69,16 +69,16 @@ fn end_earlier(context: &Context, stray: &Stray, earlier: &Arc<Allocation>) -> O
 /// are still withheld for that sandbox.
 fn fitting_vswitch(ledger: &Ledger, stray: &Stray) -> Option<VSwitchId> {
     let vswitch = ledger.vswitch_containing(*stray.addresses.first()?)?;
-    given::families_complete(vswitch, &stray.addresses).ok()?;
+    given::check_families_complete(vswitch, &stray.addresses).ok()?;
     let are_kept = stray.addresses.iter().all(|address| {
-        given::in_range(vswitch, *address).is_ok()
+        given::check_in_range(vswitch, *address).is_ok()
             && matches!(ledger.phase(*address), Phase::Quarantined | Phase::Disputed)
     });
     let lacks_its_eni = stray.details.is_none() && ledger.node(stray.node)?.pool.is_some();
     (are_kept && !lacks_its_eni).then_some(vswitch.id)
 }
 
-fn is_own(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
+fn is_strays_own_claim(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
     let is_remembered = |bind: &ReportedBind| {
         ![ReportedBind::OLDEST, ReportedBind::NEWEST].contains(&bind.generation)
     };
@@ -103,7 +103,7 @@ fn end_claim(context: &Context, stray: &Stray, claim: &Arc<Claim>) -> Option<Vec
     }
     let mut changes = Vec::new();
     delete_claim::cool(context, &mut changes, claim);
-    changes.push(ending::removed(claim));
+    changes.push(ending::claim_removal(claim));
     Some(changes)
 }
 
@@ -114,7 +114,7 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
     let name = stray
         .claim()
         .filter(|name| name.admits(&stray.key, &stray.pod, ledger.version()))?;
-    let policy = policy(ledger, name, vswitch, stray)?;
+    let policy = restored_policy(ledger, name, vswitch, stray)?;
     if let Some(moved) = ledger.claim_named(name) {
         return end_claim(context, stray, moved);
     }
@@ -131,7 +131,7 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
     let mut row = Claim {
         vswitch,
         addresses: stray.addresses.clone(),
-        ..create_claim::fresh(context, claim, name, policy)
+        ..create_claim::new_claim(context, claim, name, policy)
     };
     if let Some(life_cycle) = row.life_cycle.as_mut().map(Arc::make_mut) {
         life_cycle.had_holder = true;
@@ -143,12 +143,21 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
             _ => policy == Policy::Never,
         };
     }
-    Some(disputed.chain([create_claim::made(row)]).collect())
+    Some(
+        disputed
+            .chain([create_claim::claim_creation(row)])
+            .collect(),
+    )
 }
 
 /// Returns the release policy for a re-created claim. Returns `None` if the claim came from a claim
 /// template, but that template no longer exists or no longer allows the claim.
-fn policy(ledger: &Ledger, name: &ClaimName, vswitch: VSwitchId, stray: &Stray) -> Option<Policy> {
+fn restored_policy(
+    ledger: &Ledger,
+    name: &ClaimName,
+    vswitch: VSwitchId,
+    stray: &Stray,
+) -> Option<Policy> {
     let reported = stray.bind()?.policy;
     let ClaimIdentity::Slot { number, .. } = name.identity else {
         return Some(
@@ -182,7 +191,7 @@ fn adopt(
         .details
         .as_ref()
         .map_or(Generation(context.revision.0), |row| row.generation);
-    let mut work = Work::new(context, &command);
+    let mut work = ReportProcessor::new(context, &command);
     work.changes.push(Change::Stray {
         node: stray.node,
         key: stray.key.clone(),

@@ -1,17 +1,17 @@
 //! Handles running sandboxes that a node reported after a restore, but that do not fit the restored
 //! ledger. They are recorded as strays, and their addresses are withheld from other pods.
 
-use super::Work;
+use super::ReportProcessor;
 use crate::command::Live;
 use crate::id::AttachmentKey;
 use crate::row::{AddressState, Change, Phase, Stray, StrayCause, StrayDetails};
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 // === impl Work ===
 
-impl Work<'_, '_> {
+impl ReportProcessor<'_, '_> {
     /// Handles a report that arrives after the recovery has stopped waiting for the node. The node
     /// may have been unreachable, or an administrator may have confirmed it too early.
     ///
@@ -27,9 +27,12 @@ impl Work<'_, '_> {
                     .recoveries
                     .of_key(&live.key)
                     .any(|row| row.node == command.node);
-            if !is_reported && !self.is_buried(live) && !live.addresses.iter().any(is_the_clouds) {
-                let cause = self.place(live).err();
-                self.keep_from_everybody(live, cause.unwrap_or(StrayCause::Undecided));
+            if !is_reported
+                && !self.is_already_deleted(live)
+                && !live.addresses.iter().any(is_the_clouds)
+            {
+                let cause = self.find_fit(live).err();
+                self.record_stray(live, cause.unwrap_or(StrayCause::Undecided));
             }
         }
     }
@@ -62,23 +65,23 @@ impl Work<'_, '_> {
             .is_some();
         if is_stray
             || self.is_known(live)
-            || self.is_buried(live)
+            || self.is_already_deleted(live)
             || !live.addresses.iter().all(is_within_reach)
         {
             return;
         }
-        match self.place(live) {
+        match self.find_fit(live) {
             // The sandbox cannot become an allocation yet, so record it as a stray. `resolve_stray`
             // later re-creates its claim.
             Ok(fit) if fit.ended.is_empty() && fit.must_wait(live) => {
-                self.keep_from_everybody(live, StrayCause::Undecided);
+                self.record_stray(live, StrayCause::Undecided);
             }
             Ok(fit) => self.adopt(live, fit, self.next_generation()),
             Err(_) => {}
         }
     }
 
-    pub(super) fn keep_from_everybody(&mut self, live: &Live, cause: StrayCause) {
+    pub(super) fn record_stray(&mut self, live: &Live, cause: StrayCause) {
         let key: Arc<AttachmentKey> = Arc::new(live.key.clone());
         let row = Stray {
             key: key.clone(),
@@ -89,20 +92,20 @@ impl Work<'_, '_> {
             addresses: live.addresses.clone(),
             cause,
             since: self.context.revision,
-            details: (self.context.ledger.version() >= AUDIT).then(|| StrayDetails {
+            details: (self.context.ledger.version() >= V7).then(|| StrayDetails {
                 generation: self.next_generation(),
                 eni: live.eni.clone(),
                 bind: live.bind.clone(),
             }),
         };
-        self.change(vec![Change::Stray {
+        self.record_changes(vec![Change::Stray {
             node: self.command.node,
             key,
             before: None,
             after: Some(Arc::new(row)),
         }]);
         for address in &live.addresses {
-            self.contest(*address);
+            self.withhold_address(*address);
         }
         match cause {
             // Count the sandbox as adopted. It has no conflict, and is only waiting until all nodes
@@ -114,7 +117,7 @@ impl Work<'_, '_> {
 
     /// Withholds an address that a reported sandbox uses, so that no new pod gets it. An existing
     /// allocation keeps the address.
-    fn contest(&mut self, address: IpAddr) {
+    fn withhold_address(&mut self, address: IpAddr) {
         let excluded = |vswitch: &Arc<crate::row::VSwitch>| vswitch.excludes(address);
         let vswitch = self.context.ledger.vswitch_containing(address);
         if vswitch.is_none_or(excluded) {
@@ -130,18 +133,18 @@ impl Work<'_, '_> {
                 | AddressState::Cooling { .. }
                 | AddressState::Answered { .. },
             ) => {
-                self.pass(address, AddressState::Quarantined { since });
+                self.set_state(address, AddressState::Quarantined { since });
             }
-            Some(AddressState::Foreign) if self.context.ledger.version() >= AUDIT => {
-                self.pass(address, AddressState::Quarantined { since });
+            Some(AddressState::Foreign) if self.context.ledger.version() >= V7 => {
+                self.set_state(address, AddressState::Quarantined { since });
             }
             Some(AddressState::Held { claim, .. }) => {
-                self.pass(address, AddressState::Disputed { claim })
+                self.set_state(address, AddressState::Disputed { claim })
             }
             // Leave the state unchanged, but mark the address as handled so that the rest of this
             // report does not change it.
             Some(other) => {
-                self.now.insert(address, other);
+                self.pending_states.insert(address, other);
             }
         }
     }

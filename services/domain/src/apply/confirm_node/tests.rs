@@ -26,7 +26,7 @@ fn live(container: &str, address: &str) -> Live {
 fn restored(before: impl FnOnce(&mut World)) -> World {
     let mut world = World::new();
     before(&mut world);
-    world.raise(crate::version::CARE);
+    world.raise(crate::version::V2);
     world.done(Command::Recover(Recover {
         cluster: name("other", ClusterId::new),
         kind: RecoveryKind::Restored,
@@ -448,7 +448,7 @@ fn a_last_user_on_another_node_settles() {
             world.claim("10.0.0.9", Policy::Never);
             world.bind(world.add_static("a", "10.0.0.9"));
         });
-        world.raise(crate::version::MACHINES);
+        world.raise(crate::version::V5);
         world.now_ms += 1_000;
         if is_leaving {
             world.release(left(&world));
@@ -474,7 +474,7 @@ fn a_last_user_on_another_node_settles() {
         world.claim("10.0.0.9", Policy::Never);
         world.bind(world.add_static("a", "10.0.0.9"));
     });
-    world.raise(crate::version::MACHINES);
+    world.raise(crate::version::V5);
     world.release(left(&world));
     confirm(&mut world, 1, vec![live("later", "10.0.0.9")]);
     world.done(Command::RemoveNode(crate::command::RemoveNode {
@@ -493,9 +493,9 @@ fn a_last_user_on_another_node_settles() {
 #[test]
 fn what_a_node_does_not_report_has_ended() {
     for (version, word, ends) in [
-        (crate::version::STATIC, Word::Report, false),
-        (crate::version::MACHINES, Word::Report, true),
-        (crate::version::MACHINES, Word::Admin, false),
+        (crate::version::V4, Word::Report, false),
+        (crate::version::V5, Word::Report, true),
+        (crate::version::V5, Word::Admin, false),
     ] {
         let mut world = restored(|world| {
             world.bind(world.add("lives", "10.0.0.5"));
@@ -538,7 +538,7 @@ fn a_restored_reservation_ends_around_a_pod() {
         until_wall_ms: Some(1),
     };
     let mut world = restored(|_| {});
-    world.raise(crate::version::MACHINES);
+    world.raise(crate::version::V5);
     let name = world
         .ledger
         .vswitch_containing(range.first)

@@ -1,15 +1,15 @@
 //! Creates a claim for the dynamic addresses that a running pod already has. The pod keeps them,
 //! and the next pod with the same name gets them too.
 
-use super::{fresh, last_use, made};
-use crate::apply::bind::is_tied;
+use super::{claim_creation, last_use, new_claim};
+use crate::apply::bind::is_tied_to_eni;
 use crate::apply::{Context, Decision, recovering};
 use crate::command::CreateClaim;
 use crate::id::{ClaimId, ClaimIdentity, ClaimName, SecurityGroup};
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, Change, Claim, ClaimState};
-use crate::version::{AUDIT, LIFE_CYCLE, MACHINES};
+use crate::version::{V5, V7, V8};
 use std::sync::Arc;
 
 /// Finds the allocation of the running pod that the claim `name` is for, so that a new claim can
@@ -17,8 +17,8 @@ use std::sync::Arc;
 ///
 /// Returns `None` if the pod has the primary address of a shared ENI, because that address cannot
 /// leave its ENI.
-pub fn taken_over(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> {
-    if ledger.version() < MACHINES {
+pub fn find_adoptable_allocation(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> {
+    if ledger.version() < V5 {
         return None;
     }
     let mut rows = ledger.pod_allocations(&name.cluster, &name.namespace, name.pod()?);
@@ -34,14 +34,14 @@ pub fn taken_over(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> 
 
 /// Finds an imported allocation that a new claim for a virtual machine or an IPAMClaim can take
 /// over. Such a claim has no pod name, so the allocation is found by the requested address.
-fn imported(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
+fn find_imported_allocation(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
     let (row, version) = (
         ledger.holder(*command.addresses.first()?)?,
         ledger.version(),
     );
     let is_its = command.name.has_owner() && command.name.admits(&row.key, &row.pod, version);
     let is_dynamic = is_adoptable(ledger, row, &[]);
-    (version >= AUDIT && is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))
+    (version >= V7 && is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))
 }
 
 /// Returns true if a claim with these security groups can take over a running pod's addresses
@@ -51,9 +51,8 @@ pub fn is_adoptable(ledger: &Ledger, row: &Allocation, groups: &[SecurityGroup])
         .eni
         .as_ref()
         .and_then(|id| ledger.eni_named(row.node, id));
-    let has_groups =
-        ledger.version() >= LIFE_CYCLE && eni.is_some_and(|eni| eni.security_groups == groups);
-    row.claim.is_none() && !is_tied(ledger, row) && (groups.is_empty() || has_groups)
+    let has_groups = ledger.version() >= V8 && eni.is_some_and(|eni| eni.security_groups == groups);
+    row.claim.is_none() && !is_tied_to_eni(ledger, row) && (groups.is_empty() || has_groups)
 }
 
 /// Creates the claim for its running pod's current addresses. Returns `None` if the command asks
@@ -63,8 +62,8 @@ pub(super) fn decide(
     command: &CreateClaim,
     id: ClaimId,
 ) -> Result<Option<Decision>, Refusal> {
-    let holder =
-        taken_over(context.ledger, &command.name).or_else(|| imported(context.ledger, command));
+    let holder = find_adoptable_allocation(context.ledger, &command.name)
+        .or_else(|| find_imported_allocation(context.ledger, command));
     let is_meant = |row: &Arc<Allocation>| {
         let is_it = row.vswitch == command.vswitch && row.addresses == command.addresses;
         is_it && is_adoptable(context.ledger, row, &command.security_groups)
@@ -74,8 +73,8 @@ pub(super) fn decide(
     };
     let claim = Claim {
         security_groups: command.security_groups.clone(),
-        is_explicit: holder.eni.is_some() && context.ledger.version() >= LIFE_CYCLE,
-        ..fresh(context, id, &command.name, command.policy)
+        is_explicit: holder.eni.is_some() && context.ledger.version() >= V8,
+        ..new_claim(context, id, &command.name, command.policy)
     };
     let changes = adopt(context, &holder, claim)?.into();
     let addresses = holder.addresses.clone();
@@ -89,7 +88,7 @@ pub(in crate::apply) fn adopt(
     holder: &Arc<Allocation>,
     claim: Claim,
 ) -> Result<[Change; 2], Refusal> {
-    recovering::none_open(context)?;
+    recovering::check_not_recovering(context)?;
     let kept = Allocation {
         claim: Some(claim.id),
         ..(**holder).clone()
@@ -112,7 +111,7 @@ pub(in crate::apply) fn adopt(
             before: Some(Arc::clone(holder)),
             after: Some(Arc::new(kept)),
         },
-        made(claim),
+        claim_creation(claim),
     ])
 }
 
@@ -141,7 +140,7 @@ mod tests {
     #[test]
     fn a_pod_keeps_the_address_that_it_has() {
         let mut world = World::new();
-        world.raise(MACHINES);
+        world.raise(V5);
         let before = world.bind(world.add("c1", "10.0.0.10"));
         world.bind(world.add("c2", "10.0.0.11"));
         let refused = world.refused(keep(&world, "10.0.0.11")).to_string();
@@ -177,7 +176,7 @@ mod tests {
     #[test]
     fn its_agent_has_to_hear_of_it() {
         let mut world = World::new();
-        world.raise(MACHINES);
+        world.raise(V5);
         let mut vswitch = create_vswitch("lease", subnet("10.0.1.0/24", None), None);
         vswitch.lease = true;
         world.vswitch = world.vswitch(vswitch);
@@ -188,7 +187,7 @@ mod tests {
         world.bind(bind);
         let is_told = |world: &World| {
             let session = world.ledger.open_session(node).expect("open");
-            !world.ledger.is_told_otherwise(session)
+            !world.ledger.has_outdated_fences(session)
         };
         assert!(is_told(&world));
         world.done(keep(&world, "10.0.1.10"));
@@ -210,7 +209,7 @@ mod tests {
                 .clone();
             let session = world.ledger.session(node).expect("ended");
             let vswitch = world.ledger.vswitch(row.vswitch).expect("there");
-            session.silences(row.generation, row.claim.expect("static"), vswitch)
+            session.proves_fenced(row.generation, row.claim.expect("static"), vswitch)
         };
         assert!(!is_silenced(&world));
         world.open(node, "boot-1", world.ledger.revision());

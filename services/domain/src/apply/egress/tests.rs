@@ -1,10 +1,10 @@
 use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
-use crate::lending::{Pods, reserved};
+use crate::lending::{Pods, pods_needing_leader};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::*;
-use crate::version::{INTEGRITY, LOSSES};
+use crate::version::{V10, V11};
 
 const ADDRESS: &str = "10.0.0.130";
 
@@ -41,7 +41,7 @@ fn spec(ports_per_node: u32) -> EgressChange {
 impl Site {
     fn new() -> Self {
         let mut world = World::new();
-        world.raise(LOSSES);
+        world.raise(V11);
         world.announce(Announce::Link);
         let Outcome::Claim { id, .. } = world.done(create(&world)) else {
             panic!("no claim")
@@ -131,7 +131,10 @@ fn the_address_outlives_its_holders() {
     }));
     site.done(EgressChange::Announce(Vec::new()));
     site.done(EgressChange::NodeDead(one));
-    assert!(site.egress().is_some_and(|egress| egress.awaits(two)));
+    assert!(
+        site.egress()
+            .is_some_and(|egress| egress.awaits_confirmation_from(two))
+    );
     site.confirm(two, site.world.ledger.revision());
     assert_eq!(site.egress(), None);
     assert_eq!(site.world.ledger.phase(ip(ADDRESS)), Phase::Cooling);
@@ -179,7 +182,7 @@ fn the_claim_is_no_pods() {
         to: claim_name("web-0"),
         override_holder: false,
     }));
-    let waiting = reserved(&site.world.ledger, &Default::default()).namespaces;
+    let waiting = pods_needing_leader(&site.world.ledger, &Default::default()).namespaces;
     assert_eq!(Vec::from_iter(waiting.into_values()), [Pods::All]);
 }
 
@@ -187,10 +190,10 @@ fn the_claim_is_no_pods() {
 #[test]
 fn a_claim_that_cannot_work_is_refused() {
     let mut world = World::new();
-    world.raise(INTEGRITY);
+    world.raise(V10);
     let refusal = world.refused(create(&world));
     assert!(matches!(refusal, Refusal::VersionTooLow { .. }));
-    world.raise(LOSSES);
+    world.raise(V11);
     let refusal = world.refused(create(&world)).to_string();
     assert!(
         refusal.contains("announce: link") || refusal.contains("NAT gateway"),

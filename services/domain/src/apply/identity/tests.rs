@@ -4,7 +4,7 @@ use crate::command::{Command, RemoveNode, SetNodeCertificate, SetRevoked};
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Certificate;
-use crate::version::{MACHINES, OVERLAY};
+use crate::version::{V5, V6};
 
 const LIFETIME_MS: u64 = 1_000_000;
 
@@ -46,10 +46,10 @@ fn remove_with(world: &mut World, node: NodeId, certificate: Certificate) {
 #[test]
 fn a_revocation_covers_what_it_names() {
     let mut world = World::new();
-    world.raise(MACHINES);
+    world.raise(V5);
     let early = world.refused(set("admin/bob", "", true));
     assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(OVERLAY);
+    world.raise(V6);
     let both = |ledger: &Ledger, identity| {
         ["A1", "B2"].map(|serial| is_revoked(ledger, identity, &certificate(serial, 5)))
     };
@@ -70,7 +70,7 @@ fn a_revocation_covers_what_it_names() {
 #[test]
 fn a_removal_revokes_the_nodes_certificates() {
     let mut world = World::new();
-    world.raise(OVERLAY);
+    world.raise(V6);
     let [first, second] = world.nodes;
     let revoked = |world: &World| {
         let all = [("1", 4_000), ("2", 5_000), ("3", 6_000)];

@@ -4,7 +4,7 @@ use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
 use crate::row::*;
-use crate::version::{ClusterVersion, INTEGRITY, OWNERS};
+use crate::version::{ClusterVersion, V9, V10};
 use crate::{Ledger, invariant, repair};
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ fn upgraded(old: &Ledger) -> Ledger {
     assert_ne!(invariant::check_all(&ledger), []);
     apply(
         &mut ledger,
-        Command::SetClusterVersion(SetClusterVersion { to: INTEGRITY }),
+        Command::SetClusterVersion(SetClusterVersion { to: V10 }),
     );
     ledger
 }
@@ -77,19 +77,16 @@ fn repair_all(ledger: &mut Ledger) {
 #[test]
 fn nothing_on_an_eni_is_forgotten() {
     for command in [delete(), exclude(PRIMARY), exclude(SECOND)] {
-        let said = cooling(INTEGRITY)
-            .world
-            .refused(command.clone())
-            .to_string();
+        let said = cooling(V10).world.refused(command.clone()).to_string();
         assert!(said.contains("ENI eni-1 still"), "{said}");
-        apply(&mut cooling(OWNERS).world.ledger, command);
+        apply(&mut cooling(V9).world.ledger, command);
     }
 }
 
 /// Promise: an ENI without its vSwitch loads, and a repair deletes it. Its address goes to no pod, also in a new vSwitch.
 #[test]
 fn an_eni_without_its_vswitch_is_repaired() {
-    let mut old = cooling(OWNERS).world.ledger;
+    let mut old = cooling(V9).world.ledger;
     apply(&mut old, delete());
     let mut ledger = upgraded(&old);
     apply(
@@ -106,13 +103,13 @@ fn an_eni_without_its_vswitch_is_repaired() {
 #[test]
 fn a_listed_address_is_protected() {
     let mut world = World::new();
-    world.raise(OWNERS);
+    world.raise(V9);
     world.bind(world.add("a", "10.0.0.5"));
     world.claim("10.0.0.9", Policy::Never);
     for address in ["10.0.0.5", "10.0.0.9"] {
         let mut old = world.ledger.clone();
         old.install(&[Change::address(world.vswitch, ip(address), None, None)]);
-        assert_eq!(old.in_use(ip(address)), None);
+        assert_eq!(old.in_use_error(ip(address)), None);
         let mut ledger = upgraded(&old);
         assert_eq!(ledger.phase(ip(address)), Phase::Quarantined);
         repair_all(&mut ledger);
@@ -124,7 +121,7 @@ fn a_listed_address_is_protected() {
 #[test]
 fn a_contradicting_job_ends() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(INTEGRITY);
+    cloud.world.raise(V10);
     let eni = cloud.in_use(&[PRIMARY, SECOND]);
     let id = cloud.begin(Plan::Unassign {
         eni,

@@ -6,7 +6,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
 use crate::row::{Allocation, Announce, ClaimState, Policy};
-use crate::version::{AUDIT, MACHINES, OVERLAY};
+use crate::version::{V5, V6, V7};
 use std::sync::Arc;
 
 const ADDRESS: &str = "10.0.0.7";
@@ -42,7 +42,7 @@ fn join(world: &World, pod: &str, source: &Allocation) -> Bind {
 
 fn running() -> (World, Arc<Allocation>) {
     let mut world = World::new();
-    world.raise(OVERLAY);
+    world.raise(V6);
     let source = world.bind(start(&world, "source", 0));
     (world, source)
 }
@@ -100,7 +100,7 @@ fn every_end_leaves_the_other_sandbox() {
         let mut replayed = begun.0;
         for group in &world.groups[begun.1..] {
             invariant::steps_allowed(group).expect("allowed");
-            invariant::handed_over(&replayed, group).expect("proven");
+            invariant::handover_has_proof(&replayed, group).expect("proven");
             replayed.replay(group).expect("it follows");
         }
         assert_eq!(replayed.digest(), world.ledger.digest());
@@ -171,7 +171,7 @@ fn the_next_instance_waits_for_both_links() {
 #[test]
 fn older_clusters_refuse() {
     let mut world = World::new();
-    world.raise(MACHINES);
+    world.raise(V5);
     let refusal = world.refused(Command::Bind(start(&world, "source", 0)));
     assert!(
         matches!(refusal, Refusal::VersionTooLow { .. }),
@@ -201,7 +201,7 @@ fn half_a_pair_is_found() {
 #[test]
 fn a_switch_is_a_handover() {
     let (mut world, source) = running();
-    world.raise(AUDIT);
+    world.raise(V7);
     world.announce(Announce::Bgp);
     let target = world.bind(join(&world, "target", &source));
     for (to, expected) in [(&source, 0), (&target, 1), (&target, 1), (&source, 2)] {

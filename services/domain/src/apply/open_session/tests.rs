@@ -5,12 +5,12 @@ use crate::invariant;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, ClaimState, Policy, Session};
-use crate::version::{LOSSES, MACHINES, STATIC};
+use crate::version::{V4, V5, V11};
 
 /// At cluster version 4, with the vSwitch's fencing.
 fn world(lease: bool) -> World {
     let mut world = World::new();
-    world.raise(STATIC);
+    world.raise(V4);
     set_lease(&mut world, lease);
     world
 }
@@ -142,7 +142,7 @@ fn an_expired_session_hands_over() {
     let before = world.ledger.clone();
     world.bind(next);
     let group = world.groups.last().expect("the bind").clone();
-    invariant::handed_over(&before, &group).expect("proven");
+    invariant::handover_has_proof(&before, &group).expect("proven");
     invariant::steps_allowed(&group).expect("allowed");
     assert!(world.ledger.allocation(&key("a")).is_none());
     assert!(
@@ -167,7 +167,7 @@ fn an_expired_session_may_prove_nothing() {
     set_lease(&mut changed, true);
     let row = session(&changed, 0);
     assert!(
-        changed.ledger.is_told_otherwise(&row),
+        changed.ledger.has_outdated_fences(&row),
         "its agent has to hear of it"
     );
     expire(&mut changed, epoch);
@@ -253,7 +253,7 @@ fn a_fence_outlives_a_session() {
 #[test]
 fn a_later_boot_is_not_fenced() {
     let mut world = world(true);
-    world.raise(MACHINES);
+    world.raise(V5);
     world.claim("10.0.0.9", Policy::Never);
     let epoch = world.open(world.nodes[0], "boot-1", Revision(0));
     let mut rebooted = world.add_static("a", "10.0.0.9");
@@ -432,7 +432,7 @@ fn a_long_lease_lasts_until_the_next_agent_fences() {
     let (mut world, _) = fenced(true);
     let node = world.nodes[0];
     world.refused(ask_long_lease(&world));
-    world.raise(LOSSES);
+    world.raise(V11);
     let earlier = world.ledger.revision();
     world.done(ask_long_lease(&world));
     for said in [Revision(0), earlier] {
@@ -447,7 +447,7 @@ fn a_long_lease_lasts_until_the_next_agent_fences() {
 #[test]
 fn a_refused_boot_stays_refused() {
     let (mut world, _) = fenced(false);
-    world.raise(LOSSES);
+    world.raise(V11);
     let node = world.nodes[0];
     let boot = name("clone", BootId::new);
     world.done(Command::RefuseBoot(RefuseBoot {

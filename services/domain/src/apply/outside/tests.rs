@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::{Announce, NodeEndpoint, Outside};
-use crate::version::{AUDIT, LIFE_CYCLE, OVERLAY};
+use crate::version::{V6, V7, V8};
 use crate::{Ledger, lending};
 
 fn office(outside: Outside) -> CreateVSwitch {
@@ -32,14 +32,14 @@ fn set_endpoint(world: &mut World, address: &str) {
 #[test]
 fn settings_are_stored() {
     let mut world = World::new();
-    world.raise(OVERLAY);
+    world.raise(V6);
     let outside = Outside {
         masquerade: Some(true),
         ..announced(Announce::Link)
     };
     let early = world.refused(Command::CreateVSwitch(office(outside.clone())));
     assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(AUDIT);
+    world.raise(V7);
     let id = world.vswitch(office(outside.clone()));
     assert_eq!(world.ledger.revision().0, id.0);
     world.announce(Announce::Bgp);
@@ -56,7 +56,7 @@ fn settings_are_stored() {
 #[test]
 fn useless_settings_are_refused() {
     let mut world = World::new();
-    world.raise(AUDIT);
+    world.raise(V7);
     let (none, interface) = (Outside::default, InterfaceName::new("eth1").ok());
     let exempt = |cidr: &str| Outside {
         exempt: vec![cidr.parse().expect("a CIDR")],
@@ -105,7 +105,7 @@ fn useless_settings_are_refused() {
 #[test]
 fn hosts_must_be_excluded() {
     let mut world = World::new();
-    world.raise(AUDIT);
+    world.raise(V7);
     let mut create = office(announced(Announce::Link));
     set_endpoint(&mut world, "192.168.50.130");
     world.done(set_peer(bgp_peer("tor", "192.168.50.129")));
@@ -151,12 +151,13 @@ fn announced_ranges_are_opt_in() {
         (Announce::Link, "10.1.0.0/16", Announce::Bgp, [true, false]),
     ] {
         let mut world = World::new();
-        world.raise(AUDIT);
+        world.raise(V7);
         world.warm_target(1);
         world.lend(&["10.0.0.5"]);
         world.announce(own);
-        let is_recalled =
-            |world: &World| lending::of_node(&world.ledger, world.nodes[0])[0].is_wanted_back;
+        let is_recalled = |world: &World| {
+            lending::lent_sets_of_node(&world.ledger, world.nodes[0])[0].is_wanted_back
+        };
         assert_eq!(is_recalled(&world), own == Announce::Link);
         world.vswitch(CreateVSwitch {
             ipv4: subnet(cidr, None),
@@ -164,7 +165,7 @@ fn announced_ranges_are_opt_in() {
         });
         let all = || world.ledger.vswitches();
         assert!(
-            all().map(|row| row.is_opt_in(AUDIT, all())).eq(expected),
+            all().map(|row| row.is_opt_in(V7, all())).eq(expected),
             "{own:?} beside {cidr} {other:?}"
         );
         assert_eq!(is_recalled(&world), expected[0]);
@@ -175,7 +176,7 @@ fn announced_ranges_are_opt_in() {
 #[test]
 fn an_announced_range_begins_no_zone() {
     let mut world = World::new();
-    world.raise(AUDIT);
+    world.raise(V7);
     world.node(RegisterNode {
         zone: name("default", Zone::new),
         joined: true,
@@ -216,12 +217,12 @@ fn later_settings_need_version_8() {
         set_peer(peer),
         Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }),
     ];
-    world.raise(AUDIT);
+    world.raise(V7);
     for command in commands.clone() {
         let early = world.refused(command);
         assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
     }
-    world.raise(LIFE_CYCLE);
+    world.raise(V8);
     for command in commands {
         world.done(command);
     }
@@ -231,7 +232,7 @@ fn later_settings_need_version_8() {
 #[test]
 fn unusable_routers_are_refused() {
     let mut world = World::new();
-    world.raise(LIFE_CYCLE);
+    world.raise(V8);
     for (announce, routers, expected) in [
         (Announce::None, "192.168.50.1", "set announce"),
         (Announce::Link, "0.0.0.0", "cannot be a router"),

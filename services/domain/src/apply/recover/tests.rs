@@ -4,7 +4,7 @@ use crate::command::{Command, ConfirmNode, RegisterMember, SetClusterVersion, Wo
 use crate::id::*;
 use crate::invariant;
 use crate::outcome::Outcome;
-use crate::version::CARE;
+use crate::version::V2;
 use crate::{Ledger, ledger};
 
 fn recover(cluster: &str) -> Recover {
@@ -21,7 +21,7 @@ fn recover(cluster: &str) -> Recover {
 #[test]
 fn a_jump_is_part_of_the_history() {
     let mut world = World::new();
-    world.raise(CARE);
+    world.raise(V2);
     world.bind(world.add("a", "10.0.0.5"));
     world.done(Command::Recover(recover("other")));
     world.release(world.del("a"));
@@ -49,7 +49,7 @@ fn a_jump_is_part_of_the_history() {
 #[test]
 fn nothing_of_the_old_cluster_is_given_again() {
     let mut world = World::new();
-    world.raise(CARE);
+    world.raise(V2);
     let member = |cluster: &str| {
         Command::RegisterMember(RegisterMember {
             cluster: name(cluster, ClusterId::new),
@@ -75,7 +75,7 @@ fn nothing_of_the_old_cluster_is_given_again() {
 #[test]
 fn many_owe_a_report() {
     let mut world = World::new();
-    world.raise(CARE);
+    world.raise(V2);
     for n in 3..2_300 {
         let node = register_node(&format!("worker-{n}"), &format!("i-{n}"));
         let header = crate::command::Header {
@@ -105,7 +105,7 @@ fn without_nodes_nobody_is_waited_for() {
             unknown_nodes,
             ..recover("other")
         });
-        let raise = Command::SetClusterVersion(SetClusterVersion { to: CARE });
+        let raise = Command::SetClusterVersion(SetClusterVersion { to: V2 });
         ledger.apply(&header, vec![proposal(raise, "")]);
         ledger.apply(&header, vec![proposal(command, "")]);
         assert_eq!(ledger.is_recovering(), unknown_nodes);
@@ -133,8 +133,10 @@ fn former_ids_are_kept() {
         world.done(Command::Recover(recover("second")));
         world.done(Command::Recover(recover("third")));
         let row = world.ledger.recovery().expect("two");
-        row.formers().map(ToString::to_string).collect::<Vec<_>>()
+        row.former_cluster_ids()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
     };
-    assert_eq!(formers(CLOUD), ["test", "second"]);
-    assert_eq!(formers(CARE), ["second"]);
+    assert_eq!(formers(V3), ["test", "second"]);
+    assert_eq!(formers(V2), ["second"]);
 }

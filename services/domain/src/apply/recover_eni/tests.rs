@@ -5,7 +5,7 @@ use crate::id::*;
 use crate::invariant::steps_allowed;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, EniKind, EniState, NO_NODE, OnEni, Policy, RecoveryKind};
-use crate::version::{INTEGRITY, LIFE_CYCLE, OWNERS};
+use crate::version::{V8, V9, V10};
 
 const PRIMARY: &str = "10.2.0.5";
 const PODS: &str = "10.2.0.6";
@@ -14,7 +14,7 @@ const CLAIMS: &str = "10.2.0.7";
 /// A ledger of 0.5.0 after a restore. It has a claim, and a pod on `eni-1`, which has no row.
 fn restored() -> Cloudy {
     let (mut cloud, pool) = Cloudy::pooled();
-    cloud.world.raise(LIFE_CYCLE);
+    cloud.world.raise(V8);
     let [node, _] = [5, 6].map(|n| {
         cloud.world.node(RegisterNode {
             eni_slots: 2,
@@ -104,7 +104,7 @@ fn an_eni_comes_with_what_is_on_it() {
         .world
         .refused(shown(&cloud, Some("worker-5"), &[PRIMARY]));
     assert!(matches!(early, Refusal::VersionTooLow { .. }));
-    cloud.world.raise(OWNERS);
+    cloud.world.raise(V9);
     recover(&mut cloud, Some("worker-5"), &[PRIMARY, PODS]);
     assert!(matches!(
         cloud.world.state(PRIMARY),
@@ -128,7 +128,7 @@ fn what_an_older_release_left_is_repaired() {
             cloud.world.state(PODS),
             Some(AddressState::Idle { .. })
         ));
-        cloud.world.raise(OWNERS);
+        cloud.world.raise(V9);
         if exists {
             recover(&mut cloud, Some("worker-5"), &[PRIMARY, PODS]);
             cloud.world.now_ms += 3_600_000;
@@ -147,7 +147,7 @@ fn what_an_older_release_left_is_repaired() {
 #[test]
 fn an_eni_is_never_taken_from_a_pod() {
     let mut cloud = restored();
-    cloud.world.raise(OWNERS);
+    cloud.world.raise(V9);
     let all = [PRIMARY, PODS, CLAIMS];
     cloud.world.refused(shown(&cloud, Some("worker-6"), &all));
     assert_eq!(recover(&mut cloud, Some("worker-5"), &all), cloud.node);
@@ -161,7 +161,7 @@ fn an_eni_is_never_taken_from_a_pod() {
 #[test]
 fn a_detached_eni_is_kept_for_its_claims() {
     let mut cloud = restored();
-    cloud.world.raise(OWNERS);
+    cloud.world.raise(V9);
     cloud.world.done(Command::NoteForeign(NoteForeign {
         vswitch: cloud.vswitch,
         come: vec![ip(PRIMARY)],
@@ -197,7 +197,7 @@ fn a_detached_eni_is_kept_for_its_claims() {
 #[test]
 fn an_adoption_ends_a_hopeless_assign() {
     let mut cloud = restored();
-    cloud.world.raise(OWNERS);
+    cloud.world.raise(V9);
     cloud.node = NO_NODE;
     let create = cloud.begin(cloud.create(&["10.2.0.99"]));
     let eni = cloud.job(create).eni;
@@ -214,7 +214,7 @@ fn an_adoption_ends_a_hopeless_assign() {
     cloud.through(assign, [Report::Unknown]);
     let adoption = shown(&cloud, Some("worker-5"), &[PRIMARY, PODS, CLAIMS]);
     cloud.world.refused(adoption.clone());
-    cloud.world.raise(INTEGRITY);
+    cloud.world.raise(V10);
     cloud.world.done(adoption);
     assert_eq!(cloud.world.ledger.jobs().count(), 0);
     assert!(matches!(

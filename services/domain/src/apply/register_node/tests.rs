@@ -5,7 +5,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::{MACHINES, STATIC};
+use crate::version::{V4, V5};
 
 fn in_pool(pool: NodePoolId) -> RegisterNode {
     RegisterNode {
@@ -145,7 +145,7 @@ fn addresses_come_from_enis_alone() {
         .refused(Command::Bind(right.clone()))
         .to_string();
     assert!(said.contains("need cluster version 4 or later"), "{said}");
-    cloud.world.raise(STATIC);
+    cloud.world.raise(V4);
     for wrong in wrong {
         let address = wrong.addresses[0];
         let refusal = cloud.world.refused(Command::Bind(wrong));
@@ -163,7 +163,7 @@ fn a_node_finds_its_machine() {
     let found = || Command::RegisterNode(register_node("worker-5", "machine-1"));
     let stays = |said: Refusal| assert!(matches!(said, Refusal::AlreadyExists { .. }), "{said}");
     stays(world.refused(found()));
-    world.raise(MACHINES);
+    world.raise(V5);
     assert_eq!(world.node(register_node("worker-5", "machine-1")), named);
     stays(world.refused(Command::RegisterNode(register_node(
         "worker-5",

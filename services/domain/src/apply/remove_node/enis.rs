@@ -8,16 +8,16 @@
 
 use super::kept;
 use crate::apply::Context;
-use crate::apply::begin_job::{detach_job, ended, take_off_node};
+use crate::apply::begin_job::{detach_job, job_removal, take_off_node};
 use crate::id::JobId;
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Change, Eni, EniState, Job, Node, Step, Work};
-use crate::version::{INTEGRITY, STATIC};
+use crate::version::{V4, V10};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// An ENI of the removed node, together with the cloud job that detaches or deletes it.
-pub(super) struct Goes<'a> {
+pub(super) struct DepartingEni<'a> {
     pub(super) eni: &'a Arc<Eni>,
     pub(super) job: JobId,
     /// The addresses that are on the ENI, or are being added or removed.
@@ -28,42 +28,42 @@ pub(super) struct Goes<'a> {
 ///
 /// The caller has already put new states for the node's addresses into `changes`, without regard to
 /// ENIs. This function corrects those entries for addresses that are on an ENI.
-pub(super) fn leave(context: &Context, changes: &mut Vec<Change>, node: &Node) {
+pub(super) fn remove_enis(context: &Context, changes: &mut Vec<Change>, node: &Node) {
     let enis: Vec<_> = context.ledger.enis_of(node.id).collect();
     for (place, eni) in enis.into_iter().enumerate() {
         // The index fits into a job ID, because a node has far fewer than 64 ENIs.
-        let fresh = JobId::of(context.revision, place as u8);
-        let stays = eni.state == EniState::InUse && context.ledger.version() >= INTEGRITY;
-        if stays && is_outdated(context, eni) {
+        let new_job_id = JobId::of(context.revision, place as u8);
+        let is_kept = eni.state == EniState::InUse && context.ledger.version() >= V10;
+        if is_kept && is_outdated(context, eni) {
             // After a recovery, the ENI's row may be out of date. So start no job, and let the
             // audit find out where the ENI is. A job would also tie up addresses that nodes may
             // still report as used by pods.
             take_off_node(context, changes, eni);
             continue;
         }
-        if kept::outlives(context, changes, (eni, node), fresh) {
+        if kept::keep_if_dedicated(context, changes, (eni, node), new_job_id) {
             continue;
         }
-        if stays && !(planted::has(Planted::OldRowsTrusted) && context.ledger.is_recovering()) {
+        if is_kept && !(planted::has(Planted::OldRowsTrusted) && context.ledger.is_recovering()) {
             take_off_node(context, changes, eni);
             let job = Job {
-                id: fresh,
+                id: new_job_id,
                 ..detach_job(context, eni)
             };
             changes.push(Change::Job {
-                id: fresh,
+                id: new_job_id,
                 before: None,
                 after: Some(Arc::new(job)),
             });
             continue;
         }
-        let goes = goes(context, eni, fresh);
+        let goes = plan_deletion(context, eni, new_job_id);
         let jobs: Vec<_> = context.ledger.jobs_of(node.id).collect();
         let of_this = jobs.into_iter().filter(|job| job.eni == eni.number);
         let released = release(context, changes, &goes);
         let after = Eni {
             state: EniState::Leaving,
-            last_instance: (context.ledger.version() >= INTEGRITY).then(|| node.identity.clone()),
+            last_instance: (context.ledger.version() >= V10).then(|| node.identity.clone()),
             ..(**eni).clone()
         };
         if after != **eni {
@@ -73,9 +73,9 @@ pub(super) fn leave(context: &Context, changes: &mut Vec<Change>, node: &Node) {
                 after: Some(Arc::new(after)),
             });
         }
-        changes.extend(of_this.filter(|job| job.id != goes.job).map(ended));
-        if goes.job == fresh {
-            changes.push(begun(context, &goes, released));
+        changes.extend(of_this.filter(|job| job.id != goes.job).map(job_removal));
+        if goes.job == new_job_id {
+            changes.push(deletion_job_change(context, &goes, released));
         }
     }
 }
@@ -86,7 +86,7 @@ fn is_outdated(context: &Context, eni: &Eni) -> bool {
     let ledger = context.ledger;
     ledger
         .recovery()
-        .is_some_and(|row| row.inherits(eni.number))
+        .is_some_and(|row| row.is_older_eni(eni.number))
         && (ledger.is_recovering() || !ledger.has_reported(eni.node))
         && !planted::has(Planted::OldRowsTrusted)
 }
@@ -94,11 +94,11 @@ fn is_outdated(context: &Context, eni: &Eni) -> bool {
 /// Chooses the job that deletes the ENI. If a job is already deleting the ENI, it is reused. A job
 /// that is still creating the ENI is reused too, because only that job can find out whether the
 /// creation succeeded.
-fn goes<'a>(context: &Context, eni: &'a Arc<Eni>, fresh: JobId) -> Goes<'a> {
+fn plan_deletion<'a>(context: &Context, eni: &'a Arc<Eni>, fresh: JobId) -> DepartingEni<'a> {
     let creating = context.ledger.jobs_of(eni.node).find(|job| {
         job.eni == eni.number && (job.step == Step::Create || job.work == Work::DeleteEni)
     });
-    Goes {
+    DepartingEni {
         eni,
         job: creating.map_or(fresh, |job| job.id),
         addresses: context.ledger.addresses_on(eni),
@@ -108,23 +108,27 @@ fn goes<'a>(context: &Context, eni: &'a Arc<Eni>, fresh: JobId) -> Goes<'a> {
 /// Marks the ENI's addresses as being removed by its job, and returns them. Static addresses return
 /// to their claim when the job ends. Addresses that a node reported as in use after a restore are
 /// left unchanged.
-pub(super) fn release(context: &Context, changes: &mut Vec<Change>, goes: &Goes) -> Vec<IpAddr> {
+pub(super) fn release(
+    context: &Context,
+    changes: &mut Vec<Change>,
+    goes: &DepartingEni,
+) -> Vec<IpAddr> {
     let after = AddressState::Releasing {
         node: None,
         job: goes.job,
     };
     let mut released = Vec::with_capacity(goes.addresses.len());
     for at in &goes.addresses {
-        let said = changes.iter_mut().find_map(|change| match change {
+        let decided = changes.iter_mut().find_map(|change| match change {
             Change::Address { address, after, .. } if address == at => Some(after),
             _ => None,
         });
-        match said {
-            Some(said @ Some(AddressState::Cooling { .. } | AddressState::Free { .. })) => {
-                *said = Some(after.clone());
+        match decided {
+            Some(decided @ Some(AddressState::Cooling { .. } | AddressState::Free { .. })) => {
+                *decided = Some(after.clone());
             }
             // Static addresses on ENIs exist only from cluster version 4 on.
-            Some(said @ Some(AddressState::Held { .. })) if context.ledger.version() >= STATIC => {
+            Some(said @ Some(AddressState::Held { .. })) if context.ledger.version() >= V4 => {
                 *said = Some(after.clone());
             }
             Some(_) => continue,
@@ -143,7 +147,7 @@ pub(super) fn release(context: &Context, changes: &mut Vec<Change>, goes: &Goes)
     released
 }
 
-fn begun(context: &Context, goes: &Goes, addresses: Vec<IpAddr>) -> Change {
+fn deletion_job_change(context: &Context, goes: &DepartingEni, addresses: Vec<IpAddr>) -> Change {
     let job = Job {
         id: goes.job,
         node: goes.eni.node,

@@ -1,33 +1,33 @@
 //! Keeps a claim's dedicated ENI when its node is removed. The ENI is detached, and waits for the
 //! claim's next pod.
 
-use super::enis::{Goes, release};
+use super::enis::{DepartingEni, release};
 use crate::apply::Context;
 use crate::apply::begin_job::origin;
 use crate::id::JobId;
 use crate::row::{Change, Eni, EniState, Job, NO_NODE, Node, Step, Work};
-use crate::version::STATIC;
+use crate::version::V4;
 use std::sync::Arc;
 
 /// If the ENI is dedicated to one claim, adds the changes that detach and keep it, and returns
-/// true. `fresh` is the ID to use if a new job is needed.
-pub(super) fn outlives(
+/// true. `new_job_id` is the ID to use if a new job is needed.
+pub(super) fn keep_if_dedicated(
     context: &Context,
     changes: &mut Vec<Change>,
     (eni, node): (&Arc<Eni>, &Node),
-    fresh: JobId,
+    new_job_id: JobId,
 ) -> bool {
-    if !is_one_claims(context, eni) {
+    if !is_dedicated_to_claim(context, eni) {
         return false;
     }
     let mut jobs = context.ledger.jobs_of(eni.node);
     let before = jobs.find(|job| job.eni == eni.number);
     let job = match before {
         Some(job) if job.work != Work::MoveEni => return false,
-        Some(job) => turned_round(context, job, node),
-        None => begun(context, eni, node, fresh),
+        Some(job) => redirect_move_job(context, job, node),
+        None => new_detach_job(context, eni, node, new_job_id),
     };
-    let goes = Goes {
+    let goes = DepartingEni {
         eni,
         job: job.id,
         addresses: context.ledger.addresses_on(eni),
@@ -53,7 +53,7 @@ pub(super) fn outlives(
 
 /// Returns true if the ENI exists and carries exactly the addresses of one claim. Returns false if
 /// a node reported another pod with one of these addresses after a restore.
-fn is_one_claims(context: &Context, eni: &Eni) -> bool {
+fn is_dedicated_to_claim(context: &Context, eni: &Eni) -> bool {
     let claim = context.ledger.claim_with(eni.primary);
     let is_whole = claim.is_some_and(|claim| {
         let contested = |at: &std::net::IpAddr| context.ledger.is_contested(*at);
@@ -61,10 +61,10 @@ fn is_one_claims(context: &Context, eni: &Eni) -> bool {
             && !claim.addresses.iter().any(contested)
     });
     let stays = eni.id.is_some() && eni.state != EniState::Leaving;
-    is_whole && stays && context.ledger.version() >= STATIC
+    is_whole && stays && context.ledger.version() >= V4
 }
 
-fn begun(context: &Context, eni: &Eni, node: &Node, id: JobId) -> Job {
+fn new_detach_job(context: &Context, eni: &Eni, node: &Node, id: JobId) -> Job {
     Job {
         id,
         node: NO_NODE,
@@ -87,7 +87,7 @@ fn begun(context: &Context, eni: &Eni, node: &Node, id: JobId) -> Job {
 
 /// Redirects a job that was moving the ENI to the removed node. If the job had reached the attach
 /// step, the ENI may already be on that node, so it is detached again.
-fn turned_round(context: &Context, job: &Job, node: &Node) -> Job {
+fn redirect_move_job(context: &Context, job: &Job, node: &Node) -> Job {
     let job = Job {
         node: NO_NODE,
         ..job.clone()

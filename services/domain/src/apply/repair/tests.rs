@@ -7,12 +7,12 @@ use crate::invariant;
 use crate::outcome::Refusal;
 use crate::repair::{self, Finding};
 use crate::row::*;
-use crate::version::CARE;
+use crate::version::V2;
 use std::sync::Arc;
 
 fn world() -> World {
     let mut world = World::new();
-    world.raise(CARE);
+    world.raise(V2);
     world.bind(world.add("a", "10.0.0.5"));
     world.claim("10.0.0.9", Policy::Delete);
     world

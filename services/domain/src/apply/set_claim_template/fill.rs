@@ -14,7 +14,10 @@ use std::sync::Arc;
 
 /// Returns the numbers of the slots that need new addresses to match `template`. Returns an error
 /// if a pod uses an address that the template no longer allows.
-pub fn open_slots(ledger: &Ledger, template: &ClaimTemplate) -> Result<Vec<u32>, Refusal> {
+pub fn slots_needing_addresses(
+    ledger: &Ledger,
+    template: &ClaimTemplate,
+) -> Result<Vec<u32>, Refusal> {
     let mut open = Vec::new();
     for number in 0..template.slots {
         if let Some(claim) = ledger.claim_named(&template.name.slot(number)) {
@@ -41,7 +44,7 @@ pub fn open_slots(ledger: &Ledger, template: &ClaimTemplate) -> Result<Vec<u32>,
 }
 
 /// Distributes the command's addresses over the slots that need new addresses, in order.
-pub(super) fn all(
+pub(super) fn fill_open_slots(
     context: &Context,
     changes: &mut Vec<Change>,
     template: &ClaimTemplate,
@@ -49,7 +52,7 @@ pub(super) fn all(
 ) -> Result<(), Refusal> {
     let ledger = context.ledger;
     let vswitch = &context.vswitch(template.vswitch)?.row;
-    let open = open_slots(ledger, template)?;
+    let open = slots_needing_addresses(ledger, template)?;
     let families = vswitch.families().count();
     if command.addresses.len() != open.len() * families {
         let reason = format!(
@@ -60,7 +63,7 @@ pub(super) fn all(
         return Err(invalid("addresses", reason));
     }
     if !open.is_empty() {
-        given::distinct(&command.addresses)?;
+        given::check_distinct(&command.addresses)?;
     }
     let sets = command.addresses.chunks_exact(families);
     for (place, (number, addresses)) in (0..=u8::MAX).zip(open.into_iter().zip(sets)) {
@@ -76,14 +79,14 @@ pub(super) fn all(
         let before = ledger.claim_named(&name);
         if let Some(holder) = holder {
             if let Some(before) = before {
-                super::end(context, changes, before)?;
+                super::delete_slot(context, changes, before)?;
             }
             changes.extend(create_claim::adopt(context, holder, claim)?);
         } else if let Some(before) = before {
             move_slot(context, changes, before, claim)?;
         } else {
             create_claim::hold(context, changes, vswitch, claim.id, addresses)?;
-            changes.push(create_claim::made(claim));
+            changes.push(create_claim::claim_creation(claim));
         }
     }
     Ok(())
@@ -111,7 +114,7 @@ pub(in crate::apply) fn refill(context: &Context, command: &CreateClaim) -> Opti
             id,
             &addresses,
         )?;
-        changes.push(create_claim::made(claim));
+        changes.push(create_claim::claim_creation(claim));
         let outcome = Outcome::Claim { id, addresses };
         Ok(Decision { changes, outcome })
     })
@@ -124,7 +127,7 @@ fn new_slot(
     place: u8,
     addresses: &[IpAddr],
 ) -> Result<Claim, Refusal> {
-    given::families_complete(&context.vswitch(template.vswitch)?.row, addresses)?;
+    given::check_families_complete(&context.vswitch(template.vswitch)?.row, addresses)?;
     if !template.permits(addresses) {
         let reason = format!(
             "are not in the list of claim template {}; choose from that list",
@@ -137,7 +140,7 @@ fn new_slot(
         vswitch: template.vswitch,
         addresses: addresses.to_vec(),
         security_groups: template.security_groups.clone(),
-        ..create_claim::fresh(context, id, name, template.policy)
+        ..create_claim::new_claim(context, id, name, template.policy)
     })
 }
 
@@ -171,6 +174,6 @@ fn move_slot(
         ..left
     };
     ending::set_policy(context, &mut after, wanted.policy);
-    changes.push(ending::changed(before, after));
+    changes.push(ending::claim_change(before, after));
     Ok(())
 }

@@ -6,7 +6,7 @@ use crate::apply::set_pod_networking::selector;
 use crate::apply::{Context, invalid};
 use crate::outcome::Refusal;
 use crate::row::{ClaimState, ClaimTemplate};
-use crate::version::{OVERLAY, OWNERS};
+use crate::version::{V6, V9};
 use std::sync::Arc;
 
 pub(super) fn check(
@@ -14,7 +14,7 @@ pub(super) fn check(
     template: &ClaimTemplate,
     known: Option<&Arc<ClaimTemplate>>,
 ) -> Result<(), Refusal> {
-    selector::labels("pod_labels", template.selector.as_ref())?;
+    selector::validated_labels("pod_labels", template.selector.as_ref())?;
     let version = context.ledger.version();
     let name = &template.name;
     // Allow changing the workload while no slot is in use, so that a mistake can be corrected
@@ -22,14 +22,14 @@ pub(super) fn check(
     let is_vacant = slots(context, known)
         .iter()
         .all(|(_, claim)| matches!(claim.state, ClaimState::Held { .. }));
-    let may_change = version >= OWNERS && is_vacant;
+    let may_change = version >= V9 && is_vacant;
     if let Some(before) = known
         && (before.workload != template.workload && !may_change
             || before.vswitch != template.vswitch)
     {
         let reason = format!(
             "claim template {name} is for {}; its vSwitch cannot be changed, and its workload only while no pod has a slot, from \
-             cluster version {OWNERS} on; delete it first, or create another template",
+             cluster version {V9} on; delete it first, or create another template",
             before.selection()
         );
         return Err(invalid("workload", reason));
@@ -37,7 +37,7 @@ pub(super) fn check(
     let is_twin = |other: &&Arc<ClaimTemplate>| {
         // From cluster version 6 on, two templates may have the same workload and selector if their
         // vSwitches differ, because they then apply to different interfaces.
-        let is_apart = other.vswitch != template.vswitch && version >= OVERLAY;
+        let is_apart = other.vswitch != template.vswitch && version >= V6;
         other.name != *name
             && other.name.cluster == name.cluster
             && other.name.namespace == name.namespace

@@ -4,7 +4,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, ClaimState, ClaimTemplate, Overflow, Policy};
-use crate::version::{OWNERS, STATIC};
+use crate::version::{V4, V9};
 use std::net::IpAddr;
 
 fn template(slots: u32, vswitch: VSwitchId) -> ClaimTemplate {
@@ -36,7 +36,7 @@ fn set(template: ClaimTemplate, addresses: &[&str]) -> Command {
 
 fn world(slots: &[&str]) -> World {
     let mut world = World::new();
-    world.raise(STATIC);
+    world.raise(V4);
     let row = template(slots.len() as u32, world.vswitch);
     world.done(set(row, slots));
     world
@@ -91,8 +91,11 @@ fn a_slot_is_its_workloads_alone() {
     let own = bind(&world, "c1", 0, "Deployment/web");
     world.bind(own.clone());
     let group = world.groups.last().expect("one");
-    assert_eq!(invariant::given_to_its_own(&was, &own, group), Ok(()));
-    assert!(invariant::given_to_its_own(&was, &other, group).is_err());
+    assert_eq!(
+        invariant::claim_given_to_entitled_pod(&was, &own, group),
+        Ok(())
+    );
+    assert!(invariant::claim_given_to_entitled_pod(&was, &other, group).is_err());
 }
 
 /// Promise: more slots are added with addresses of their own, fewer end the last ones, and none that a pod has.
@@ -235,7 +238,7 @@ fn a_slot_stays_in_its_list() {
         override_holder: false,
         policy_fired: true,
     }));
-    world.raise(OWNERS);
+    world.raise(V9);
     world.refused(set(row.clone(), &["10.0.0.11", "10.0.0.13"]));
     let policy = Policy::Ttl { ttl_ms: 1 };
     world.done(set(
@@ -256,7 +259,7 @@ fn a_slot_stays_in_its_list() {
 #[test]
 fn only_the_named_bind_is_adopted() {
     let mut world = World::new();
-    world.raise(OWNERS);
+    world.raise(V9);
     let running = world.bind(world.add("c1", "10.0.0.10"));
     let own = template(1, world.vswitch);
     let adopt = |template, generation| {
@@ -296,9 +299,9 @@ fn a_named_address_stays_on_its_eni() {
     } = cloud;
     let row = template(1, vswitch);
     let pair = ["10.1.0.11", "fd01::10"];
-    world.raise(STATIC);
+    world.raise(V4);
     world.refused(set(row.clone(), &pair));
-    world.raise(OWNERS);
+    world.raise(V9);
     world.refused(set(row.clone(), &["10.1.0.10", "fd01::10"]));
     world.refused(set(row.clone(), &["10.1.0.11", "fd01::99"]));
     let ranges = listed(1, vswitch, "10.1.0.10-11").ranges;
@@ -343,7 +346,7 @@ fn a_selection_can_be_corrected() {
     };
     world.refused(set(renamed.clone(), &[]));
     world.refused(set(labelled(&first), &[]));
-    world.raise(crate::version::OWNERS);
+    world.raise(crate::version::V9);
     world.done(set(renamed.clone(), &[]));
     world.bind(bind(&world, "c1", 0, "CronJob/web"));
     world.done(set(labelled(&renamed), &[]));

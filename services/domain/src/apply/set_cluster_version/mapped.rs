@@ -17,11 +17,11 @@ use std::sync::Arc;
 ///
 /// An address stays as it is if no IPv6 address is free, or if it is on an ENI or in a cloud job.
 /// Leaving it does no harm.
-pub(super) fn mend(context: &Context, changes: &mut Vec<Change>) {
+pub(super) fn repair_mapped_addresses(context: &Context, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
-    let exclusions = |row| exclusions(context, row);
+    let exclusions = |row| normalize_exclusions(context, row);
     changes.extend(ledger.vswitches().filter_map(exclusions));
-    if recovering::none_open(context).is_err() {
+    if recovering::check_not_recovering(context).is_err() {
         return;
     }
     let claims = ledger.claims().filter(|row| is_damaged(&row.addresses));
@@ -43,11 +43,11 @@ pub(super) fn mend(context: &Context, changes: &mut Vec<Change>) {
         .collect();
     let mut next = |vswitch| free.get_mut(&vswitch).and_then(Vec::pop);
     for claim in claims {
-        of_claim(context, changes, claim, &mut next);
+        repair_claim(context, changes, claim, &mut next);
     }
     for row in dynamic.into_iter().filter(|row| row.eni.is_none()) {
         if let Some(new) = next(row.vswitch) {
-            of_allocation(context, changes, row, new);
+            repair_allocation(context, changes, row, new);
         }
     }
 }
@@ -60,13 +60,13 @@ fn is_damaged(addresses: &[IpAddr]) -> bool {
     addresses.iter().any(is_mapped)
 }
 
-fn with(addresses: &[IpAddr], new: IpAddr) -> Vec<IpAddr> {
+fn replace_mapped(addresses: &[IpAddr], new: IpAddr) -> Vec<IpAddr> {
     let own = addresses.iter().copied();
     own.map(|address| if is_mapped(&address) { new } else { address })
         .collect()
 }
 
-fn of_claim(
+fn repair_claim(
     context: &Context,
     changes: &mut Vec<Change>,
     claim: &Arc<Claim>,
@@ -76,19 +76,19 @@ fn of_claim(
         ClaimState::Bound { key, .. } => context.ledger.allocation(key),
         ClaimState::Held { .. } => None,
     };
-    let stands_nowhere = |address: &IpAddr| {
+    let is_on_no_eni = |address: &IpAddr| {
         let state = context.ledger.address_state(*address);
         matches!(state, Some(AddressState::Held { on: None, .. }))
     };
     let is_free_to_go = match holder {
         Some(holder) => holder.eni.is_none(),
-        None => claim.addresses.iter().all(stands_nowhere),
+        None => claim.addresses.iter().all(is_on_no_eni),
     };
     let Some(new) = is_free_to_go.then(|| next(claim.vswitch)).flatten() else {
         return;
     };
     match holder {
-        Some(holder) => of_allocation(context, changes, holder, new),
+        Some(holder) => repair_allocation(context, changes, holder, new),
         None => {
             let held = AddressState::Held {
                 claim: claim.id,
@@ -103,15 +103,20 @@ fn of_claim(
         }
     }
     let after = Claim {
-        addresses: with(&claim.addresses, new),
+        addresses: replace_mapped(&claim.addresses, new),
         ..(**claim).clone()
     };
-    changes.push(ending::changed(claim, after));
+    changes.push(ending::claim_change(claim, after));
 }
 
-fn of_allocation(context: &Context, changes: &mut Vec<Change>, row: &Arc<Allocation>, new: IpAddr) {
+fn repair_allocation(
+    context: &Context,
+    changes: &mut Vec<Change>,
+    row: &Arc<Allocation>,
+    new: IpAddr,
+) {
     let after = Allocation {
-        addresses: with(&row.addresses, new),
+        addresses: replace_mapped(&row.addresses, new),
         ..(**row).clone()
     };
     changes.push(Change::Allocation {
@@ -155,11 +160,11 @@ fn swap(
 /// Returns the change that rewrites a vSwitch's IPv4-mapped exclusions as plain IPv4 ranges. An
 /// exclusion in the mapped form did not stop a caller from requesting the plain IPv4 address. If an
 /// excluded address is in use, the exclusions stay unchanged.
-fn exclusions(context: &Context, row: &Arc<VSwitch>) -> Option<Change> {
+fn normalize_exclusions(context: &Context, row: &Arc<VSwitch>) -> Option<Change> {
     let span = |range: &AddressRange| (number(range.first), number(range.last));
     let plain = |range| {
         let (first, last) = span(range);
-        AddressRange::of(first, last)
+        AddressRange::from_numbers(first, last)
     };
     let excluded = merge(row.excluded.iter().map(plain).collect());
     let used = |range| context.ledger.addresses.span(span(range));

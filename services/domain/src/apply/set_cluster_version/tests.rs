@@ -6,7 +6,7 @@ use crate::event::{Chain, EventGroup};
 use crate::id::{ClaimId, ClusterId, PodName, Revision, VSwitchId};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Policy};
-use crate::version::{BASE, CARE, ClusterVersion, MACHINES, STATIC, VersionRange, applies};
+use crate::version::{ClusterVersion, V1, V2, V4, V5, VersionRange, supported_versions};
 use crate::{Ledger, invariant};
 
 fn set(to: ClusterVersion) -> Command {
@@ -29,8 +29,8 @@ fn a_newer_command_waits_for_its_version() {
         refused,
         Refusal::VersionTooLow {
             command: "repair",
-            needed: CARE,
-            current: BASE
+            needed: V2,
+            current: V1
         }
     );
     assert!(
@@ -38,7 +38,7 @@ fn a_newer_command_waits_for_its_version() {
             .to_string()
             .contains("needs cluster version 2, but the cluster is at 1")
     );
-    world.raise(CARE);
+    world.raise(V2);
     let decided = world.refused(repair());
     assert!(matches!(decided, Refusal::NotBroken { .. }), "{decided:?}");
 }
@@ -47,25 +47,25 @@ fn a_newer_command_waits_for_its_version() {
 #[test]
 fn it_does_not_go_back() {
     let mut world = World::new();
-    world.raise(CARE);
+    world.raise(V2);
     let revision = world.ledger.revision();
-    let refused = world.refused(set(BASE));
+    let refused = world.refused(set(V1));
     assert!(
         refused
             .to_string()
             .contains("cannot lower the cluster version from 2 to 1"),
         "{refused}"
     );
-    assert_eq!(world.done(set(CARE)), Outcome::Done);
+    assert_eq!(world.done(set(V2)), Outcome::Done);
     assert_eq!(world.ledger.revision(), revision);
-    assert_eq!(world.ledger.version(), CARE);
+    assert_eq!(world.ledger.version(), V2);
 }
 
 /// Promise (H2): a raise is in the history, and its replay gives the version.
 #[test]
 fn the_history_has_it() {
     let mut world = World::new();
-    world.raise(CARE);
+    world.raise(V2);
     let last: &EventGroup = world.groups.last().expect("its group");
     assert_eq!(last.cause, "set-cluster-version");
     let start = Ledger::new(world.ledger.cluster().clone());
@@ -77,7 +77,7 @@ fn the_history_has_it() {
 fn the_version_is_in_the_digest() {
     let mut world = World::new();
     let before = world.ledger.digest();
-    world.raise(CARE);
+    world.raise(V2);
     assert_ne!(before, world.ledger.digest());
 }
 
@@ -86,8 +86,8 @@ fn the_version_is_in_the_digest() {
 #[test]
 fn the_time_shown_recovers() {
     for (version, shown) in [
-        (STATIC, [100_000, 900_000, 900_000, 900_000]),
-        (MACHINES, [100_000, 900_000, 101_000, 101_000]),
+        (V4, [100_000, 900_000, 900_000, 900_000]),
+        (V5, [100_000, 900_000, 101_000, 101_000]),
     ] {
         let mut ledger = Ledger::new(name("test", ClusterId::new));
         let start = ledger.clone();
@@ -119,11 +119,11 @@ fn the_time_shown_recovers() {
 /// Promise: the raise is written at the version that it sets, everything else at the cluster's.
 #[test]
 fn a_raise_is_of_the_new_version() {
-    assert_eq!(set(CARE).written_at(BASE), CARE);
-    assert_eq!(repair().written_at(CARE), CARE);
+    assert_eq!(set(V2).written_at(V1), V2);
+    assert_eq!(repair().written_at(V2), V2);
     assert_eq!(
-        set(CARE).since(),
-        BASE,
+        set(V2).min_version(),
+        V1,
         "it goes ahead of the version that it sets"
     );
 }
@@ -131,9 +131,11 @@ fn a_raise_is_of_the_new_version() {
 /// Promise: this program applies the first release's log, and every command that it knows lies in its range.
 #[test]
 fn the_range_is_whole() {
-    assert!(applies().contains(BASE) && applies().contains(repair().since()));
-    assert!(!VersionRange::UNSTATED.contains(CARE));
-    assert!(!applies().contains(ClusterVersion(applies().highest.0 + 1)));
+    assert!(
+        supported_versions().contains(V1) && supported_versions().contains(repair().min_version())
+    );
+    assert!(!VersionRange::UNSTATED.contains(V2));
+    assert!(!supported_versions().contains(ClusterVersion(supported_versions().highest.0 + 1)));
 }
 
 /// A claim of the pod, with a pair as versions 1 to 4 took it: the second is IPv4 too.
@@ -156,7 +158,7 @@ fn claim(world: &mut World, vswitch: VSwitchId, pod: &str, pair: [&str; 2]) -> C
 #[test]
 fn mapped_addresses_are_mended() {
     let mut world = World::new();
-    world.raise(STATIC);
+    world.raise(V4);
     let both = (subnet("10.1.0.0/28", None), subnet("fd00::/64", None));
     let mut create = create_vswitch("both", both.0, both.1);
     create.exclusions = vec![crate::address::AddressRange {
@@ -181,7 +183,7 @@ fn mapped_addresses_are_mended() {
     bind("c3", ["10.1.0.7", "::ffff:10.1.0.8"], BindClaim::None);
     assert!(world.release(world.del("c3")));
 
-    world.raise(MACHINES);
+    world.raise(V5);
     let ledger = &world.ledger;
     let row = |id| ledger.claim(id).expect("kept").addresses.clone();
     let of = |key| ledger.allocation(key).expect("alive").addresses.clone();

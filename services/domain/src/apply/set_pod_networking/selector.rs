@@ -13,12 +13,12 @@ const NAME_MAX: usize = 63;
 
 /// Validates a rule's selectors, and returns them in the stored form, with sorted and deduplicated
 /// requirements.
-pub(super) fn checked(said: &PodSelector) -> Result<PodSelector, Refusal> {
-    let pods = labels("pod_selector", said.pods.as_ref())?;
-    let namespaces = labels("namespace_selector", said.namespaces.as_ref())?;
+pub(super) fn validated(selector: &PodSelector) -> Result<PodSelector, Refusal> {
+    let pods = validated_labels("pod_selector", selector.pods.as_ref())?;
+    let namespaces = validated_labels("namespace_selector", selector.namespaces.as_ref())?;
     let given = || [&pods, &namespaces].into_iter().flatten();
-    let leaves_some_out = given().any(|one| !one.requirements.is_empty());
-    if said.match_all {
+    let leaves_some_out = given().any(|label_selector| !label_selector.requirements.is_empty());
+    if selector.match_all {
         return match leaves_some_out {
             true => Err(invalid(
                 "match_all",
@@ -41,44 +41,60 @@ pub(super) fn checked(said: &PodSelector) -> Result<PodSelector, Refusal> {
     })
 }
 
-pub(in crate::apply) fn labels(
+pub(in crate::apply) fn validated_labels(
     field: &'static str,
-    said: Option<&LabelSelector>,
+    selector: Option<&LabelSelector>,
 ) -> Result<Option<LabelSelector>, Refusal> {
-    let Some(said) = said else { return Ok(None) };
-    let bytes = |one: &LabelRequirement| {
-        let values = one.values.iter().map(|value| value.as_bytes().len());
-        one.key.as_bytes().len() + values.sum::<usize>()
+    let Some(selector) = selector else {
+        return Ok(None);
     };
-    let bytes: usize = said.requirements.iter().map(bytes).sum();
+    let bytes = |requirement: &LabelRequirement| {
+        let values = requirement
+            .values
+            .iter()
+            .map(|value| value.as_bytes().len());
+        requirement.key.as_bytes().len() + values.sum::<usize>()
+    };
+    let bytes: usize = selector.requirements.iter().map(bytes).sum();
     if bytes > BYTES_MAX {
         let reason = format!("has {bytes} bytes of labels (at most {BYTES_MAX})");
         return Err(invalid(field, reason));
     }
-    for one in &said.requirements {
-        check(one).map_err(|reason| invalid(field, reason))?;
+    for requirement in &selector.requirements {
+        check(requirement).map_err(|reason| invalid(field, reason))?;
     }
-    Ok(Some(LabelSelector::of(said.requirements.clone())))
+    Ok(Some(LabelSelector::of(selector.requirements.clone())))
 }
 
 /// Checks that a requirement is valid in Kubernetes. An invalid label cannot be on any pod, so it
 /// must be a typo.
-fn check(one: &LabelRequirement) -> Result<(), String> {
-    let key = one.key.as_str();
+fn check(requirement: &LabelRequirement) -> Result<(), String> {
+    let key = requirement.key.as_str();
     let (prefix, name) = key.split_once('/').unwrap_or(("a", key));
-    if prefix.is_empty() || name.len() > NAME_MAX || !is_framed(name) || name.contains('/') {
+    if prefix.is_empty()
+        || name.len() > NAME_MAX
+        || !has_alphanumeric_ends(name)
+        || name.contains('/')
+    {
         return Err(format!(
             "{key:?} is not a valid label key: after an optional DOMAIN/ prefix, use up to {NAME_MAX} letters, digits, '-', '_' or '.', \
              starting and ending with a letter or digit"
         ));
     }
-    let is_wrong = |text: &str| !text.is_empty() && !is_framed(text);
-    if let Some(value) = one.values.iter().find(|value| is_wrong(value.as_str())) {
+    let is_wrong = |text: &str| !text.is_empty() && !has_alphanumeric_ends(text);
+    if let Some(value) = requirement
+        .values
+        .iter()
+        .find(|value| is_wrong(value.as_str()))
+    {
         return Err(format!(
             "{value} is not a valid value for label {key}: it must start and end with a letter or digit"
         ));
     }
-    match (one.operator.has_values(), one.values.is_empty()) {
+    match (
+        requirement.operator.has_values(),
+        requirement.values.is_empty(),
+    ) {
         (true, true) => Err(format!(
             "label {key}: the operators In and NotIn need at least one value"
         )),
@@ -90,7 +106,7 @@ fn check(one: &LabelRequirement) -> Result<(), String> {
 }
 
 /// Returns true if `text` begins and ends with an ASCII letter or digit.
-fn is_framed(text: &str) -> bool {
+fn has_alphanumeric_ends(text: &str) -> bool {
     let is_frame = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     is_frame(text.as_bytes().first()) && is_frame(text.as_bytes().last())
 }

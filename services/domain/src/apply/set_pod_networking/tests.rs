@@ -6,7 +6,7 @@ use crate::outcome::Refusal;
 use crate::row::{
     AllocationType, EniType, LabelSelector, PodNetworkingSpec, PodSelector, Policy, VSwitchChoice,
 };
-use crate::version::STATIC;
+use crate::version::V4;
 
 fn set(text: &str, spec: PodNetworkingSpec) -> Command {
     Command::SetPodNetworking(SetPodNetworking {
@@ -41,7 +41,7 @@ fn whole(vswitch: VSwitchId) -> PodNetworkingSpec {
 
 fn cloud() -> Cloudy {
     let (mut cloud, _) = Cloudy::pooled();
-    cloud.world.raise(STATIC);
+    cloud.world.raise(V4);
     cloud
 }
 
@@ -205,7 +205,7 @@ fn an_older_cluster_has_none() {
     let (mut cloud, _) = Cloudy::pooled();
     let said = cloud.world.refused(set("db", whole(cloud.vswitch)));
     assert!(
-        matches!(said, Refusal::VersionTooLow { needed: STATIC, .. }),
+        matches!(said, Refusal::VersionTooLow { needed: V4, .. }),
         "{said}"
     );
 }

@@ -28,7 +28,7 @@ fn set(cidr: &str, exclusions: &[(&str, &str)]) -> SetVSwitch {
 
 fn world() -> World {
     let mut world = World::new();
-    world.raise(crate::version::CLOUD);
+    world.raise(crate::version::V3);
     world
 }
 
@@ -112,7 +112,7 @@ fn a_cidr_grows_and_shrinks() {
 #[test]
 fn an_unused_vswitch_moves() {
     let mut world = world();
-    world.raise(crate::version::OWNERS);
+    world.raise(crate::version::V9);
     let bind = world.add("a", "10.0.0.9");
     world.bind(bind);
     let moved = || Command::SetVSwitch(set("10.9.0.0/24", &[]));
@@ -175,7 +175,7 @@ fn warm_addresses_give_way() {
     // Members of older releases would refuse it.
     let said = world.refused(smaller()).to_string();
     assert!(said.contains("2 address(es)"), "{said}");
-    world.raise(crate::version::MACHINES);
+    world.raise(crate::version::V5);
     world.done(smaller());
     assert_eq!(phase(&world, "10.0.0.100"), Phase::NeverUsed);
     assert_eq!(free(&world), 128 - 2 - 1);
@@ -226,7 +226,7 @@ fn the_cloud_keeps_nine_of_an_ipv6_vswitch() {
         })
     };
     world.done(claim("early-0", "fff8", "10.8.0.8"));
-    world.raise(crate::version::MACHINES);
+    world.raise(crate::version::V5);
     assert_eq!(phase(&world, &at("fff8")), Phase::Held);
     for (name, last) in [("a-0", "fff7"), ("b-0", "fff9"), ("c-0", "ffff")] {
         let refused = world.refused(claim(name, last, "10.8.0.9"));

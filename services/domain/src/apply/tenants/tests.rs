@@ -5,11 +5,11 @@ use crate::id::*;
 use crate::lending::{self, Pods};
 use crate::outcome::Refusal;
 use crate::row::{Policy, Quota};
-use crate::version::{MACHINES, OVERLAY};
+use crate::version::{V5, V6};
 
 fn world() -> World {
     let mut world = World::new();
-    world.raise(OVERLAY);
+    world.raise(V6);
     world
 }
 
@@ -109,10 +109,10 @@ fn a_low_quota_takes_nothing_away() {
 #[test]
 fn claims_have_a_limit_of_their_own() {
     let mut world = World::new();
-    world.raise(MACHINES);
+    world.raise(V5);
     let early = world.refused(quota(None, Some(1)));
     assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
-    world.raise(OVERLAY);
+    world.raise(V6);
     world.done(quota(None, Some(1)));
     world.claim("10.0.0.11", Policy::Never);
     world.bind(world.add("c1", "10.0.0.10"));
@@ -129,7 +129,7 @@ fn claims_have_a_limit_of_their_own() {
         world
             .groups
             .iter()
-            .all(|group| cause(group.cause).is_some()),
+            .all(|group| intern_name(group.cause).is_some()),
         "the history can be read"
     );
     assert_eq!(world.ledger.quotas().count(), 0);
@@ -170,10 +170,11 @@ fn agents_leave_limits_to_the_leader() {
     let mut world = world();
     world.warm_target(1);
     let session = world.lend(&["10.0.0.50"]);
-    let reserved = |world: &World| lending::reserved(&world.ledger, &[world.vswitch].into());
+    let reserved =
+        |world: &World| lending::pods_needing_leader(&world.ledger, &[world.vswitch].into());
     let is_wanted =
-        |world: &World| lending::of_node(&world.ledger, world.nodes[0])[0].is_wanted_back;
-    assert_eq!(reserved(&world), lending::Reserved::default());
+        |world: &World| lending::lent_sets_of_node(&world.ledger, world.nodes[0])[0].is_wanted_back;
+    assert_eq!(reserved(&world), lending::PodsNeedingLeader::default());
     assert!(!is_wanted(&world));
     world.done(quota(Some(0), None));
     assert!(reserved(&world).namespaces.values().eq([&Pods::All]));

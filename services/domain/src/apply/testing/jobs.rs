@@ -3,7 +3,7 @@
 use super::*;
 use crate::capacity::NodeMode;
 use crate::row::{EniKind, EniState, IdleSettings, Job, VSwitchChoice};
-use crate::version::CLOUD;
+use crate::version::V3;
 
 pub(crate) struct Cloudy {
     pub(crate) world: World,
@@ -24,7 +24,7 @@ impl Cloudy {
 
     fn of(ipv4: Option<Subnet>, ipv6: Option<Subnet>) -> Self {
         let mut world = World::new();
-        world.raise(CLOUD);
+        world.raise(V3);
         let vswitch = world.vswitch(CreateVSwitch {
             kind: NetworkKind::Vpc,
             ..create_vswitch("vsw-cloud", ipv4, ipv6)

@@ -225,17 +225,17 @@ fn what_nobody_said_is_not_known() {
 /// Promise: a mistyped name is answered with near ones, the one that was meant first; nonsense with an example.
 #[test]
 fn a_mistyped_name_names_near_ones() {
-    assert_eq!(like("ecs.g7.4xlrage")[0], "ecs.g7.4xlarge");
-    assert_eq!(like("g7.4xlarge")[0], "ecs.g7.4xlarge");
-    assert!(like("ecs.g7.12xlarge").contains(&"ecs.g7.2xlarge"));
-    let words = unknown("ecs.g7.4xlrage");
+    assert_eq!(similar_types("ecs.g7.4xlrage")[0], "ecs.g7.4xlarge");
+    assert_eq!(similar_types("g7.4xlarge")[0], "ecs.g7.4xlarge");
+    assert!(similar_types("ecs.g7.12xlarge").contains(&"ecs.g7.2xlarge"));
+    let words = describe_unknown("ecs.g7.4xlrage");
     assert!(
         words.starts_with(
             "ecs.g7.4xlrage is not a known instance type; similar types: ecs.g7.4xlarge, "
         ),
         "{words}"
     );
-    let words = unknown("Standard_D4s_v5_of_another_cloud");
+    let words = describe_unknown("Standard_D4s_v5_of_another_cloud");
     assert!(
         words.ends_with("expected a name such as ecs.g7.large"),
         "{words}"

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 impl NodeStock {
     /// Returns the vSwitch from which the node has the most warm addresses, including those lent to
     /// its agent.
-    pub fn stocked(&self) -> Option<VSwitchId> {
+    pub fn main_vswitch(&self) -> Option<VSwitchId> {
         let mut counts: BTreeMap<VSwitchId, usize> = BTreeMap::new();
         for ((vswitch, ..), numbers) in &self.warm {
             *counts.entry(*vswitch).or_default() += numbers.len();
@@ -47,7 +47,7 @@ impl NodeStock {
         for number in &numbers {
             let family = Family::of(address(*number));
             self.warm_mut(vswitch, family, None).remove(number);
-            self.promised.insert(*number, (vswitch, None));
+            self.set_aside.insert(*number, (vswitch, None));
         }
         self.warm.retain(|_, numbers| !numbers.is_empty());
         Some((vswitch, numbers.into_iter().map(address).collect()))

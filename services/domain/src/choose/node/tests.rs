@@ -104,15 +104,19 @@ fn warm_addresses() {
 fn asked_in_batches() {
     let mut seen = Seen::new();
     let vswitch = seen.world.vswitch;
-    assert_eq!(seen.stock.wanted(vswitch, V4), 4);
-    seen.stock.asked(vswitch, 4);
-    assert_eq!(seen.stock.wanted(vswitch, V4), 0);
-    seen.stock.answered(vswitch, 4);
+    assert_eq!(seen.stock.sets_to_request(vswitch, V4), 4);
+    seen.stock.record_request(vswitch, 4);
+    assert_eq!(seen.stock.sets_to_request(vswitch, V4), 0);
+    seen.stock.record_response(vswitch, 4);
     seen.stock(Some("eni-1"), &["10.0.0.5", "10.0.0.6"]);
-    assert_eq!(seen.stock.wanted(vswitch, V4), 0, "half of it is there");
+    assert_eq!(
+        seen.stock.sets_to_request(vswitch, V4),
+        0,
+        "half of it is there"
+    );
     seen.stock.take(vswitch, V4).expect("warm");
     assert_eq!(
-        seen.stock.wanted(vswitch, V4),
+        seen.stock.sets_to_request(vswitch, V4),
         2,
         "three are missing, two have room"
     );

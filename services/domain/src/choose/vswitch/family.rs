@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// addresses remain. The actual number is this constant plus the number of addresses in use.
 ///
 /// It needs a limit because each address that is held back has a row in the ledger.
-const RESTING_MIN: usize = 1_000;
+const HELD_BACK_MIN: usize = 1_000;
 
 /// Tracks one IP family of a vSwitch: the order in which its free addresses will be assigned, and
 /// which nodes have pre-allocated addresses.
@@ -36,13 +36,13 @@ pub(super) struct FamilyPool {
     freed_since: BTreeMap<u128, Revision>,
     /// The addresses that are set aside for a pending command. The value is the revision since
     /// which the address was free, or `None` if it was never used.
-    promised: BTreeMap<u128, Option<Revision>>,
+    set_aside: BTreeMap<u128, Option<Revision>>,
     /// The pre-allocated addresses of each node, except those that are being taken back.
     idle: BTreeMap<NodeId, BTreeSet<u128>>,
     /// The nodes, ordered by how many addresses they have in `idle`.
-    richest: BTreeSet<(usize, NodeId)>,
+    nodes_by_idle_count: BTreeSet<(usize, NodeId)>,
     /// Maps each pre-allocated address that is being taken back to its node.
-    leaving: BTreeMap<u128, NodeId>,
+    reclaiming: BTreeMap<u128, NodeId>,
     cooling: BTreeSet<(u64, u128)>,
     /// The number of addresses that pods and claims have.
     in_use: usize,
@@ -65,17 +65,17 @@ impl FamilyPool {
             unused: BTreeSet::new(),
             freed: BTreeSet::new(),
             freed_since: BTreeMap::new(),
-            promised: BTreeMap::new(),
+            set_aside: BTreeMap::new(),
             idle: BTreeMap::new(),
-            richest: BTreeSet::new(),
-            leaving: BTreeMap::new(),
+            nodes_by_idle_count: BTreeSet::new(),
+            reclaiming: BTreeMap::new(),
             cooling: BTreeSet::new(),
             in_use: 0,
         }
     }
 
-    pub(super) fn promised(&self) -> usize {
-        self.promised.len()
+    pub(super) fn set_aside_count(&self) -> usize {
+        self.set_aside.len()
     }
 
     pub(super) fn idle(&self, node: NodeId) -> usize {
@@ -87,9 +87,9 @@ impl FamilyPool {
     }
 
     /// Returns the previously used free addresses that exceed the number held back from reuse (see
-    /// `RESTING_MIN`). Those that have been free the longest come first.
+    /// `HELD_BACK_MIN`). Those that have been free the longest come first.
     pub(super) fn surplus(&self) -> impl Iterator<Item = u128> {
-        let resting = RESTING_MIN + self.in_use;
+        let resting = HELD_BACK_MIN + self.in_use;
         let count = self.freed.len().saturating_sub(resting);
         self.freed.iter().take(count).map(|(_, number)| *number)
     }
@@ -97,14 +97,14 @@ impl FamilyPool {
     /// Chooses the next free address, and sets it aside for the caller.
     pub(super) fn take(&mut self) -> Option<u128> {
         if self.surplus().next().is_none()
-            && let Some(number) = self.unused.pop_first().or_else(|| self.step())
+            && let Some(number) = self.unused.pop_first().or_else(|| self.scan_next())
         {
-            self.promised.insert(number, None);
+            self.set_aside.insert(number, None);
             return Some(number);
         }
         let (since, number) = self.freed.pop_first()?;
         self.freed_since.remove(&number);
-        self.promised.insert(number, Some(since));
+        self.set_aside.insert(number, Some(since));
         Some(number)
     }
 
@@ -112,13 +112,13 @@ impl FamilyPool {
     pub(super) fn take_within(&mut self, ranges: &[AddressRange]) -> Option<u128> {
         let mut own = ranges.iter().filter(|range| self.has(range));
         let is_wanted = |number: &u128| is_within(ranges, *number);
-        let rested = self.surplus().take(RESTING_MIN).find(is_wanted);
+        let rested = self.surplus().take(HELD_BACK_MIN).find(is_wanted);
         let preferred = rested.or_else(|| own.find_map(|range| self.never_used(range)));
         let found = preferred.or_else(|| {
             let mut freed = self.freed.iter().map(|(_, number)| *number);
             freed.find(is_wanted)
         })?;
-        self.promise(found).then_some(found)
+        self.set_aside(found).then_some(found)
     }
 
     fn has(&self, range: &AddressRange) -> bool {
@@ -151,7 +151,7 @@ impl FamilyPool {
 
     /// Advances the sequential scan, and returns the next never-used address. It skips an excluded
     /// range in one step.
-    fn step(&mut self) -> Option<u128> {
+    fn scan_next(&mut self) -> Option<u128> {
         while let Some(at) = self.next.filter(|at| *at <= self.last) {
             if let Some(end) = self.excluded_until(at) {
                 self.next = end.checked_add(1);
@@ -175,13 +175,13 @@ impl FamilyPool {
 
     /// Sets a specific address aside for the caller. Returns false if it is not free, or is already
     /// set aside.
-    pub(super) fn promise(&mut self, number: u128) -> bool {
-        if self.promised.contains_key(&number) || self.vswitch.excludes(address(number)) {
+    pub(super) fn set_aside(&mut self, number: u128) -> bool {
+        if self.set_aside.contains_key(&number) || self.vswitch.excludes(address(number)) {
             return false;
         }
         let walked = self.next.is_none_or(|next| number < next);
         if let Some(since) = self.take_freed(number) {
-            self.promised.insert(number, Some(since));
+            self.set_aside.insert(number, Some(since));
             return true;
         }
         let unused = match walked {
@@ -189,17 +189,17 @@ impl FamilyPool {
             false => self.ahead.insert(number),
         };
         if unused {
-            self.promised.insert(number, None);
+            self.set_aside.insert(number, None);
         }
         unused
     }
 
     pub(super) fn settle(&mut self, number: u128) {
-        self.promised.remove(&number);
+        self.set_aside.remove(&number);
     }
 
     pub(super) fn give_back(&mut self, number: u128) {
-        match self.promised.remove(&number) {
+        match self.set_aside.remove(&number) {
             Some(Some(since)) => self.put_freed(since, number),
             Some(None) => self.put_unused(number),
             None => {}
@@ -225,7 +225,7 @@ impl FamilyPool {
     }
 
     /// Updates the pool after an address has changed from the state `before` to `after`.
-    pub(super) fn pass(
+    pub(super) fn apply_transition(
         &mut self,
         number: u128,
         before: Option<&AddressState>,
@@ -241,9 +241,9 @@ impl FamilyPool {
             Some(AddressState::Free { .. }) => {
                 self.take_freed(number);
             }
-            Some(AddressState::Idle { node, .. }) => self.leave(*node, number),
+            Some(AddressState::Idle { node, .. }) => self.remove_idle(*node, number),
             Some(AddressState::Lent { node, .. }) if planted::has(Planted::LendingIgnored) => {
-                self.leave(*node, number);
+                self.remove_idle(*node, number);
             }
             Some(AddressState::Cooling { until_ms, .. }) => {
                 self.cooling.remove(&(*until_ms, number));
@@ -254,13 +254,13 @@ impl FamilyPool {
             _ => {}
         }
         // The address's state has changed, so it is no longer set aside for a pending command.
-        self.promised.remove(&number);
+        self.set_aside.remove(&number);
         match after {
             None => self.put_unused(number),
             Some(AddressState::Free { since }) => self.put_freed(*since, number),
-            Some(AddressState::Idle { node, .. }) => self.come(*node, number),
+            Some(AddressState::Idle { node, .. }) => self.add_idle(*node, number),
             Some(AddressState::Lent { node, .. }) if planted::has(Planted::LendingIgnored) => {
-                self.come(*node, number);
+                self.add_idle(*node, number);
             }
             Some(AddressState::Cooling { until_ms, .. }) => {
                 self.cooling.insert((*until_ms, number));
@@ -270,13 +270,13 @@ impl FamilyPool {
         }
     }
 
-    fn come(&mut self, node: NodeId, number: u128) {
+    fn add_idle(&mut self, node: NodeId, number: u128) {
         let before = self.idle(node);
         self.idle.entry(node).or_default().insert(number);
         self.rank(node, before);
     }
 
-    fn leave(&mut self, node: NodeId, number: u128) {
+    fn remove_idle(&mut self, node: NodeId, number: u128) {
         let before = self.idle(node);
         if let Some(idle) = self.idle.get_mut(&node) {
             idle.remove(&number);
@@ -284,44 +284,44 @@ impl FamilyPool {
                 self.idle.remove(&node);
             }
         }
-        self.leaving.remove(&number);
+        self.reclaiming.remove(&number);
         self.rank(node, before);
     }
 
     /// Puts a pre-allocated address back on its node, because the ledger refused to take it back.
-    pub(super) fn keep(&mut self, number: u128) {
-        if let Some(node) = self.leaving.remove(&number) {
-            self.come(node, number);
+    pub(super) fn cancel_reclaim(&mut self, number: u128) {
+        if let Some(node) = self.reclaiming.remove(&number) {
+            self.add_idle(node, number);
         }
     }
 
     fn rank(&mut self, node: NodeId, before: usize) {
-        self.richest.remove(&(before, node));
+        self.nodes_by_idle_count.remove(&(before, node));
         let now = self.idle(node);
         if now > 0 {
-            self.richest.insert((now, node));
+            self.nodes_by_idle_count.insert((now, node));
         }
     }
 
     /// Chooses up to `count` pre-allocated addresses to take back, each from the node that has the
-    /// most. It skips nodes for which `is_passed` is true.
+    /// most. It skips nodes for which `is_skipped` is true.
     pub(super) fn reclaim(
         &mut self,
         count: usize,
-        is_passed: impl Fn(NodeId) -> bool,
+        is_skipped: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, Vec<u128>)> {
         let mut taken: BTreeMap<NodeId, Vec<u128>> = BTreeMap::new();
         for _ in 0..count {
-            let mut richest = self.richest.iter().rev();
-            let asked = richest.find(|(_, node)| !is_passed(*node));
+            let mut richest = self.nodes_by_idle_count.iter().rev();
+            let asked = richest.find(|(_, node)| !is_skipped(*node));
             let Some((_, node)) = asked.copied() else {
                 break;
             };
             let Some(number) = self.idle.get(&node).and_then(BTreeSet::last).copied() else {
                 break;
             };
-            self.leave(node, number);
-            self.leaving.insert(number, node);
+            self.remove_idle(node, number);
+            self.reclaiming.insert(number, node);
             taken.entry(node).or_default().push(number);
         }
         taken.into_iter().collect()

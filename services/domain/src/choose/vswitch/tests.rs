@@ -129,10 +129,10 @@ fn promises_end() {
 #[test]
 fn specific_addresses() {
     let mut seen = Seen::new(World::new());
-    assert!(seen.pool.promise(ip("10.0.0.3")));
-    assert!(!seen.pool.promise(ip("10.0.0.3")), "promised");
-    assert!(!seen.pool.promise(ip("10.0.0.255")), "excluded");
-    assert!(!seen.pool.promise(ip("fd00::1")), "no such family");
+    assert!(seen.pool.set_aside(ip("10.0.0.3")));
+    assert!(!seen.pool.set_aside(ip("10.0.0.3")), "promised");
+    assert!(!seen.pool.set_aside(ip("10.0.0.255")), "excluded");
+    assert!(!seen.pool.set_aside(ip("fd00::1")), "no such family");
     assert_eq!(
         (seen.take(), seen.take(), seen.take()),
         (
@@ -142,18 +142,18 @@ fn specific_addresses() {
         )
     );
     seen.pool.give_back(&[ip("10.0.0.3"), ip("10.0.0.2")]);
-    assert!(seen.pool.promise(ip("10.0.0.2")));
+    assert!(seen.pool.set_aside(ip("10.0.0.2")));
     assert_eq!(seen.take(), Some(ip("10.0.0.3")));
     seen.bind("s", ip("10.0.0.9"));
-    assert!(!seen.pool.promise(ip("10.0.0.9")), "bound");
+    assert!(!seen.pool.set_aside(ip("10.0.0.9")), "bound");
     let del = seen.world.del("s");
     seen.world.release(del);
     seen.observe();
-    assert!(!seen.pool.promise(ip("10.0.0.9")), "cooling");
+    assert!(!seen.pool.set_aside(ip("10.0.0.9")), "cooling");
     seen.world.now_ms += COOLING_MS;
     seen.world.expire();
     seen.observe();
-    assert!(seen.pool.promise(ip("10.0.0.9")), "free again");
+    assert!(seen.pool.set_aside(ip("10.0.0.9")), "free again");
 }
 
 /// Promise: dual-stack sets are complete, and what half a set was promised is not lost when the other family is out.
@@ -197,7 +197,7 @@ fn reclaim_from_the_richest() {
         .collect();
     assert_eq!(all.len(), 4, "those on the way are not named again");
     assert_eq!(seen.pool.reclaim(1, Family::V4, NOBODY), []);
-    seen.pool.keep(&[taken[0]]);
+    seen.pool.cancel_reclaim(&[taken[0]]);
     assert_eq!(
         seen.pool.reclaim(1, Family::V4, NOBODY),
         [(poor, vec![taken[0]])]

@@ -1,5 +1,5 @@
 use crate::apply::testing::*;
-use crate::event::{Chain, EventGroup, Writer, chained};
+use crate::event::{Chain, EventGroup, Writer, next_chain_hash};
 use crate::id::*;
 use crate::row::*;
 use std::sync::Arc;
@@ -175,7 +175,7 @@ fn the_layout() {
 /// Promise (A18, H3): a group with every kind of change hashes to the same chain for ever, on every version.
 #[test]
 fn the_chain_is_golden() {
-    let chain = chained(&Chain([1; 32]), &group(changes()), &mut Vec::new());
+    let chain = next_chain_hash(&Chain([1; 32]), &group(changes()), &mut Vec::new());
     assert_eq!(hex(&chain.0), GOLDEN);
 }
 const GOLDEN: &str = "f1f3485505a56c2842893f87ffa75e339f35d997a74af4c4074335e04b2655d6";
@@ -198,7 +198,7 @@ fn a_vote_shows() {
             before: None,
             after,
         };
-        chained(&Chain::default(), &group(vec![change]), &mut Vec::new())
+        next_chain_hash(&Chain::default(), &group(vec![change]), &mut Vec::new())
     };
     assert_ne!(member(true), member(false));
 }
@@ -206,10 +206,10 @@ fn a_vote_shows() {
 /// Promise (negative control): whatever differs, the chain differs, the chain before it included.
 #[test]
 fn any_difference_shows() {
-    let first = chained(&Chain::default(), &group(changes()), &mut Vec::new());
+    let first = next_chain_hash(&Chain::default(), &group(changes()), &mut Vec::new());
     assert_ne!(
         first,
-        chained(&Chain([1; 32]), &group(changes()), &mut Vec::new())
+        next_chain_hash(&Chain([1; 32]), &group(changes()), &mut Vec::new())
     );
     let all = changes();
     for at in 0..all.len() {
@@ -217,7 +217,7 @@ fn any_difference_shows() {
         fewer.remove(at);
         assert_ne!(
             first,
-            chained(&Chain::default(), &group(fewer), &mut Vec::new()),
+            next_chain_hash(&Chain::default(), &group(fewer), &mut Vec::new()),
             "{:?}",
             all[at]
         );
@@ -273,7 +273,7 @@ fn the_chain_of_a_recovery_is_golden() {
             after: None,
         },
     ];
-    let chain = chained(&Chain([1; 32]), &group(changes), &mut Vec::new());
+    let chain = next_chain_hash(&Chain([1; 32]), &group(changes), &mut Vec::new());
     assert_eq!(hex(&chain.0), GOLDEN_RECOVERY);
 }
 const GOLDEN_RECOVERY: &str = "6c9fe988f7788162fe9907578626d3fb32c90c69e50017955d1d35d616f6590e";
@@ -304,7 +304,7 @@ fn the_chain_of_a_pod_networking_is_golden() {
         before: None,
         after: Some(Arc::new(row)),
     }];
-    let chain = chained(&Chain([1; 32]), &group(changes), &mut Vec::new());
+    let chain = next_chain_hash(&Chain([1; 32]), &group(changes), &mut Vec::new());
     assert_eq!(hex(&chain.0), GOLDEN_POD_NETWORKING);
 }
 const GOLDEN_POD_NETWORKING: &str =
@@ -346,7 +346,7 @@ fn the_chain_of_a_session_is_golden() {
         before: None,
         after: Some(Arc::new(row)),
     }];
-    let chain = chained(&Chain([1; 32]), &group(changes), &mut Vec::new());
+    let chain = next_chain_hash(&Chain([1; 32]), &group(changes), &mut Vec::new());
     assert_eq!(hex(&chain.0), GOLDEN_SESSION);
 }
 const GOLDEN_SESSION: &str = "c48b1fa06f22633b1878f06b3f423b042c9762ba61d54276d0aaa69360ca3cab";

@@ -4,7 +4,7 @@ use crate::apply::{JUMP_MIN, SETTLE_MS};
 use crate::command::*;
 use crate::id::*;
 use crate::row::{Allocation, Announce, Policy, RecoveryKind, ReportedBind};
-use crate::version::AUDIT;
+use crate::version::V7;
 use std::sync::Arc;
 
 const ADDRESS: &str = "10.0.0.7";
@@ -13,7 +13,7 @@ const DAY_MS: u64 = 86_400_000;
 fn world() -> World {
     let mut world = World::new();
     world.wall_offset_ms = EPOCH_WALL_MS + 100 * DAY_MS;
-    world.raise(AUDIT);
+    world.raise(V7);
     world
 }
 

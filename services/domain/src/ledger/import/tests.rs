@@ -5,7 +5,7 @@ use crate::id::*;
 use crate::ledger::Chunk;
 use crate::outcome::Refusal;
 use crate::row::{NetworkRanges, Policy, Reservation, Tag};
-use crate::version::{AUDIT, MACHINES, OVERLAY};
+use crate::version::{V5, V6, V7};
 use crate::{Ledger, invariant};
 
 fn note(note: Note) -> NoteVSwitch {
@@ -17,7 +17,7 @@ fn note(note: Note) -> NoteVSwitch {
 fn reservation(place: u128, comment: &str) -> Reservation {
     let at = number(ip("10.1.0.10")) + 2 * place;
     Reservation {
-        range: AddressRange::of(at, at),
+        range: AddressRange::from_numbers(at, at),
         owner: name("storage", Reason::new),
         comment: name(comment, Reason::new),
         until_wall_ms: None,
@@ -52,7 +52,7 @@ fn import(claimed: &str) -> Command {
 #[test]
 fn an_import_is_all_or_nothing() {
     let mut world = World::new();
-    world.raise(OVERLAY);
+    world.raise(V6);
     let (before, groups) = (world.ledger.clone(), world.groups.len());
     let refused = world.refused(import("10.1.0.10")).to_string();
     assert!(
@@ -73,7 +73,7 @@ fn an_import_is_all_or_nothing() {
 #[test]
 fn older_members_meet_nothing_new() {
     let mut world = World::new();
-    world.raise(MACHINES);
+    world.raise(V5);
     world.vswitch(big());
     let tags = |value: &str| {
         let (key, value) = (name("site", TagKey::new), name(value, TagValue::new));
@@ -101,7 +101,7 @@ fn older_members_meet_nothing_new() {
             Refusal::VersionTooLow { .. }
         ));
     }
-    world.raise(OVERLAY);
+    world.raise(V6);
     for command in new.into_iter().chain([reserve(128)]) {
         world.done(command);
     }
@@ -111,7 +111,7 @@ fn older_members_meet_nothing_new() {
 #[test]
 fn thousands_of_reservations_fit_a_snapshot() {
     let mut world = World::new();
-    world.raise(OVERLAY);
+    world.raise(V6);
     let id = world.vswitch(big());
     let long = "x".repeat(Reason::LIMIT);
     let all = (0..4_096).map(|place| reservation(place, if place < 500 { &long } else { "" }));
@@ -132,7 +132,7 @@ fn thousands_of_reservations_fit_a_snapshot() {
 #[test]
 fn ranges_of_networks_are_bounded_and_restored() {
     let mut world = World::new();
-    world.raise(OVERLAY);
+    world.raise(V6);
     let id = world.vswitch(big());
     let ranges = |network: &str| {
         Command::NoteVSwitch(note(Note::Ranges(NetworkRanges {
@@ -145,7 +145,7 @@ fn ranges_of_networks_are_bounded_and_restored() {
         world.refused(ranges("a")),
         Refusal::VersionTooLow { .. }
     ));
-    world.raise(AUDIT);
+    world.raise(V7);
     for network in ["a", "b", "c"] {
         world.done(ranges(network));
     }

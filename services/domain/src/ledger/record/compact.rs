@@ -4,9 +4,9 @@
 use super::Records;
 use crate::address::number;
 use crate::ledger::Ledger;
-use crate::ledger::addresses::Place;
+use crate::ledger::addresses::CompactState;
 use crate::row::Allocation;
-use crate::version::MACHINES;
+use crate::version::V5;
 
 // === impl Ledger ===
 
@@ -16,17 +16,17 @@ impl Ledger {
     /// every member can read that.
     pub fn compact_records(&self) -> Records {
         Records {
-            is_compact: self.version() >= MACHINES,
+            is_compact: self.version() >= V5,
             ..self.records()
         }
     }
 
     /// Returns true if all of the allocation's addresses are recorded as bound to it, so that they
     /// need no records of their own. This is false only in an inconsistent ledger.
-    pub(super) fn stands_for_addresses(&self, at: u32, row: &Allocation) -> bool {
+    pub(super) fn implies_address_rows(&self, at: u32, row: &Allocation) -> bool {
         row.addresses.iter().map(|address| number(*address)).all(|number| {
             let place = self.addresses.get(number);
-            matches!(place, Some(Place::Bound { node, slot }) if (*node, *slot) == (row.node, at))
+            matches!(place, Some(CompactState::Bound { node, slot }) if (*node, *slot) == (row.node, at))
                 && self.vswitches.containing(number) == Some(row.vswitch)
         })
     }

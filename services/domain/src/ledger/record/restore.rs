@@ -6,7 +6,7 @@ use crate::address::{address, number};
 use crate::ledger::{Error, Ledger, warm};
 use crate::reference::{self, Target};
 use crate::row::Change;
-use crate::version::BASE;
+use crate::version::V1;
 use std::sync::Arc;
 
 // === impl Ledger ===
@@ -27,24 +27,24 @@ impl Ledger {
             return Err(Error::Header);
         };
         let steps = upgrade::steps(upgrades, header.state_version)?;
-        let mut ledger = Self::headed(&header);
+        let mut ledger = Self::from_header(&header);
         let mut records = records
             .filter_map(|record| upgrade::apply(steps, record))
             .peekable();
         ledger.attachments.set_bulk_load(true);
         while records.peek().is_some() {
-            let some: Vec<Record> = records.by_ref().take(warm::TOGETHER).collect();
-            ledger.warm_records(&some);
+            let some: Vec<Record> = records.by_ref().take(warm::BATCH_SIZE).collect();
+            ledger.prefetch_records(&some);
             some.into_iter()
                 .try_for_each(|record| ledger.install_record(record))?;
         }
         ledger.attachments.set_bulk_load(false);
-        ledger.is_of_its_form(&header)?;
+        ledger.check_format(&header)?;
         ledger.copy_changed_at = header.revision;
         Ok(ledger)
     }
 
-    fn headed(header: &SnapshotHeader) -> Self {
+    fn from_header(header: &SnapshotHeader) -> Self {
         let mut ledger = Self::new(header.cluster.clone());
         ledger.revision = header.revision;
         ledger.chain = header.chain;
@@ -54,9 +54,9 @@ impl Ledger {
 
     /// Checks that the cluster version matches the snapshot's format. Otherwise a snapshot that
     /// lost its cluster record would reset the cluster to version 1.
-    fn is_of_its_form(&self, header: &SnapshotHeader) -> Result<(), Error> {
+    fn check_format(&self, header: &SnapshotHeader) -> Result<(), Error> {
         let version = header.state_version;
-        let what = match (version > 1, self.version() > BASE) {
+        let what = match (version > 1, self.version() > V1) {
             (true, false) => "no cluster version above 1",
             (false, true) => "a cluster version above 1",
             _ => return Ok(()),
@@ -86,7 +86,7 @@ impl Ledger {
         } = &mut change
             && let Some(known) = self.vswitch(row.id)
         {
-            *row = Arc::new(vswitch::joined(known, row));
+            *row = Arc::new(vswitch::merge_part(known, row));
         }
         self.install(&[change]);
         Ok(())

@@ -71,7 +71,7 @@ mod tests {
     use crate::Ledger;
     use crate::apply::testing::*;
     use crate::row::Node;
-    use crate::version::CARE;
+    use crate::version::V2;
     use std::sync::Arc;
 
     /// Promise: the steps are numbered without a gap and end at today's form.
@@ -165,10 +165,10 @@ mod tests {
     #[test]
     fn a_lost_cluster_version_is_noticed() {
         let mut world = World::new();
-        world.raise(CARE);
+        world.raise(V2);
         let records: Vec<Record> = world.ledger.records().collect();
         let restored = Ledger::from_records(records.clone()).expect("whole");
-        assert_eq!(restored.version(), CARE);
+        assert_eq!(restored.version(), V2);
         let lost = records
             .iter()
             .filter(|record| !matches!(record, Record::Cluster(_)));

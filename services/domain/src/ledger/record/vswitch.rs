@@ -5,7 +5,7 @@
 use super::Record;
 use crate::ledger::Ledger;
 use crate::row::{Notes, VSwitch};
-use crate::version::OVERLAY;
+use crate::version::V6;
 use std::sync::Arc;
 
 /// The maximum number of reservations in one record. Even with the longest texts, the record then
@@ -18,7 +18,7 @@ const EXCLUDED_MAX: usize = 256;
 pub(super) fn records(ledger: &Ledger) -> Vec<Record> {
     let rows = ledger.vswitches().flat_map(|row| {
         let is_large = row.reservations().len() > RESERVATIONS_MAX || !row.networks().is_empty();
-        match is_large && ledger.version() >= OVERLAY {
+        match is_large && ledger.version() >= V6 {
             true => parts(row),
             false => vec![row.clone()],
         }
@@ -62,7 +62,7 @@ fn parts(row: &VSwitch) -> Vec<Arc<VSwitch>> {
 }
 
 /// Merges the next record of a split vSwitch into the row that has been loaded so far.
-pub(super) fn joined(known: &VSwitch, part: &VSwitch) -> VSwitch {
+pub(super) fn merge_part(known: &VSwitch, part: &VSwitch) -> VSwitch {
     let mut row = known.clone();
     row.excluded.extend_from_slice(&part.excluded);
     let notes = row.notes.get_or_insert_default();

@@ -104,7 +104,11 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
 };
 
 /// Returns true if the named command is allowed to change a claim between these two states.
-pub fn claim_allowed(before: Option<&Claim>, after: Option<&Claim>, command: &str) -> bool {
+pub fn is_claim_transition_allowed(
+    before: Option<&Claim>,
+    after: Option<&Claim>,
+    command: &str,
+) -> bool {
     let step = (ClaimPhase::of(before), ClaimPhase::of(after));
     { CLAIM_TRANSITIONS.iter() }.any(|(from, to, by)| (*from, *to) == step && by.contains(&command))
 }

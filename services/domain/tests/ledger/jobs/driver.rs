@@ -39,7 +39,7 @@ pub fn work(
     ) {
         return Some(report);
     }
-    if job.step.only_looks() {
+    if job.step.only_polls() {
         let refused = Report::Refused {
             cause: Cause::WrongState,
             foreign: Vec::new(),

@@ -13,7 +13,7 @@ use berth_domain::row::{
     AddressState, CALL_LIFE_MS, Eni, EniKind, EniState, IdleSettings, Job, NO_NODE, Phase, Policy,
     Step, VSwitchChoice, Work,
 };
-use berth_domain::version::STATIC;
+use berth_domain::version::V4;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -67,7 +67,7 @@ impl World {
             checks: true,
             seen: BTreeSet::new(),
         };
-        let raised = world.apply(Command::SetClusterVersion(SetClusterVersion { to: STATIC }));
+        let raised = world.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
         raised.expect("raised");
         for (text, ipv4, ipv6) in [
             ("vsw-a", "10.0.0.0/28", None),
@@ -158,7 +158,8 @@ impl World {
         }
         for group in &applied.groups {
             invariant::steps_allowed(group).unwrap_or_else(|broken| panic!("{broken}: {what}"));
-            invariant::cooled_down(group).unwrap_or_else(|broken| panic!("{broken}: {what}"));
+            invariant::cooling_period_respected(group)
+                .unwrap_or_else(|broken| panic!("{broken}: {what}"));
         }
         if !self.forgets_doubts {
             assert_eq!(self.wrong(), Vec::<String>::new(), "after {what}");
@@ -334,7 +335,7 @@ impl World {
     /// Another leader: it knows nothing of what the last one sent.
     fn crash(&mut self) {
         let jobs: Vec<_> = self.ledger.jobs().cloned().collect();
-        for job in jobs.iter().filter(|job| !job.step.only_looks()) {
+        for job in jobs.iter().filter(|job| !job.step.only_polls()) {
             self.report(job, Report::Unknown);
         }
     }
@@ -483,7 +484,7 @@ impl World {
             .filter(|eni| eni.state == EniState::InUse);
         let sets = in_use.filter_map(|eni| {
             let id = eni.id.clone()?;
-            let idle = self.ledger.node_standing(eni.node).filter(
+            let idle = self.ledger.node_unbound_addresses(eni.node).filter(
                 |(_, state)| matches!(state, AddressState::Idle { eni: Some(on), .. } if *on == id),
             );
             let idle: Vec<IpAddr> = idle.map(|(at, _)| at).collect();
@@ -631,7 +632,7 @@ impl World {
             let jobs: Vec<_> = self.ledger.jobs().cloned().collect();
             for job in jobs {
                 // Nobody waits for ever: what a look does not show in time is done once more.
-                let waits = job.step.only_looks();
+                let waits = job.step.only_polls();
                 self.work(&job, if waits { Fate::Refused } else { Fate::Done });
             }
         }

@@ -6,7 +6,7 @@ use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::{BOUND_AHEAD, Policy, RecoveryKind};
-use berth_domain::version::STATIC;
+use berth_domain::version::V4;
 use std::net::IpAddr;
 
 /// What a case is made of: kind of command and bytes for its fields.
@@ -51,7 +51,7 @@ impl Generator {
             205..=224 if model.is_recovering() => self.confirm_node(raw, model),
             100 => Self::vswitch(a),
             101 => Self::node(raw),
-            102 => Command::SetClusterVersion(SetClusterVersion { to: STATIC }),
+            102 => Command::SetClusterVersion(SetClusterVersion { to: V4 }),
             103 => Self::session(raw, model),
             0..=71 => Command::Bind(self.bind(raw, model)),
             72..=75 => Command::Bind(self.bind_asked(raw, model)),
@@ -200,9 +200,9 @@ impl Generator {
         let most = if admin && b < 250 { 0 } else { f % 7 };
         for place in 0..most {
             let byte = [c, d, e][usize::from(place % 3)].wrapping_add(place.wrapping_mul(53));
-            let one = self.live(node, byte, g.wrapping_add(byte), model);
-            let twice = |one: &Live| live.iter().any(|other: &Live| other.key == one.key);
-            live.extend(one.filter(|one| e > 240 || !twice(one)));
+            let item = self.live(node, byte, g.wrapping_add(byte), model);
+            let twice = |item: &Live| live.iter().any(|other: &Live| other.key == item.key);
+            live.extend(item.filter(|live| e > 240 || !twice(live)));
         }
         Command::ConfirmNode(ConfirmNode {
             node,

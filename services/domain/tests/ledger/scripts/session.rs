@@ -154,7 +154,7 @@ impl Session {
         let address = address.parse().expect("an address");
         let located = self.ledger.locate(address);
         let state = located.map(|located| Phase::of(located.state.as_ref()).name());
-        match (state, self.ledger.in_use(address)) {
+        match (state, self.ledger.in_use_error(address)) {
             (None, _) => format!("{address} is in no vSwitch\n"),
             (Some(_), Some(refusal)) => format!("{refusal}\n"),
             (Some(state), None) => format!("{address} is {state}\n"),

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::{
-    Authority, DAY, Identity, Standing, Subject, self_signed, since_1970, standing_by_dates,
+    Authority, CertificateStatus, DAY, Identity, Subject, self_signed, since_1970, status_by_dates,
 };
 
 fn subject(name: &str, hosts: &[&str]) -> Subject {
@@ -24,13 +24,16 @@ fn what_nobody_would_take_is_replaced() {
     let issue = || ours.issue(&member, DAY * 90).expect("issued");
     let issued = issue();
     let after = |days: u32| since_1970() + DAY * days;
-    let standing = |days| issued.standing_at(&member, &ours.pem, after(days));
-    assert_eq!(standing(0), Standing::Good);
-    assert_eq!(standing(59), Standing::Good);
-    assert_eq!(standing(61), Standing::Old);
-    assert_eq!(standing(91), Standing::Bad("the certificate has expired"));
+    let standing = |days| issued.status_at(&member, &ours.pem, after(days));
+    assert_eq!(standing(0), CertificateStatus::Good);
+    assert_eq!(standing(59), CertificateStatus::Good);
+    assert_eq!(standing(61), CertificateStatus::DueForRenewal);
+    assert_eq!(
+        standing(91),
+        CertificateStatus::Bad("the certificate has expired")
+    );
     let bad = |identity: &Identity, subject: &Subject, trusted: &str| {
-        matches!(identity.standing(subject, trusted), Standing::Bad(_))
+        matches!(identity.status(subject, trusted), CertificateStatus::Bad(_))
     };
     assert!(bad(
         &issued,
@@ -39,9 +42,12 @@ fn what_nobody_would_take_is_replaced() {
     ));
     assert!(bad(&issued, &member, &other.pem));
     let both = format!("{}{}", other.pem, ours.pem);
-    assert_eq!(issued.standing(&member, &both), Standing::Old);
+    assert_eq!(
+        issued.status(&member, &both),
+        CertificateStatus::DueForRenewal
+    );
     let both = format!("{}{}", ours.pem, other.pem);
-    assert_eq!(issued.standing(&member, &both), Standing::Good);
+    assert_eq!(issued.status(&member, &both), CertificateStatus::Good);
     let mixed = Identity {
         key: issue().key,
         ..issued.clone()
@@ -75,10 +81,13 @@ fn a_certificate_of_the_future_is_replaced() {
     let ours = authority();
     let node = subject("node/worker-1", &[]);
     let issued = ours.issue(&node, DAY * 30).expect("issued");
-    let standing = |earlier| issued.standing_at(&node, &ours.pem, since_1970() - earlier);
+    let standing = |earlier| issued.status_at(&node, &ours.pem, since_1970() - earlier);
     assert!(standing(DAY).needs_renewal(false));
     assert!(!standing(DAY).needs_renewal(true));
-    assert_eq!(standing(Duration::from_secs(1_800)), Standing::Good);
+    assert_eq!(
+        standing(Duration::from_secs(1_800)),
+        CertificateStatus::Good
+    );
 }
 
 /// Promise: Berth's authority from a wrong clock gets new dates, and what it has signed stays good. Somebody else's is left alone.
@@ -88,14 +97,20 @@ fn an_authority_from_a_wrong_clock_keeps_its_key() {
     for made_at in [since_1970() + DAY, DAY] {
         let key = rcgen::KeyPair::generate().expect("a key");
         let wrong = self_signed("Berth test", &key, made_at).expect("made");
-        assert!(standing_by_dates(&wrong.certificate).needs_renewal(false));
+        assert!(status_by_dates(&wrong.certificate).needs_renewal(false));
         let signer = Authority::read(&wrong).expect("readable");
         let issued = signer.issue(&node, DAY).expect("issued");
         let renewed = Authority::renew("Berth test", &wrong)
             .expect("signed")
             .expect("ours");
-        assert_eq!(standing_by_dates(&renewed.certificate), Standing::Good);
-        assert_eq!(issued.standing(&node, &renewed.certificate), Standing::Good);
+        assert_eq!(
+            status_by_dates(&renewed.certificate),
+            CertificateStatus::Good
+        );
+        assert_eq!(
+            issued.status(&node, &renewed.certificate),
+            CertificateStatus::Good
+        );
         assert!(matches!(Authority::renew("another name", &wrong), Ok(None)));
     }
 }

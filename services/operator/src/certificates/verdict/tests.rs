@@ -184,7 +184,7 @@ fn nobody_gets_one_for_ever() {
         let mut request = with(request(name, identity), "Approved");
         request.spec.expiration_seconds = seconds;
         match verdict(&request, "berth", &clients()) {
-            Verdict::Sign(order) => order.lives,
+            Verdict::Sign(order) => order.lifetime,
             other => panic!("{other:?}"),
         }
     };

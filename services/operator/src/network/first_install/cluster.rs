@@ -14,7 +14,7 @@ use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 
 use super::{AGENTS, Subnet};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::network::{other_network, service_cidrs, surroundings};
 use crate::resources::{Kind, Resources};
 use crate::subnets::is_managed;
@@ -125,7 +125,9 @@ impl Cluster {
                 .filter_map(|pool| pool.data["spec"]["cidr"].as_str()),
         );
         let system = Api::<ConfigMap>::namespaced(kubernetes.clone(), "kube-system");
-        cluster.has_cilium_config = within(system.get_opt("cilium-config")).await?.is_some();
+        cluster.has_cilium_config = with_timeout(system.get_opt("cilium-config"))
+            .await?
+            .is_some();
         cluster.service_cidrs = networks(service_cidrs::find(kubernetes, namespace).await);
         cluster
             .hosts
@@ -240,7 +242,7 @@ async fn visit<K: Clone + Debug + DeserializeOwned>(
 ) -> Result<(), Failure> {
     let mut parameters = parameters.limit(PAGE_SIZE);
     loop {
-        let page = within(objects.list(&parameters)).await?;
+        let page = with_timeout(objects.list(&parameters)).await?;
         page.items.into_iter().for_each(&mut visitor);
         parameters.continue_token = page.metadata.continue_.filter(|rest| !rest.is_empty());
         if parameters.continue_token.is_none() {

@@ -36,7 +36,7 @@ pub struct Network {
 
 /// The reason why the subnets and network settings cannot be chosen automatically yet.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Doubt {
+pub enum UndecidedReason {
     /// Some nodes have not yet reported which network they have.
     Waiting(String),
     /// The cluster runs Calico, whose configuration must be changed first. The string tells the
@@ -45,7 +45,7 @@ pub enum Doubt {
     Unsure(String),
 }
 
-impl Doubt {
+impl UndecidedReason {
     pub fn message(&self) -> String {
         let (Self::Waiting(reason) | Self::Calico(reason) | Self::Unsure(reason)) = self;
         let mut message = format!("Berth has changed no node's network, because {reason}");
@@ -63,10 +63,10 @@ pub fn decide(
     cluster: &Cluster,
     given: &[String],
     last_port: Option<u16>,
-) -> Result<Decision, Doubt> {
+) -> Result<Decision, UndecidedReason> {
     if cluster.has_agents {
         if cluster.own_subnets.is_empty() {
-            return Err(Doubt::Unsure(
+            return Err(UndecidedReason::Unsure(
                 "its agents run already, and no VSwitch object has their subnets".into(),
             ));
         }
@@ -79,16 +79,16 @@ pub fn decide(
     let surveys = surveys(cluster)?;
     let has_network = surveys.iter().any(|survey| !survey.plugin.is_empty());
     check_started(cluster, has_network)?;
-    let mut theirs = networks(given);
-    if has_network && theirs.is_empty() {
-        theirs = other_ranges(cluster, &surveys)?;
+    let mut other_cidrs = networks(given);
+    if has_network && other_cidrs.is_empty() {
+        other_cidrs = other_ranges(cluster, &surveys)?;
     }
     let mut subnets = cluster.own_subnets.clone();
     if subnets.is_empty() {
-        subnets.push(free_subnet(cluster, &surveys, &theirs)?);
+        subnets.push(free_subnet(cluster, &surveys, &other_cidrs)?);
     }
-    let beside = (!theirs.is_empty()).then(|| Beside {
-        cidrs: theirs.iter().map(IpNet::to_string).collect(),
+    let beside = (!other_cidrs.is_empty()).then(|| Beside {
+        cidrs: other_cidrs.iter().map(IpNet::to_string).collect(),
         opt_in_namespaces: if cluster.is_protected {
             Vec::new()
         } else {
@@ -106,30 +106,33 @@ pub fn decide(
 /// Returns an error if the cluster has a network that Berth could disrupt. That is always the case
 /// with Cilium. It is the case with Calico if Calico could mistake the address of Berth's tunnel
 /// device for the node's address.
-fn check_neighbours(cluster: &Cluster) -> Result<(), Doubt> {
+fn check_neighbours(cluster: &Cluster) -> Result<(), UndecidedReason> {
     let mut surveys = cluster.surveys.values().flatten();
     let mut sets = cluster.daemon_sets.iter();
     if cluster.has_cilium_config
         || surveys.any(|survey| survey.plugin == "cilium-cni")
         || sets.any(|set| neighbours::container(set, "cilium-agent").is_some())
     {
-        return Err(Doubt::Unsure(
+        return Err(UndecidedReason::Unsure(
             "the cluster has Cilium, whose policies and Services would not cover Berth's pods, and which renames other CNI \
              configurations. Berth is untested beside it, and needs Cilium's cni.exclusive=false and its own network.file=00-berth.conflist"
                 .into(),
         ));
     }
-    let harm = cluster.daemon_sets.iter().find_map(neighbours::calico_harm);
-    harm.map_or(Ok(()), |reason| Err(Doubt::Calico(reason)))
+    let harm = cluster
+        .daemon_sets
+        .iter()
+        .find_map(neighbours::calico_conflict);
+    harm.map_or(Ok(()), |reason| Err(UndecidedReason::Calico(reason)))
 }
 
-fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, Doubt> {
+fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, UndecidedReason> {
     let missing = cluster.surveys.iter().find(|(_, survey)| survey.is_none());
     if missing.is_none() && cluster.has_all_pods && !cluster.surveys.is_empty() {
         return Ok(cluster.surveys.values().flatten().collect());
     }
     let node = missing.map_or("some node", |(node, _)| node);
-    Err(Doubt::Waiting(format!(
+    Err(UndecidedReason::Waiting(format!(
         "{node} has not said yet which network it has. If this lasts, see why the pods of the DaemonSet berth-agent do not start"
     )))
 }
@@ -137,14 +140,14 @@ fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, Doubt> {
 /// Returns an error if another pod network is only partly set up. If any node has such a network,
 /// it must be running on every node. If no node has one, there must be no sign that one is being
 /// installed.
-fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
+fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), UndecidedReason> {
     let advice = "Berth goes on by itself once that network runs, or is removed";
     if has_network {
         let mut surveys = cluster.surveys.iter();
         if let Some((node, _)) =
             surveys.find(|(_, survey)| !survey.as_ref().is_some_and(|survey| survey.is_running))
         {
-            return Err(Doubt::Unsure(format!(
+            return Err(UndecidedReason::Unsure(format!(
                 "nodes have another network's CNI configuration, but that network does not run on node {node}. {advice} with its files"
             )));
         }
@@ -154,15 +157,15 @@ fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
         .find(|set| neighbours::installs_network(set))
     {
         let name = format!("{}/{}", set.namespace().unwrap_or_default(), set.name_any());
-        return Err(Doubt::Unsure(format!(
+        return Err(UndecidedReason::Unsure(format!(
             "the DaemonSet {name} seems to be starting a network. {advice}"
         )));
     } else if let Some(pool) = cluster.ip_pools.first() {
-        return Err(Doubt::Unsure(format!(
+        return Err(UndecidedReason::Unsure(format!(
             "Calico has the IPPool {pool}, but serves no node yet. {advice}"
         )));
     } else if let Some(pod) = unexplained_pod(cluster) {
-        return Err(Doubt::Unsure(format!(
+        return Err(UndecidedReason::Unsure(format!(
             "the pod {pod} runs on a network whose CNI configuration Berth cannot find. Delete such pods if that network is gone"
         )));
     }
@@ -187,12 +190,12 @@ fn unexplained_pod(cluster: &Cluster) -> Option<&String> {
 /// own configuration if possible, and otherwise from Kubernetes.
 ///
 /// Fails if a running pod's address is neither in these CIDRs nor in Berth's subnets.
-fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Doubt> {
+fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, UndecidedReason> {
     if let Some(survey) = surveys
         .iter()
         .find(|survey| !KNOWN_PLUGINS.contains(&survey.plugin.as_str()))
     {
-        return Err(Doubt::Unsure(format!(
+        return Err(UndecidedReason::Unsure(format!(
             "it is untested beside the cluster's network, whose plugin is {:?}",
             survey.plugin
         )));
@@ -208,7 +211,7 @@ fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Do
     }
     let ranges = IpNet::aggregate(&ranges);
     if ranges.is_empty() {
-        return Err(Doubt::Unsure(
+        return Err(UndecidedReason::Unsure(
             "it cannot find the pod ranges of the cluster's network".into(),
         ));
     }
@@ -218,7 +221,7 @@ fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Do
         .iter()
         .find(|(address, _)| !overlaps(&known, address))
     {
-        Some((address, pod)) => Err(Doubt::Unsure(format!(
+        Some((address, pod)) => Err(UndecidedReason::Unsure(format!(
             "the pod {pod} has {}, which is outside the other network's ranges {ranges:?}. Re-create that pod if an earlier network has left it",
             address.addr()
         ))),
@@ -258,9 +261,13 @@ fn whole_range(cluster: &Cluster, block: IpNet) -> IpNet {
 }
 
 /// Chooses a subnet with an unused CIDR in each IP family that the cluster's Services use.
-fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Result<Subnet, Doubt> {
+fn free_subnet(
+    cluster: &Cluster,
+    surveys: &[&Survey],
+    other_cidrs: &[IpNet],
+) -> Result<Subnet, UndecidedReason> {
     if cluster.service_cidrs.is_empty() {
-        return Err(Doubt::Unsure(
+        return Err(UndecidedReason::Unsure(
             "Kubernetes does not tell the Services' ranges".into(),
         ));
     }
@@ -268,7 +275,7 @@ fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Resu
     used.extend(cluster.pods.keys());
     used.extend(
         [
-            theirs,
+            other_cidrs,
             &cluster.service_cidrs,
             &cluster.hosts,
             &cluster.vswitches,
@@ -286,7 +293,7 @@ fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Resu
             .filter(is_of_family)
             .find(|range| !overlaps(&used, range));
         let range = range.ok_or_else(|| {
-            Doubt::Unsure("the cluster uses every range that Berth would choose".into())
+            UndecidedReason::Unsure("the cluster uses every range that Berth would choose".into())
         })?;
         Ok(Some(range.to_string()))
     };
@@ -318,7 +325,11 @@ fn candidates() -> impl Iterator<Item = IpNet> {
 /// The port of an earlier install is preferred, because that install's tunnel may still carry pod
 /// traffic. If the cluster has Calico, port 4789 is avoided. Calico drops packets to that port from
 /// unknown hosts, even if it does not use VXLAN itself.
-fn free_port(cluster: &Cluster, surveys: &[&Survey], last_port: Option<u16>) -> Result<u16, Doubt> {
+fn free_port(
+    cluster: &Cluster,
+    surveys: &[&Survey],
+    last_port: Option<u16>,
+) -> Result<u16, UndecidedReason> {
     let has_calico =
         !cluster.ip_pools.is_empty() || surveys.iter().any(|survey| survey.plugin == "calico");
     let is_free = |port: &u16| {
@@ -331,7 +342,7 @@ fn free_port(cluster: &Cluster, surveys: &[&Survey], last_port: Option<u16>) -> 
     };
     let port = last_port.into_iter().chain(PORTS).find(is_free);
     port.ok_or_else(|| {
-        Doubt::Unsure(format!(
+        UndecidedReason::Unsure(format!(
             "the UDP ports {PORTS:?} are in use; also set network.vxlanPort"
         ))
     })

@@ -35,7 +35,7 @@ pub fn installs_network(set: &DaemonSet) -> bool {
 /// mistake.
 ///
 /// Returns a message with the command that fixes the settings, or `None` if there is no such risk.
-pub fn calico_harm(set: &DaemonSet) -> Option<String> {
+pub fn calico_conflict(set: &DaemonSet) -> Option<String> {
     let name = set.name_any();
     let first = || {
         pod(set)?

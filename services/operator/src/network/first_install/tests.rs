@@ -4,7 +4,7 @@ use k8s_openapi::api::apps::v1::DaemonSet;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, networks};
-use super::decide::{Doubt, decide};
+use super::decide::{UndecidedReason, decide};
 use super::{Subnet, chosen_values};
 use crate::network::plan;
 use berth_operator_node::network_probe::Survey;
@@ -114,7 +114,10 @@ fn ranges_are_found_and_verified() {
 fn a_starting_network_is_unsure() {
     let mut half = flannel();
     *survey(&mut half) = Survey::default();
-    assert!(matches!(decide(&half, &[], None), Err(Doubt::Unsure(_))));
+    assert!(matches!(
+        decide(&half, &[], None),
+        Err(UndecidedReason::Unsure(_))
+    ));
     let mut empty = cluster("");
     empty.daemon_sets.push(daemon_set("kube-proxy", json!([])));
     assert_says(&empty, "subnets[0]");

@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::{Choice, Data, PolicyMode, Values};
+use super::{Data, NetworkChoice, PolicyMode, Values};
 
 fn values(more: &Value) -> Result<Values, String> {
     let mut network = json!({"name": "pods", "ipam": {"type": "berth-cni", "routes": []}});
@@ -27,7 +27,7 @@ fn main_plugin(record: &Data) -> Value {
 /// Promise: only a choice in the values changes a cluster's kind of network.
 #[test]
 fn only_a_choice_changes_the_network() {
-    let (overlay, bridge) = (Choice::overlay(), Choice::bridge());
+    let (overlay, bridge) = (NetworkChoice::overlay(), NetworkChoice::bridge());
     let silent = values(&json!({})).expect("good values");
     assert_eq!(silent.choose(None, false), overlay);
     assert_eq!(silent.choose(None, true), bridge);
@@ -35,7 +35,7 @@ fn only_a_choice_changes_the_network() {
     assert_eq!(silent.choose(Some(bridge.clone()), false), bridge);
     let chosen = values(&json!({"choice": overlay})).expect("good values");
     assert_eq!(chosen.choose(Some(bridge), true), overlay);
-    assert_eq!(chosen.unused(&overlay), None);
+    assert_eq!(chosen.unused_value_warning(&overlay), None);
 }
 
 /// Promise: for secondary networks the record has no conflist, and an upgrade that chooses nothing keeps it so.
@@ -46,7 +46,7 @@ fn secondary_networks_have_no_conflist() {
     assert!(!first.contains_key("conflist"));
     assert_eq!(first["BERTH_AGENT_SECONDARY_ONLY"], "true");
     let silent = values(&json!({})).expect("good values");
-    let kept = silent.choose(Choice::recorded(&first).expect("readable"), true);
+    let kept = silent.choose(NetworkChoice::recorded(&first).expect("readable"), true);
     assert_eq!(silent.record(&kept, None, &[]), first);
     assert!(!record(&json!({}), &[]).contains_key("BERTH_AGENT_SECONDARY_ONLY"));
 }
@@ -57,14 +57,14 @@ fn keys_without_a_type_change_only_a_bridge() {
     let plugin = json!({"type": "bridge", "ipMasq": true});
     let choice = json!({"overlay": "off", "plugin": plugin, "onlyIfBridge": true});
     let values = values(&json!({"choice": choice})).expect("good values");
-    for recorded in [None, Some(Choice::bridge())] {
+    for recorded in [None, Some(NetworkChoice::bridge())] {
         let choice = values.choose(recorded, false);
         assert_eq!(json!(choice.plugin), plugin);
-        assert_eq!(values.unused(&choice), None);
+        assert_eq!(values.unused_value_warning(&choice), None);
     }
-    let kept = values.choose(Some(Choice::overlay()), true);
-    assert_eq!(kept, Choice::overlay());
-    let note = values.unused(&kept).expect("a note");
+    let kept = values.choose(Some(NetworkChoice::overlay()), true);
+    assert_eq!(kept, NetworkChoice::overlay());
+    let note = values.unused_value_warning(&kept).expect("a note");
     assert!(note.contains("set network.mode"), "{note}");
 }
 
@@ -81,8 +81,8 @@ fn options_are_not_recorded() {
         (&json!(false), &json!(1400))
     );
     assert_eq!(main["node_cidrs"], json!(["10.96.0.0/12"]));
-    let kept = Choice::recorded(&record).expect("JSON");
-    assert_eq!(kept, Some(Choice::overlay()));
+    let kept = NetworkChoice::recorded(&record).expect("JSON");
+    assert_eq!(kept, Some(NetworkChoice::overlay()));
 }
 
 /// Promise: naming more destinations never drops the Services, and doubles none.
@@ -138,7 +138,7 @@ fn only_a_new_cluster_enforces_by_itself() {
         Some(PolicyMode::Enforce)
     );
     assert_eq!(silent.choose_policy(&Data::new(), true), None);
-    let audited = silent.record(&Choice::overlay(), Some(PolicyMode::Audit), &[]);
+    let audited = silent.record(&NetworkChoice::overlay(), Some(PolicyMode::Audit), &[]);
     assert_eq!(
         silent.choose_policy(&audited, true),
         Some(PolicyMode::Audit)
@@ -189,7 +189,7 @@ fn only_a_choice_changes_the_data_path() {
         let after = upgraded(&Data::from_iter(chosen.choose_data_path(before, true)));
         assert_eq!(after["BERTH_AGENT_DATA_PATH"], path);
     }
-    let mut bridge = silent.record(&Choice::bridge(), None, &[]);
+    let mut bridge = silent.record(&NetworkChoice::bridge(), None, &[]);
     bridge.extend(new);
     assert!(bridge.contains_key(super::IPAM_ONLY));
 }
@@ -200,7 +200,7 @@ fn only_a_new_cluster_records_flows_by_default() {
     let after = |value: Option<&str>, record: &Data, has_run| {
         let mut values = values(&json!({})).expect("good values");
         values.flows = value.map(str::to_owned);
-        Data::from_iter(values.choose_flows(record, has_run, &Choice::overlay()))
+        Data::from_iter(values.choose_flows(record, has_run, &NetworkChoice::overlay()))
     };
     let new = after(None, &Data::new(), false);
     assert_eq!(new["BERTH_AGENT_FLOWS"], "true");
@@ -233,7 +233,7 @@ fn beside_lasts_until_it_is_ended() {
     assert_eq!(main_plugin(&first)["capabilities"]["bandwidth"], true);
     assert_eq!(record_beside(&plain, None, &first), Ok(first.clone()));
     for harmful in [
-        json!({"choice": Choice::bridge()}),
+        json!({"choice": NetworkChoice::bridge()}),
         json!({"chained": [{"type": "tuning"}]}),
     ] {
         record_beside(&harmful, None, &first).expect_err("other pods would change");
@@ -263,7 +263,7 @@ fn values_complete_a_decision() {
     let mut values = Values::read(&source).expect("good values");
     let choice = values.choose(None, true);
     assert!(!values.record(&choice, None, &[]).contains_key("conflist"));
-    values.complete(&data(&[
+    values.apply_decision(&data(&[
         (
             "subnets.json",
             r#"[{"name": "pods", "zone": "default", "cidr": "10.144.0.0/16"}]"#,

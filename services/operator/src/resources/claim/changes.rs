@@ -14,11 +14,11 @@ use crate::resources::spec::Versions;
 const EVENTS_MAX: u32 = 500;
 
 /// Brings `versions` up to date with the claims in the ledger. Instead of the whole claim, it
-/// stores the value that `keep` computes from the claim.
+/// stores the value that `summarize` computes from the claim.
 pub async fn update<T>(
     berth: &Client,
     mut versions: Versions<T>,
-    keep: impl Fn(Claim) -> T,
+    summarize: impl Fn(Claim) -> T,
 ) -> Result<Versions<T>, Error> {
     let first = ListClaimsRequest {
         page_size: 1,
@@ -26,7 +26,11 @@ pub async fn update<T>(
     };
     let revision = berth.list_claims(first).await?.revision;
     let last = versions.revision.replace(revision);
-    let Versions { rows, passing, .. } = &mut versions;
+    let Versions {
+        rows,
+        volatile: passing,
+        ..
+    } = &mut versions;
     let were_passing = std::mem::take(passing);
     let mut insert = |rows: &mut HashMap<String, T>, claim: Claim| {
         // Some claims change without a history event, so read them again at the next resync. A
@@ -35,7 +39,7 @@ pub async fn update<T>(
         if claim.state == "handover" || claim.egress.is_some() {
             passing.push(claim.name.clone());
         }
-        rows.insert(claim.name.clone(), keep(claim));
+        rows.insert(claim.name.clone(), summarize(claim));
     };
     if let Some(mut names) = changed_claims(berth, last, revision).await {
         names.extend(were_passing);

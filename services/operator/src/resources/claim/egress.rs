@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::IpClaim;
-use crate::resources::pod_networking::text;
+use crate::resources::pod_networking::selector_text;
 use crate::resources::spec::{Problem, Row, Spec, Target};
 
 /// The most pod names to list in the object's status, to keep it small. `berthctl claim show` lists
@@ -25,7 +25,7 @@ pub struct Egress {
 impl Egress {
     /// Returns the pod selector in the text form that `kubectl --selector` accepts.
     pub fn selector(&self) -> Result<String, Problem> {
-        Ok(text("egress.podSelector", &self.pod_selector)?.unwrap_or_default())
+        Ok(selector_text("egress.podSelector", &self.pod_selector)?.unwrap_or_default())
     }
 
     pub async fn put(
@@ -35,7 +35,7 @@ impl Egress {
         before: Option<&Row>,
     ) -> Result<(), Problem> {
         if let Some(Row { settings, .. }) = before
-            && let Some(field) = claim.moved(settings)?
+            && let Some(field) = claim.mismatched_field(settings)?
         {
             let message = format!(
                 "the claim has {field} {}, which cannot change while nodes use it; edit the object to match, or create another IPClaim and \
@@ -62,7 +62,7 @@ impl Egress {
 
 /// Adds an egress claim's settings and current state to `row`, from which the IPClaim's status is
 /// written.
-pub fn show(state: EgressStatus, row: &mut Row) {
+pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     let spec = state.spec.unwrap_or_default();
     row.settings["egress"] = json!({
         "podSelector": spec.pod_selector, "destinations": spec.destinations, "portsPerNode": spec.ports_per_node, "deleted": state.is_ending,

@@ -25,12 +25,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{IpClaim, changes};
 use crate::chain;
-use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND, within};
+use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND, with_timeout};
 use crate::resources::api::{Key, Resources, has_finalizer, is_observed};
 use crate::resources::condition::Ready;
 use crate::resources::controller::{is_deleted, is_paused};
 use crate::resources::spec::{Problem, Row, Spec, Versions};
-use crate::resources::{Context, GATHER, Kind};
+use crate::resources::{Context, DEBOUNCE, Kind};
 
 /// The lowest cluster version at which IPClaim objects are generated. A cluster with a lower
 /// version can still be rolled back to an older release. That release's operator would mistake
@@ -39,20 +39,20 @@ const CLUSTER_VERSION_MIN: u32 = 11;
 /// How often to retry freeing a claim whose IPClaim was deleted while a pod still uses the address.
 /// The interval is short, so that the claim is freed soon after the pod ends. Otherwise the pod's
 /// replacement would take the claim again.
-const DELETE_AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELETE_EVERY: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a namespace that refused a new object. Claims outlive their
 /// namespaces, so the namespace may be gone for good.
-const NAMESPACE_AGAIN: Duration = Duration::from_secs(60);
+const RETRY_NAMESPACE_AFTER: Duration = Duration::from_secs(60);
 
 /// Keeps the generated IPClaim objects in line with the ledger's claims. Work is queued per object,
 /// so the cost of a change does not grow with the number of claims.
 struct Generator<'a> {
     context: &'a Context<'a>,
     resources: Resources,
-    claims: Versions<Arc<Shown>>,
+    claims: Versions<Arc<KeyedClaim>>,
     /// This cluster's claims, indexed by the key of each claim's generated IPClaim. The entries may
     /// be outdated while `claims.revision` is `None`.
-    shown: HashMap<Key, Arc<Shown>>,
+    claims_by_key: HashMap<Key, Arc<KeyedClaim>>,
     /// Maps each user-written IPClaim to the name of the claim that it declares. `declarers` is the
     /// reverse map.
     declared: HashMap<Key, String>,
@@ -65,12 +65,12 @@ struct Generator<'a> {
     /// The keys of the generated objects to retry at the next resync.
     failed: HashSet<Key>,
     /// Maps each namespace that refused a new object to the time of that refusal.
-    closed: HashMap<String, Instant>,
+    refusing_namespaces: HashMap<String, Instant>,
 }
 
 /// A claim, together with the key of the IPClaim object that would be generated for it.
 #[derive(PartialEq)]
-struct Shown {
+struct KeyedClaim {
     key: Key,
     claim: Claim,
 }
@@ -88,13 +88,13 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
         context,
         resources: Resources::new(context.kubernetes, Kind::CLAIM),
         claims: Versions::default(),
-        shown: HashMap::new(),
+        claims_by_key: HashMap::new(),
         declared: HashMap::new(),
         declarers: HashMap::new(),
         changed: HashSet::new(),
         due: HashSet::new(),
         failed: HashSet::new(),
-        closed: HashMap::new(),
+        refusing_namespaces: HashMap::new(),
     };
     let (sender, mut changes) = mpsc::unbounded_channel();
     let cache = generator.resources.cache(context.runner, Some(sender));
@@ -116,14 +116,14 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
             changed
                 .drain(..)
                 .for_each(|key| generator.note_change(key, store));
-            let outcome = Box::pin(generator.work(store)).await;
+            let outcome = Box::pin(generator.reconcile_due(store)).await;
             if is_resync || outcome.is_err() {
                 task.record(outcome.map_err(|failure| chain(&failure)));
             }
         }
         tokio::select! {
-            _ = changes.recv_many(&mut changed, 1) => sleep(GATHER).await,
-            () = sleep(DELETE_AGAIN), if !generator.due.is_empty() => {}
+            _ = changes.recv_many(&mut changed, 1) => sleep(DEBOUNCE).await,
+            () = sleep(RETRY_DELETE_EVERY), if !generator.due.is_empty() => {}
             () = sleep_until(resync_at) => {}
         }
     }
@@ -136,15 +136,15 @@ impl Generator<'_> {
     async fn resync(&mut self) {
         self.due.extend(self.failed.drain());
         self.changed.clear();
-        self.closed
-            .retain(|_, since| since.elapsed() < NAMESPACE_AGAIN);
+        self.refusing_namespaces
+            .retain(|_, since| since.elapsed() < RETRY_NAMESPACE_AFTER);
         let last = std::mem::take(&mut self.claims);
-        let quiet_revision = last.revision.filter(|_| last.passing.is_empty());
+        let quiet_revision = last.revision.filter(|_| last.volatile.is_empty());
         if self.is_allowed().await {
             let keep = |claim: Claim| {
                 let name = generated_claim::name(identity(&claim), claim.id);
                 let key = self.resources.key(&claim.namespace, &name);
-                Arc::new(Shown { key, claim })
+                Arc::new(KeyedClaim { key, claim })
             };
             let claims = changes::update(self.context.berth, last, keep).await;
             self.claims = claims.unwrap_or_default();
@@ -153,19 +153,22 @@ impl Generator<'_> {
             return;
         }
         let current = &self.claims.rows;
-        let is_outdated = |_: &Key, old: &mut Arc<Shown>| {
+        let is_outdated = |_: &Key, old: &mut Arc<KeyedClaim>| {
             current
                 .get(&old.claim.name)
                 .is_none_or(|new| !Arc::ptr_eq(old, new) && new != old)
         };
-        self.due
-            .extend(self.shown.extract_if(is_outdated).map(|(key, _)| key));
+        self.due.extend(
+            self.claims_by_key
+                .extract_if(is_outdated)
+                .map(|(key, _)| key),
+        );
         for new in current.values() {
             let is_ours = new.claim.cluster == self.context.cluster
                 && !new.claim.namespace.is_empty()
                 && !is_egress_claim(&new.claim.name);
-            if is_ours && !self.shown.contains_key(&new.key) {
-                self.shown.insert(new.key.clone(), Arc::clone(new));
+            if is_ours && !self.claims_by_key.contains_key(&new.key) {
+                self.claims_by_key.insert(new.key.clone(), Arc::clone(new));
                 self.due.insert(new.key.clone());
             }
         }
@@ -227,7 +230,7 @@ impl Generator<'_> {
 
     /// Reconciles all queued objects, continuing after a failure. Errors from Berth's servers are
     /// not returned, because other tasks report an outage.
-    async fn work(&mut self, store: &Store<DynamicObject>) -> Result<(), Failure> {
+    async fn reconcile_due(&mut self, store: &Store<DynamicObject>) -> Result<(), Failure> {
         let mut outcome = Ok(());
         for key in std::mem::take(&mut self.due) {
             let Err(trouble) = self.reconcile(&key, store).await else {
@@ -237,7 +240,7 @@ impl Generator<'_> {
             // A conflict or a missing object is not an error, because the cache will deliver the
             // object's new state.
             if let Trouble::Kubernetes(failure) = trouble
-                && !(failure.is(CONFLICT) || failure.is(NOT_FOUND))
+                && !(failure.has_status(CONFLICT) || failure.has_status(NOT_FOUND))
             {
                 outcome = Err(failure);
             }
@@ -249,7 +252,7 @@ impl Generator<'_> {
         let object = store
             .get(key)
             .filter(|object| IpClaim::is_generated(object));
-        let claim = self.shown.get(key).map(|shown| shown.claim.clone());
+        let claim = self.claims_by_key.get(key).map(|shown| shown.claim.clone());
         let declarers = claim
             .iter()
             .filter_map(|claim| self.declarers.get(&claim.name));
@@ -267,7 +270,7 @@ impl Generator<'_> {
                 || key
                     .namespace
                     .iter()
-                    .any(|name| self.closed.contains_key(name)) =>
+                    .any(|name| self.refusing_namespaces.contains_key(name)) =>
             {
                 self.failed.insert(key.clone());
                 Ok(())
@@ -317,10 +320,11 @@ impl Generator<'_> {
         };
         match self.resources.create(metadata, spec(&claim)).await {
             Ok(object) => self.report(&object, &Ready::True(None), claim).await,
-            Err(failure) if failure.is(NOT_FOUND) || failure.is(FORBIDDEN) => {
-                self.closed.insert(claim.namespace.clone(), Instant::now());
+            Err(failure) if failure.has_status(NOT_FOUND) || failure.has_status(FORBIDDEN) => {
+                self.refusing_namespaces
+                    .insert(claim.namespace.clone(), Instant::now());
                 self.failed.insert(key.clone());
-                if self.is_living(&claim.namespace).await? {
+                if self.is_namespace_active(&claim.namespace).await? {
                     Err(failure.into())
                 } else {
                     Ok(())
@@ -362,7 +366,7 @@ impl Generator<'_> {
         if !has_finalizer(&object) {
             return Ok(());
         }
-        if (claim.is_some() || is_outage) && self.is_meant(&object).await? {
+        if (claim.is_some() || is_outage) && self.is_deliberate_deletion(&object).await? {
             let Some(claim) = claim else {
                 self.due.insert(key.clone());
                 return Ok(());
@@ -385,23 +389,24 @@ impl Generator<'_> {
 
     /// Returns true if the object's deletion should free its claim. That is not the case if the
     /// object is paused, or is only being deleted along with its namespace or CRD.
-    async fn is_meant(&self, object: &DynamicObject) -> Result<bool, Failure> {
+    async fn is_deliberate_deletion(&self, object: &DynamicObject) -> Result<bool, Failure> {
         Ok(!is_paused(object)
             && self
-                .is_living(&object.namespace().unwrap_or_default())
+                .is_namespace_active(&object.namespace().unwrap_or_default())
                 .await?
             && self.resources.definition_uid().await?.is_some())
     }
 
     /// Returns true if the namespace exists and is not being deleted. It uses a list request,
     /// because the operator's role does not allow `get`.
-    async fn is_living(&self, namespace: &str) -> Result<bool, Failure> {
+    async fn is_namespace_active(&self, namespace: &str) -> Result<bool, Failure> {
         let named = ListParams::default().fields(&format!("metadata.name={namespace}"));
         let found =
-            within(Api::<Namespace>::all(self.context.kubernetes.clone()).list(&named)).await?;
+            with_timeout(Api::<Namespace>::all(self.context.kubernetes.clone()).list(&named))
+                .await?;
         Ok(found
             .iter()
-            .any(|one| one.metadata.deletion_timestamp.is_none()))
+            .any(|listed| listed.metadata.deletion_timestamp.is_none()))
     }
 
     async fn delete(&self, object: &DynamicObject, claim: &Claim) -> Result<(), Problem> {

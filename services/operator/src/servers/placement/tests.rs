@@ -25,7 +25,7 @@ fn restored() -> Snapshot {
 fn the_servers_follow_the_newest_majority() {
     let snapshot = restored();
     let mut members = Members::default();
-    resume(&snapshot, &mut members).expect("placements");
+    place_on_majority(&snapshot, &mut members).expect("placements");
     let expected = serde_json::json!({
         "berth-0": {"node": "n3", "folder": "pvc-20"},
         "berth-1": {"node": "n4", "folder": "pvc-21"},
@@ -59,7 +59,11 @@ fn a_doubt_moves_no_server() {
     for (at, change) in changes.into_iter().enumerate() {
         let mut snapshot = restored();
         change(&mut snapshot);
-        assert_eq!(resume(&snapshot, &mut Members::default()), None, "{at}");
+        assert_eq!(
+            place_on_majority(&snapshot, &mut Members::default()),
+            None,
+            "{at}"
+        );
     }
 }
 
@@ -101,9 +105,9 @@ async fn a_broken_node_keeps_no_server() {
         );
         let members = Members::default();
         let mut timers = Timers::default();
-        assert_eq!(rescue(&snapshot, &members, &mut timers), None);
+        assert_eq!(move_stuck_server(&snapshot, &members, &mut timers), None);
         tokio::time::advance(JOINED_WITHIN * 2).await;
-        let placements = rescue(&snapshot, &members, &mut timers);
+        let placements = move_stuck_server(&snapshot, &members, &mut timers);
         assert_eq!(
             placements.as_ref().map(|all| all["berth-0"].node.as_str()),
             expected

@@ -27,7 +27,7 @@ fn voters(names: &[&str]) -> Members {
 fn state(members: &Members, has_begun: bool) -> ClusterState<'_> {
     ClusterState {
         members,
-        has_begun,
+        is_cluster_created: has_begun,
         may_grow: false,
         layout: Box::leak(Box::default()),
         rebuild: None,
@@ -49,7 +49,7 @@ fn one_server_creates_the_cluster() {
     let told = |has_begun| {
         let marks = servers
             .iter()
-            .map(|one| state(&members, has_begun).marks(one));
+            .map(|one| state(&members, has_begun).metadata_patch(one));
         Value::from_iter(marks.map(|marks| marks["annotations"][CLUSTER_STATE].clone()))
     };
     assert_eq!(told(false), json!([null, "new", null]));
@@ -60,14 +60,14 @@ fn one_server_creates_the_cluster() {
 #[test]
 fn a_sole_voter_is_pinned() {
     let voter = server("berth-0", "Running", Some("a"));
-    let (key, value) = PINS[0];
+    let (key, value) = AUTOSCALER_ANNOTATIONS[0];
     let one = voters(&["berth-0"]);
-    let marks = state(&one, true).marks(&voter);
+    let marks = state(&one, true).metadata_patch(&voter);
     assert_eq!(marks["annotations"][key], value);
     assert_eq!(marks["labels"][NO_REDUNDANCY], "true");
 
     let three = voters(&["berth-0", "berth-1", "berth-2"]);
-    let marks = state(&three, true).marks(&voter);
+    let marks = state(&three, true).metadata_patch(&voter);
     assert_eq!(marks["annotations"].get(key), Some(&Value::Null));
     assert_eq!(marks["labels"].get(NO_REDUNDANCY), Some(&Value::Null));
 
@@ -75,7 +75,7 @@ fn a_sole_voter_is_pinned() {
         declared: &json!({key: "false"}),
         ..state(&one, true)
     };
-    assert_eq!(chosen.marks(&voter)["annotations"].get(key), None);
+    assert_eq!(chosen.metadata_patch(&voter)["annotations"].get(key), None);
 }
 
 /// Promise: an empty server gives a member's node back. Controls: it may stay on another node, and no possible member loses its claim.

@@ -4,7 +4,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use berth_conventions::rebuild::{HOLDER, LOCK, OPERATOR, Order, PROGRESS, PROGRESS_LASTS_S};
+use berth_conventions::rebuild::{
+    HOLDER, LOCK, OPERATOR, PROGRESS, PROGRESS_MAX_AGE_S, RebuildOrder,
+};
 use berth_proto::v1::ListMembersResponse;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
@@ -49,7 +51,7 @@ impl Lock {
     /// Returns the rebuild order to write into the server's bootstrap file. Returns `None` unless
     /// this server is the one that still has to rebuild.
     pub fn order_for(&self, server: &Server) -> Option<String> {
-        let order = Order {
+        let order = RebuildOrder {
             cluster: self.cluster.clone(),
             copy_revision: self.copy_revision,
         };
@@ -82,7 +84,7 @@ impl Rebuilder<'_> {
             } else if !snapshot
                 .servers
                 .iter()
-                .any(|one| lock.order_for(one).is_some() && is_ready(&one.pod))
+                .any(|server| lock.order_for(server).is_some() && is_ready(&server.pod))
             {
                 is_needless = timers.lasted("the old majority is back") > ABANDONED_AFTER;
             }
@@ -141,7 +143,7 @@ fn has_progress(snapshot: &Snapshot, timers: &mut Timers) -> bool {
         .unwrap_or_default()
         .as_secs()
         .saturating_sub(written_s);
-    let was_finished_by_hand = snapshot.servers.iter().any(|one| is_ready(&one.pod))
+    let was_finished_by_hand = snapshot.servers.iter().any(|server| is_ready(&server.pod))
         && timers.lasted(text) > STARTED_WITHIN;
-    age_s < PROGRESS_LASTS_S && !was_finished_by_hand
+    age_s < PROGRESS_MAX_AGE_S && !was_finished_by_hand
 }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use crate::arguments::Arguments;
 use crate::cluster;
 use crate::events::{warn_once, warning};
-use crate::failure::{Failure, within};
+use crate::failure::{Failure, with_timeout};
 use crate::runner::{Runner, TaskError};
 use crate::servers::apis::{Apis, save};
 use crate::servers::hosts::CONFIG_MAP;
@@ -51,7 +51,7 @@ pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option
         if timers.lasted(name) < OPEN_FOR {
             return Ok(Some(cause));
         }
-        match within(apis.of::<Event>().get_opt(name)).await? {
+        match with_timeout(apis.namespaced::<Event>().get_opt(name)).await? {
             Some(event) => cause = event.note.unwrap_or_default(),
             None => return Ok(None),
         }
@@ -67,7 +67,7 @@ pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option
 /// Records the current time in the ConfigMap `berth-hosts`, as the time at which the raft members
 /// last moved. Each node remembers the newest such time. If it later sees an older one, it knows
 /// that etcd was restored from a backup.
-pub async fn stamp(apis: &Apis) -> Result<(), Failure> {
+pub async fn record_move(apis: &Apis) -> Result<(), Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let stamp = now_ms.max(moved_at(&map).unwrap_or(0).saturating_add(1));
@@ -83,7 +83,7 @@ fn moved_at(map: &ConfigMap) -> Option<u64> {
 /// Returns true if etcd was restored from a backup. The ConfigMap records when the servers last
 /// moved, and this node keeps the newest such time in `file`. After a restore, the ConfigMap's time
 /// is older than the one in the file.
-fn has_gone_back(map: &ConfigMap, file: &Path) -> Result<bool, TaskError> {
+fn was_etcd_restored(map: &ConfigMap, file: &Path) -> Result<bool, TaskError> {
     let Some(stamp) = moved_at(map) else {
         return Ok(false);
     };
@@ -112,7 +112,7 @@ pub async fn answer(
     let round = async || -> Result<(), TaskError> {
         let map = hosts.borrow().clone();
         let is_restored = match &arguments.berth.hosts_file {
-            Some(file) => has_gone_back(&map, &file.with_extension("moved-at"))?,
+            Some(file) => was_etcd_restored(&map, &file.with_extension("moved-at"))?,
             None => false,
         };
         let Some(name) = map.annotations().get(POLL) else {
@@ -166,7 +166,7 @@ mod tests {
             let mut map = ConfigMap::default();
             map.annotations_mut()
                 .insert(MOVED_AT.to_owned(), stamp.to_string());
-            has_gone_back(&map, &folder.path().join("moved-at")).expect("a file")
+            was_etcd_restored(&map, &folder.path().join("moved-at")).expect("a file")
         };
         assert_eq!(
             [1, 2, 2, 1, 1, 3].map(objects),

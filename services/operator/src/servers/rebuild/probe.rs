@@ -27,7 +27,7 @@ const PROBES_AT_ONCE: usize = 512;
 /// Checks whether any of `machines` is still running although its Node was deleted. Returns a
 /// message for the user if one of them answers with its own TLS certificate. Addresses that now
 /// belong to existing Nodes are skipped.
-pub async fn living_machine(
+pub async fn find_running_machine(
     machines: BTreeMap<String, Vec<String>>,
     existing: &[Arc<Node>],
 ) -> Option<String> {
@@ -79,7 +79,7 @@ async fn answers_as(node: &str, address: SocketAddr) -> Option<String> {
 /// Returns the TLS certificate that the server at `address` presents. The handshake is aborted as
 /// soon as the certificate arrives.
 async fn certificate_at(address: SocketAddr) -> Option<CertificateDer<'static>> {
-    let recorder = Arc::new(Recorder::default());
+    let recorder = Arc::new(CertificateRecorder::default());
     let builder = ClientConfig::builder_with_provider(default_provider().into())
         .with_safe_default_protocol_versions()
         .ok()?;
@@ -100,18 +100,18 @@ async fn certificate_at(address: SocketAddr) -> Option<CertificateDer<'static>> 
 /// certificate is not verified: a forged one can only make a dead machine look alive, which delays
 /// the rebuild.
 #[derive(Debug, Default)]
-struct Recorder(OnceLock<CertificateDer<'static>>);
+struct CertificateRecorder(OnceLock<CertificateDer<'static>>);
 
-impl ServerCertVerifier for Recorder {
+impl ServerCertVerifier for CertificateRecorder {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.0.get_or_init(|| own.clone().into_owned());
+        self.0.get_or_init(|| end_entity.clone().into_owned());
         Err(Error::HandshakeNotComplete)
     }
 

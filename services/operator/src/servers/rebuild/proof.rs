@@ -39,12 +39,12 @@ pub struct Source {
 impl Loss {
     /// Determines which voters have lost their data. Returns `None` if none has, or if the
     /// remaining voters could still form a majority.
-    pub fn of(snapshot: &Snapshot, members: &Members) -> Option<Self> {
+    pub fn detect(snapshot: &Snapshot, members: &Members) -> Option<Self> {
         let mut loss = Self::default();
         for name in members.voters.union(&members.learners) {
             let server = snapshot.server(name);
             let claim_uid = server.map(|server| server.claim.uid());
-            let is_empty = server.is_some_and(|server| server.says(State::Empty));
+            let is_empty = server.is_some_and(|server| server.has_disk_state(State::Empty));
             match members.hosts.get(name) {
                 Some(host)
                     if is_deleted(snapshot, host) || is_empty && !may_remain(snapshot, host) =>
@@ -92,7 +92,9 @@ impl Loss {
     pub fn source(&self, snapshot: &Snapshot) -> Result<Source, String> {
         let has_data = |name: &String| {
             let server = snapshot.server(name);
-            server.is_some_and(|server| server.says(State::Running) || server.says(State::Retired))
+            server.is_some_and(|server| {
+                server.has_disk_state(State::Running) || server.has_disk_state(State::Retired)
+            })
         };
         if let Some(name) = self.remaining.iter().find(|name| !has_data(name)) {
             return Err(format!(
@@ -118,7 +120,7 @@ impl Loss {
 /// Explains why the servers have no leader, for the case that the operator cannot prove that data
 /// was lost. The message includes the state of each server's disk. Returns `None` if all servers
 /// that answered are running on their data.
-pub fn standstill(snapshot: &Snapshot) -> Option<String> {
+pub fn describe_standstill(snapshot: &Snapshot) -> Option<String> {
     let disks = snapshot.servers.iter().flat_map(|server| &server.disk);
     disks.clone().find(|disk| disk.state != State::Running)?;
     let (plan, _) = snapshot
@@ -143,13 +145,13 @@ fn may_remain(snapshot: &Snapshot, host: &Host) -> bool {
     let mut all = snapshot.inventory.data.iter();
     host.is_local
         && (snapshot
-            .node(|node| host.is(node))
-            .is_some_and(nodes::is_silent)
+            .node(|node| host.matches(node))
+            .is_some_and(nodes::is_unreachable)
             || all.any(|data| data.node == host.node && data.folder.name == host.folder))
 }
 
 fn is_deleted(snapshot: &Snapshot, host: &Host) -> bool {
-    host.is_local && snapshot.node(|node| host.is(node)).is_none()
+    host.is_local && snapshot.node(|node| host.matches(node)).is_none()
 }
 
 /// Returns true if the server that was ordered to rebuild can still do so, or has been missing only
@@ -168,7 +170,7 @@ pub fn may_build(snapshot: &Snapshot, builder: &Host, timers: &mut Timers) -> bo
 /// Returns the reason why only an administrator may start the rebuild, or `None` if the operator
 /// may start it. `problem` explains why the ledger's copy in Kubernetes is out of date, and is
 /// empty if the copy is current.
-pub fn needs_a_person(is_enabled: bool, copy: &LedgerCopy, problem: &str) -> Option<String> {
+pub fn manual_rebuild_reason(is_enabled: bool, copy: &LedgerCopy, problem: &str) -> Option<String> {
     if !is_enabled {
         Some("the Helm value server.autoRebuild is false".to_owned())
     } else if copy.position.is_none() || !problem.is_empty() {

@@ -103,13 +103,13 @@ impl World {
                 .or(server.last_node.filter(|_| server.role.is_some()))
                 .map(|at| self.nodes[at])
             {
-                None => Place::Nowhere,
-                Some(node) if node.is_deleted => Place::Deleted,
+                None => NodeState::Nowhere,
+                Some(node) if node.is_deleted => NodeState::Deleted,
                 Some(node) if node.is_off && (server.is_scheduled || !node.is_cordoned) => {
-                    Place::Doubtful
+                    NodeState::Doubtful
                 }
-                Some(node) if node.is_cordoned => Place::Cordoned,
-                Some(_) => Place::Usable,
+                Some(node) if node.is_cordoned => NodeState::Cordoned,
+                Some(_) => NodeState::Usable,
             },
             is_scheduled: server.is_scheduled,
             is_tied: server.volume.is_some(),
@@ -347,7 +347,7 @@ fn healthy(roles: &[Option<Role>]) -> Layout {
     let replica = |(at, role): (usize, &Option<Role>)| Replica {
         name: at.to_string(),
         role: *role,
-        place: role.map_or(Place::Nowhere, |_| Place::Usable),
+        place: role.map_or(NodeState::Nowhere, |_| NodeState::Usable),
         is_healthy: role.is_some(),
         ..Replica::default()
     };
@@ -378,7 +378,7 @@ fn the_stateful_set_can_always_shrink() {
     assert_eq!(with_learner.next_step(), Some(Step::Promote("1".into())));
     let mut alone = healthy(&[None, None, voter]);
     assert_eq!(renamed(&alone).as_deref(), Some("2 to 0"));
-    alone.replicas[2].place = Place::Cordoned;
+    alone.replicas[2].place = NodeState::Cordoned;
     assert_eq!(renamed(&alone), None);
 }
 
@@ -386,7 +386,7 @@ fn the_stateful_set_can_always_shrink() {
 #[test]
 fn no_voter_moves_to_a_starting_node() {
     let mut layout = healthy(&[Some(Role::Voter); 3]);
-    layout.replicas[0].place = Place::Cordoned;
+    layout.replicas[0].place = NodeState::Cordoned;
     layout.replicas[0].is_tied = true;
     layout.has_spare_node = true;
     assert_eq!(layout.next_step(), Some(Step::Discard("0".into())));

@@ -12,7 +12,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 pub struct InstanceTypes {
     /// The limits that the cloud API returned for each type. `None` means that the cloud does not
     /// know the type.
-    said: Arc<RwLock<BTreeMap<InstanceType, Option<InstanceLimits>>>>,
+    from_cloud: Arc<RwLock<BTreeMap<InstanceType, Option<InstanceLimits>>>>,
 }
 
 // === impl InstanceTypes ===
@@ -21,18 +21,21 @@ impl InstanceTypes {
     /// Returns the limits of an instance type, or `None` if neither the cloud's answers nor the
     /// catalogue have them.
     pub fn find(&self, instance_type: &InstanceType) -> Option<InstanceLimits> {
-        let said = self.answer(instance_type).flatten();
-        said.or_else(|| catalogue::find(instance_type.as_str()))
+        let from_cloud = self.cloud_answer(instance_type).flatten();
+        from_cloud.or_else(|| catalogue::find(instance_type.as_str()))
     }
 
-    fn answer(&self, instance_type: &InstanceType) -> Option<Option<InstanceLimits>> {
-        let said = self.said.read().unwrap_or_else(PoisonError::into_inner);
-        said.get(instance_type).copied()
+    fn cloud_answer(&self, instance_type: &InstanceType) -> Option<Option<InstanceLimits>> {
+        let from_cloud = self
+            .from_cloud
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        from_cloud.get(instance_type).copied()
     }
 
     /// Returns true if the instance type is unknown, or if its limit for trunk member ENIs is
     /// unknown. Only the cloud API can supply the missing information.
-    pub fn lacks(&self, instance_type: &InstanceType) -> bool {
+    pub fn lacks_limits(&self, instance_type: &InstanceType) -> bool {
         let known = self.find(instance_type);
         !instance_type.as_str().is_empty()
             && known.is_none_or(|limits| limits.trunk_members().is_none())
@@ -44,15 +47,23 @@ impl InstanceTypes {
     pub(crate) fn trunk_members(&self, instance_type: &InstanceType) -> Option<u32> {
         let known = self.find(instance_type);
         let members = known.and_then(|limits| limits.trunk_members());
-        let is_final = instance_type.as_str().is_empty() || self.answer(instance_type).is_some();
+        let is_final =
+            instance_type.as_str().is_empty() || self.cloud_answer(instance_type).is_some();
         members.or(is_final.then_some(0))
     }
 
     /// Stores the cloud API's answer for an instance type. `limits` is `None` if the cloud does not
     /// know the type.
-    pub(crate) fn learn(&self, instance_type: InstanceType, limits: Option<InstanceLimits>) {
-        let mut said = self.said.write().unwrap_or_else(PoisonError::into_inner);
-        said.insert(instance_type, limits);
+    pub(crate) fn store_cloud_answer(
+        &self,
+        instance_type: InstanceType,
+        limits: Option<InstanceLimits>,
+    ) {
+        let mut from_cloud = self
+            .from_cloud
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        from_cloud.insert(instance_type, limits);
     }
 }
 
@@ -73,7 +84,7 @@ mod tests {
         assert_eq!(types.find(&new), None);
         // Of the second the catalogue does not know whether it can have a trunk.
         assert_eq!(
-            [&new, &half, &whole, &named("")].map(|name| types.lacks(name)),
+            [&new, &half, &whole, &named("")].map(|name| types.lacks_limits(name)),
             [true, true, false, false]
         );
         let limits = InstanceLimits {
@@ -86,19 +97,19 @@ mod tests {
         };
         let other = types.clone();
         assert_eq!(types.trunk_members(&half), None);
-        other.learn(new.clone(), Some(limits));
-        other.learn(half.clone(), Some(limits));
+        other.store_cloud_answer(new.clone(), Some(limits));
+        other.store_cloud_answer(half.clone(), Some(limits));
         for name in [&new, &half] {
             assert_eq!(types.find(name), Some(limits));
             assert_eq!(
-                (types.lacks(name), types.trunk_members(name)),
+                (types.lacks_limits(name), types.trunk_members(name)),
                 (false, Some(12))
             );
         }
         // Waited for no longer.
         let strange = named("ecs.g98.large");
         assert_eq!(types.trunk_members(&strange), None);
-        types.learn(strange.clone(), None);
+        types.store_cloud_answer(strange.clone(), None);
         assert_eq!(types.trunk_members(&strange), Some(0));
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The grace period after a scale-down, before a claim that the workload no longer needs is
 /// deleted. If the workload is scaled up again within this time, it keeps the address.
-const SEEN_TWICE_MS: u64 = 30_000;
+const SCALE_DOWN_GRACE_MS: u64 = 30_000;
 /// How often a claim's TTL is extended. If a quarter of the TTL is shorter than this, that interval
 /// is used instead. A claim may therefore expire up to one interval late, but never early.
 const EXTENDED_EVERY_MS: u64 = 60_000;
@@ -35,22 +35,22 @@ impl Expiry {
         // may still be in use.
         let may_end = inputs.view.recovering().is_none();
         let due = claims.iter().filter_map(|claim| match claim.policy {
-            Policy::Ttl { ttl_ms } => self.extended(claim, ttl_ms, inputs),
-            Policy::Delete if may_end && !claim.is_in_doubt() => {
+            Policy::Ttl { ttl_ms } => self.extend_ttl_if_needed(claim, ttl_ms, inputs),
+            Policy::Delete if may_end && !claim.has_unknown_use() => {
                 let version = owner_deleted(claim, inputs)?;
-                Some(end(
+                Some(delete_claim(
                     claim,
                     version,
                     "the claim's owner was deleted from Kubernetes",
                 ))
             }
-            Policy::OnScaleDown if may_end => self.scaled_down(claim, inputs),
+            Policy::OnScaleDown if may_end => self.delete_if_scaled_down(claim, inputs),
             _ => None,
         });
         due.collect()
     }
 
-    fn scaled_down(&mut self, claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
+    fn delete_if_scaled_down(&mut self, claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
         let seen = self.surplus.remove(&claim.id);
         let version = surplus(claim, inputs)?;
         let since_ms = match seen {
@@ -58,13 +58,18 @@ impl Expiry {
             _ => inputs.ledger_ms,
         };
         self.surplus.insert(claim.id, (claim.generation, since_ms));
-        (inputs.ledger_ms >= since_ms + SEEN_TWICE_MS)
-            .then(|| end(claim, version, "the claim's workload was scaled down"))
+        (inputs.ledger_ms >= since_ms + SCALE_DOWN_GRACE_MS)
+            .then(|| delete_claim(claim, version, "the claim's workload was scaled down"))
     }
 
     /// Returns a command that extends the claim's TTL, if one is needed. The TTL counts from the
     /// last time that a pod for the claim was seen, even if that pod has no sandbox.
-    fn extended(&mut self, claim: &Claim, ttl_ms: u64, inputs: &Inputs<'_>) -> Option<Due> {
+    fn extend_ttl_if_needed(
+        &mut self,
+        claim: &Claim,
+        ttl_ms: u64,
+        inputs: &Inputs<'_>,
+    ) -> Option<Due> {
         let ClaimState::Held { release_at_ms, .. } = claim.state else {
             return None;
         };
@@ -97,7 +102,7 @@ impl Expiry {
     }
 }
 
-fn end(claim: &Claim, version: FactsVersion, reason: &'static str) -> Due {
+fn delete_claim(claim: &Claim, version: FactsVersion, reason: &'static str) -> Due {
     let delete = DeleteClaim {
         claim: claim.id,
         override_holder: false,
@@ -115,7 +120,7 @@ fn end(claim: &Claim, version: FactsVersion, reason: &'static str) -> Due {
 /// the deletion, or `None` if no deletion is known.
 fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
     let bound_at_ms = claim.life_cycle.as_ref().map_or(0, |row| row.bound_at_ms);
-    match inputs.facts.of_claim(&claim.name) {
+    match inputs.facts.pod_of_claim(&claim.name) {
         Some(Lookup::Gone(version)) => inputs
             .has_facts_since(&claim.name.cluster, bound_at_ms)
             .then_some(version),
@@ -123,7 +128,7 @@ fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
         // The claim is not named after a pod, so there is no need to check that our copy of the
         // Kubernetes state is recent. A virtual machine gets its claim only after it has appeared
         // in that copy.
-        None => inputs.facts.without_owner(&claim.name),
+        None => inputs.facts.owner_deleted_version(&claim.name),
     }
 }
 

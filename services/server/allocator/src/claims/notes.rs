@@ -79,7 +79,11 @@ fn asked_policy(
         Arc::clone(fact),
         inputs.facts,
     );
-    let request = AddressRequest::of(&pod, &Interface::named(Link::of(key)), inputs.view);
+    let request = AddressRequest::of(
+        &pod,
+        &Interface::named(Link::from_attachment(key)),
+        inputs.view,
+    );
     match (request.asked.policy.checked().ok()?, &claim.name.identity) {
         (None, ClaimIdentity::Key(key)) => {
             key.address().and(Some(release_policy::OF_NAMED_ADDRESS))

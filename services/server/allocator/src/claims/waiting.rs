@@ -17,7 +17,7 @@ const SCAN_EVERY_MS: u64 = 10_000;
 
 /// Identifies one or more claims that a pod requests. The claims are in the pod's namespace.
 #[derive(Debug, PartialEq, Eq, Hash)]
-enum Want {
+enum RequestedClaim {
     Claim(ClaimIdentity),
     /// The claims of all interfaces of this virtual machine.
     Vm(String),
@@ -25,7 +25,7 @@ enum Want {
 
 #[derive(Debug, Default)]
 pub(super) struct WaitingPods {
-    wants: HashMap<(ClusterName, Namespace), HashSet<Want>>,
+    wants: HashMap<(ClusterName, Namespace), HashSet<RequestedClaim>>,
     /// The ledger time from which the next scan may run.
     next_scan_ms: u64,
 }
@@ -36,10 +36,10 @@ impl WaitingPods {
     pub fn has_pod_for(&mut self, name: &ClaimName, inputs: &Inputs<'_>) -> bool {
         let want = match &name.identity {
             ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_) => {
-                return matches!(inputs.facts.of_claim(name), Some(Lookup::Known(fact, _)) if !fact.no_address);
+                return matches!(inputs.facts.pod_of_claim(name), Some(Lookup::Known(fact, _)) if !fact.no_address);
             }
-            ClaimIdentity::Vm(of) => Want::Vm(of.vm.to_string()),
-            other => Want::Claim(other.clone()),
+            ClaimIdentity::Vm(of) => RequestedClaim::Vm(of.vm.to_string()),
+            other => RequestedClaim::Claim(other.clone()),
         };
         if inputs.ledger_ms >= self.next_scan_ms {
             self.scan(inputs);
@@ -56,11 +56,14 @@ impl WaitingPods {
             .claim_templates()
             .map(|row| row.selection())
             .collect();
-        let pods = inputs.facts.asking(|fact| {
+        let pods = inputs.facts.pods_needing_address(|fact| {
             !fact.annotations.is_empty()
                 || fact.owner.starts_with(INSTANCE)
                 || !fact.ipam_claims.is_empty()
-                || !fact.has_address && selections.iter().any(|one| fact.is_selected_by(*one))
+                || !fact.has_address
+                    && selections
+                        .iter()
+                        .any(|selection| fact.is_selected_by(*selection))
         });
         let mut namespaces: HashMap<_, Vec<NamedPod>> = HashMap::new();
         for pod in pods {
@@ -73,8 +76,10 @@ impl WaitingPods {
         }
         self.wants.clear();
         for ((cluster, namespace), pods) in namespaces {
-            let mut wants: HashSet<Want> =
-                pods.iter().flat_map(|pod| named_by(pod, inputs)).collect();
+            let mut wants: HashSet<RequestedClaim> = pods
+                .iter()
+                .flat_map(|pod| claims_requested_by(pod, inputs))
+                .collect();
             for template in inputs.view.claim_templates_of(&cluster, &namespace) {
                 wants.extend(next_slots(template, &pods, inputs));
             }
@@ -87,7 +92,7 @@ impl WaitingPods {
 /// Returns the claims that the pod requests. It checks every interface that the pod mentions, plus
 /// `eth0` and an unnamed interface. The annotations of other CNI plugins count too, because any
 /// network may honour them.
-fn named_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
+fn claims_requested_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<RequestedClaim> {
     let fact = &named.fact;
     let pod = Pod::reported(named.clone(), inputs.facts).or_counted_from_zero();
     let names = named_links(&fact.annotations).chain(fact.ipam_claims.keys().map(String::as_str));
@@ -100,16 +105,22 @@ fn named_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
             })
         };
         let claim = AddressRequest::of(&pod, &interface, inputs.view).existing?;
-        Some(Want::Claim(claim.name.identity.clone()))
+        Some(RequestedClaim::Claim(claim.name.identity.clone()))
     });
     let vm = fact.owner.strip_prefix(INSTANCE);
-    claims.chain(vm.map(|vm| Want::Vm(vm.to_owned()))).collect()
+    claims
+        .chain(vm.map(|vm| RequestedClaim::Vm(vm.to_owned())))
+        .collect()
 }
 
 /// Predicts which slots of a claim template its waiting pods would get. A slot is one of the
 /// template's numbered claims. If a slot is reserved for a pod, the pod gets that slot. Otherwise
 /// it gets the lowest free slot.
-fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) -> Vec<Want> {
+fn next_slots(
+    template: &ClaimTemplate,
+    pods: &[NamedPod],
+    inputs: &Inputs<'_>,
+) -> Vec<RequestedClaim> {
     let mut holders = HashSet::new();
     let mut free = Vec::new();
     for claim in
@@ -119,7 +130,9 @@ fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) 
             ClaimState::Bound { key, .. } => {
                 holders.extend(inputs.view.static_sandbox(key).map(|row| &row.pod.name))
             }
-            ClaimState::Held { .. } => free.push(Want::Claim(claim.name.identity.clone())),
+            ClaimState::Held { .. } => {
+                free.push(RequestedClaim::Claim(claim.name.identity.clone()))
+            }
         }
     }
     let waiting = pods.iter().filter(|pod| {
@@ -136,7 +149,7 @@ fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) 
         inputs.view,
         inputs.facts,
     ) {
-        Some(number) => Some(Want::Claim(template.name.slot(number).identity)),
+        Some(number) => Some(RequestedClaim::Claim(template.name.slot(number).identity)),
         None => free.next(),
     };
     waiting.filter_map(slot).collect()

@@ -34,10 +34,10 @@ pub struct Warning {
 /// Returns the warnings for all claims, oldest claim first. There is at most one warning per claim.
 pub fn warnings(ledger: &Ledger, facts: &Facts) -> Vec<Warning> {
     let found = ledger.claims().filter_map(|claim| {
-        let pod = facts.of_claim(&claim.name);
-        let (kind, message) = match unusable(claim, pod.as_ref()) {
+        let pod = facts.pod_of_claim(&claim.name);
+        let (kind, message) = match why_unusable(claim, pod.as_ref()) {
             Some(message) => (Kind::Unusable, message),
-            None => (Kind::InDoubt, in_doubt(claim, pod.as_ref())?),
+            None => (Kind::InDoubt, why_in_doubt(claim, pod.as_ref())?),
         };
         let pod_exists = matches!(pod, Some(Lookup::Known(..)));
         Some(Warning {
@@ -50,7 +50,7 @@ pub fn warnings(ledger: &Ledger, facts: &Facts) -> Vec<Warning> {
     found.collect()
 }
 
-fn unusable(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
+fn why_unusable(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
     if !outlives_its_pod(claim) {
         return None;
     }
@@ -93,13 +93,13 @@ fn looks_generated(pod: &str) -> bool {
     })
 }
 
-fn in_doubt(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
+fn why_in_doubt(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
     if matches!(claim.state, ClaimState::Bound { .. })
         || !matches!(pod, None | Some(Lookup::Gone(_)))
     {
         return None;
     }
-    let cause = if claim.is_in_doubt() {
+    let cause = if claim.has_unknown_use() {
         "ends with its pod, but is too old to record whether that pod was deleted or is still to come"
     } else if claim.is_policy_assumed() && claim.policy == Policy::Never {
         "was made again by a recovery, and lost its pod before Berth learnt its release policy"

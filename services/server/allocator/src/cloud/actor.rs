@@ -1,7 +1,7 @@
 //! The `CloudActor` itself, a thin shell around [`CloudState`]. The actor passes each message to
 //! the state, which has all the logic, and then performs the effects that the state returns.
 
-use super::compare::{self, Judged};
+use super::compare::{self, AuditOutcome};
 use super::message::{Changed, CheckMachine, End, LastAudit, LoadInstanceType, Observe, SendCall};
 use super::state::{CloudState, Effect, Observation, Provided};
 use super::{Provision, foreign_addresses};
@@ -30,11 +30,11 @@ pub struct CloudActor {
     state: Option<CloudState>,
     /// The ledger revision that `state` was created from. Changes up to this revision are already
     /// included, and are skipped.
-    seen: Revision,
+    initial_revision: Revision,
     term: Rc<Term>,
     wake: OneTimer,
     /// The requests for instance type limits that are waiting for the cloud's answer.
-    asking: Vec<LoadInstanceType>,
+    pending_type_requests: Vec<LoadInstanceType>,
 }
 
 /// A message that lists how a vSwitch's foreign addresses differ from the ledger's record. Foreign
@@ -48,7 +48,7 @@ struct Answered {
     answer: Result<berth_cloud::Reply, Error>,
 }
 
-struct Settled {
+struct ProposalFinished {
     job: JobId,
     committed: Committed,
 }
@@ -59,7 +59,7 @@ const ORDER_LIFE: Duration = Duration::from_secs(60);
 
 /// Returns a function that checks whether a call may still be sent. That is the case while this
 /// server still leads, and less than `ORDER_LIFE` has passed since `granted`.
-fn until_late(leads: Arc<AtomicBool>, granted: Instant) -> Arc<dyn Fn() -> bool + Send + Sync> {
+fn send_guard(leads: Arc<AtomicBool>, granted: Instant) -> Arc<dyn Fn() -> bool + Send + Sync> {
     Arc::new(move || leads.load(Ordering::Acquire) && granted.elapsed() < ORDER_LIFE)
 }
 
@@ -72,10 +72,10 @@ impl CloudActor {
             cluster,
             provision,
             state: None,
-            seen: Revision(0),
+            initial_revision: Revision(0),
             term,
             wake: OneTimer::default(),
-            asking: Vec::new(),
+            pending_type_requests: Vec::new(),
         }
     }
 
@@ -111,7 +111,7 @@ impl CloudActor {
                     let committed = answer.unwrap_or(Err(Failure::Unknown {
                         reason: "the server stopped before it confirmed the change",
                     }));
-                    address.deliver(Settled { job, committed });
+                    address.deliver(ProposalFinished { job, committed });
                 });
                 self.propose(Propose {
                     proposal,
@@ -122,7 +122,7 @@ impl CloudActor {
             }
             Effect::Judge(audit) => {
                 let address = context.address();
-                let reply = Reply::call(move |judged: Result<Judged, Unanswered>| {
+                let reply = Reply::call(move |judged: Result<AuditOutcome, Unanswered>| {
                     // If the ledger could not be read, do nothing. The next audit repeats the
                     // comparison.
                     judged
@@ -142,18 +142,20 @@ impl CloudActor {
                 });
                 let ledger = &self.term.ledger;
                 ledger.read_frozen(reply, move |ledger, _| {
-                    foreign_addresses::news(ledger, &seen)
+                    foreign_addresses::changes_from_ledger(ledger, &seen)
                 });
             }
             Effect::SurveyFailed(vswitch) => self.handle(SurveyEnded(vswitch), context),
-            Effect::Look(nodes) => {
+            Effect::Replan(nodes) => {
                 let pooled = self.term.pooled.borrow();
                 let actors = nodes.iter().filter_map(|node| pooled.get(node));
                 actors.for_each(|actor| actor.deliver(Scheduled));
             }
-            Effect::Told { asked, why } => {
-                let is_meant = |one: &mut LoadInstanceType| asked.contains(&one.0);
-                for LoadInstanceType(_, reply) in self.asking.extract_if(.., is_meant) {
+            Effect::InstanceTypesAnswered { asked, why } => {
+                let is_answered = |request: &mut LoadInstanceType| asked.contains(&request.0);
+                for LoadInstanceType(_, reply) in
+                    self.pending_type_requests.extract_if(.., is_answered)
+                {
                     reply.answer(why.clone().map_or(Ok(()), Err));
                 }
             }
@@ -174,7 +176,7 @@ impl CloudActor {
         let address = context.address();
         let order = Order {
             call,
-            still_wanted: until_late(Arc::clone(&self.term.leads), Instant::now()),
+            still_wanted: send_guard(Arc::clone(&self.term.leads), Instant::now()),
         };
         (self.provision.executor)(
             order,
@@ -183,7 +185,7 @@ impl CloudActor {
     }
 
     fn on_alarm(&mut self, context: &mut Context<Self>) {
-        self.wake.rang();
+        self.wake.mark_fired();
         if let Some(state) = &mut self.state {
             state.review_detaches(&self.term.view.borrow());
         }
@@ -203,7 +205,7 @@ impl Actor for CloudActor {
         };
         let view = self.term.view.borrow();
         let (cluster, clock) = (self.cluster.clone(), self.term.clock);
-        self.seen = view.revision();
+        self.initial_revision = view.revision();
         self.state = Some(CloudState::new(
             cluster,
             clock,
@@ -223,7 +225,7 @@ impl Actor for CloudActor {
 
 impl Handler<Changed> for CloudActor {
     fn handle(&mut self, Changed(changes): Changed, context: &mut Context<Self>) {
-        let changes = feed::later(changes, self.seen);
+        let changes = feed::changes_after(changes, self.initial_revision);
         self.work(context, |state, now_ms, troubles, out| {
             state.on_changed(&changes, now_ms, troubles, out);
         });
@@ -293,16 +295,20 @@ impl Handler<SurveyEnded> for CloudActor {
     }
 }
 
-impl Handler<Judged> for CloudActor {
-    fn handle(&mut self, judged: Judged, context: &mut Context<Self>) {
+impl Handler<AuditOutcome> for CloudActor {
+    fn handle(&mut self, judged: AuditOutcome, context: &mut Context<Self>) {
         self.work(context, |state, now_ms, troubles, out| {
             state.on_judged(&judged, now_ms, troubles, out);
         });
     }
 }
 
-impl Handler<Settled> for CloudActor {
-    fn handle(&mut self, Settled { job, committed }: Settled, context: &mut Context<Self>) {
+impl Handler<ProposalFinished> for CloudActor {
+    fn handle(
+        &mut self,
+        ProposalFinished { job, committed }: ProposalFinished,
+        context: &mut Context<Self>,
+    ) {
         self.work(context, |state, now_ms, troubles, out| {
             state.on_committed((job, &committed), now_ms, troubles, out);
         });
@@ -316,7 +322,7 @@ impl Handler<Observe> for CloudActor {
             troubles,
             slow_jobs: state.slow_jobs(context.now_ms()),
             eips: self.term.troubles.borrow().eips.clone(),
-            ..state.look()
+            ..state.observe_in_detail()
         });
         reply.answer(Ok(observed));
     }
@@ -345,7 +351,7 @@ impl Handler<LoadInstanceType> for CloudActor {
         let wanted = state.map_or(Ok(false), |state| state.on_type_wanted(&ask.0, now_ms));
         match wanted {
             Ok(true) => {
-                self.asking.push(ask);
+                self.pending_type_requests.push(ask);
                 self.work(context, CloudState::on_wake);
             }
             Ok(false) => ask.1.answer(Ok(())),
@@ -366,7 +372,7 @@ impl Handler<SendCall> for CloudActor {
 impl Handler<CheckMachine> for CloudActor {
     fn handle(&mut self, CheckMachine(bind): CheckMachine, context: &mut Context<Self>) {
         self.work(context, |state, now_ms, troubles, out| {
-            state.on_awaited(bind, now_ms, troubles, out);
+            state.watch_holder_instance(bind, now_ms, troubles, out);
         });
     }
 }
@@ -389,7 +395,7 @@ mod tests {
         let before = now
             .checked_sub(ORDER_LIFE)
             .expect("the machine is up for longer");
-        let [fresh, late] = [now, before].map(|at| until_late(Arc::clone(&leads), at));
+        let [fresh, late] = [now, before].map(|at| send_guard(Arc::clone(&leads), at));
         assert_eq!([fresh(), late()], [true, false]);
         leads.store(false, Ordering::Release);
         assert!(!fresh());

@@ -14,7 +14,7 @@ pub use adoption::{Adoptions, adoption, unknown_addresses};
 pub use inventory::Inventory;
 pub(super) use inventory::STOPPED;
 pub(crate) use judge::judge;
-pub use judge::{Harm, Judged, is_nobodys};
+pub use judge::{AuditOutcome, Harm, is_address_unused};
 pub use kind::Kind;
 
 use berth_cloud::eni::{Eni as CloudEni, EniStatus, Tags};
@@ -101,7 +101,12 @@ fn has_groups(there: &CloudEni, groups: &[SecurityGroup]) -> bool {
 
 /// Returns a difference if the ENI has the wrong security groups in the cloud. An empty list from
 /// the cloud is ignored, because every ENI has at least one group.
-fn groups(ledger: &Ledger, audit: &Audit, eni: &Eni, there: &CloudEni) -> Option<Difference> {
+fn security_group_difference(
+    ledger: &Ledger,
+    audit: &Audit,
+    eni: &Eni,
+    there: &CloudEni,
+) -> Option<Difference> {
     let wanted = wanted_groups(ledger, eni);
     if there.security_groups.is_empty() || has_groups(there, wanted) {
         return None;
@@ -121,7 +126,7 @@ fn groups(ledger: &Ledger, audit: &Audit, eni: &Eni, there: &CloudEni) -> Option
     Some(of_resource(Kind::Groups, &there.id, what))
 }
 
-fn outdated(ledger: &Ledger, eni: &Eni) -> Option<Difference> {
+fn outdated_vswitch_difference(ledger: &Ledger, eni: &Eni) -> Option<Difference> {
     let pool = ledger.pool_of(ledger.node(eni.node)?)?;
     let mut rules = ledger.pod_networkings();
     let pods = ledger
@@ -161,30 +166,34 @@ pub fn compare(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
         .collect();
     let mut found = orphans(ledger, audit);
     found.extend(inventory::differences(ledger, audit));
-    found.extend(ledger.claims_lost().filter_map(|claim| lost(claim)));
+    found.extend(
+        ledger
+            .claims_lost()
+            .filter_map(|claim| lost_address_difference(claim)),
+    );
     for eni in ledger.enis() {
         // Report missing tags even if a job is working on the ENI, because that job is blocked
         // until the tags are restored.
         if let Some(there) = eni.id.as_ref().and_then(|id| cloud.get(id.as_str()))
             && let Some(lacking) = audit.untagged.get(&eni.number)
         {
-            found.push(untagged(there, lacking));
+            found.push(missing_tags_difference(there, lacking));
         }
         let (Some(id), false) = (&eni.id, is_worked_on(ledger, audit, eni)) else {
             continue;
         };
         match cloud.get(id.as_str()) {
-            None => found.push(vanished(ledger, eni, id.as_str())),
+            None => found.push(vanished_eni_difference(ledger, eni, id.as_str())),
             Some(there) => {
-                found.extend(attachment(ledger, eni, there));
-                found.extend(addresses(ledger, audit, eni, there));
-                found.extend(groups(ledger, audit, eni, there));
-                found.extend(outdated(ledger, eni));
+                found.extend(attachment_differences(ledger, eni, there));
+                found.extend(address_differences(ledger, audit, eni, there));
+                found.extend(security_group_difference(ledger, audit, eni, there));
+                found.extend(outdated_vswitch_difference(ledger, eni));
             }
         }
     }
-    found.sort_by(|one, other| {
-        (one.kind, &one.eni, one.address).cmp(&(other.kind, &other.eni, other.address))
+    found.sort_by(|left, right| {
+        (left.kind, &left.eni, left.address).cmp(&(right.kind, &right.eni, right.address))
     });
     found
 }
@@ -203,13 +212,13 @@ fn orphans(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
     orphans
         .chain(unowned)
         .filter(|(_, eni)| !known.contains(eni.id.as_str()))
-        .map(|(kind, eni)| of_resource(kind, &eni.id, unknown(ledger, audit, eni)))
+        .map(|(kind, eni)| of_resource(kind, &eni.id, describe_unknown_eni(ledger, audit, eni)))
         .collect()
 }
 
 /// Describes an ENI that is missing from the ledger, so that an administrator can decide whether to
 /// adopt or delete it.
-fn unknown(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> String {
+fn describe_unknown_eni(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> String {
     let mut what = match &eni.attachment {
         Some(on) => format!("attached to instance {}", on.instance),
         None => "not attached".to_owned(),
@@ -228,7 +237,7 @@ fn unknown(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> String {
     what
 }
 
-fn lost(claim: &Claim) -> Option<Difference> {
+fn lost_address_difference(claim: &Claim) -> Option<Difference> {
     let lost = claim.lost.as_ref()?;
     Some(Difference {
         kind: Kind::Lost,
@@ -241,7 +250,7 @@ fn lost(claim: &Claim) -> Option<Difference> {
     })
 }
 
-fn vanished(ledger: &Ledger, eni: &Eni, id: &str) -> Difference {
+fn vanished_eni_difference(ledger: &Ledger, eni: &Eni, id: &str) -> Difference {
     let on_it = ledger.addresses_on(eni);
     let bound = on_it
         .iter()
@@ -258,7 +267,7 @@ fn vanished(ledger: &Ledger, eni: &Eni, id: &str) -> Difference {
     }
 }
 
-fn untagged(there: &CloudEni, lacking: &Tags) -> Difference {
+fn missing_tags_difference(there: &CloudEni, lacking: &Tags) -> Difference {
     let tags = lacking.iter().map(|(key, value)| format!("{key}={value}"));
     Difference {
         kind: Kind::Untagged,
@@ -271,7 +280,7 @@ fn untagged(there: &CloudEni, lacking: &Tags) -> Difference {
     }
 }
 
-fn attachment(ledger: &Ledger, eni: &Eni, there: &CloudEni) -> Vec<Difference> {
+fn attachment_differences(ledger: &Ledger, eni: &Eni, there: &CloudEni) -> Vec<Difference> {
     let mut found = Vec::new();
     let id = there.id.to_string();
     let on = there.attachment.as_ref().map(|on| on.instance.as_str());
@@ -307,11 +316,16 @@ fn attachment(ledger: &Ledger, eni: &Eni, there: &CloudEni) -> Vec<Difference> {
     found
 }
 
-fn addresses(ledger: &Ledger, audit: &Audit, eni: &Eni, there: &CloudEni) -> Vec<Difference> {
+fn address_differences(
+    ledger: &Ledger,
+    audit: &Audit,
+    eni: &Eni,
+    there: &CloudEni,
+) -> Vec<Difference> {
     let (id, mut found) = (there.id.to_string(), Vec::new());
     let here: BTreeSet<IpAddr> = ledger.addresses_on(eni).into_iter().collect();
     let cloud: BTreeSet<IpAddr> = there.addresses().collect();
-    let one = |kind, address: &IpAddr, what| Difference {
+    let new_difference = |kind, address: &IpAddr, what| Difference {
         kind,
         eni: id.clone(),
         address: Some(*address),
@@ -324,18 +338,18 @@ fn addresses(ledger: &Ledger, audit: &Audit, eni: &Eni, there: &CloudEni) -> Vec
     };
     found.extend(
         here.difference(&cloud)
-            .map(|at| one(Kind::Missing, at, state(at))),
+            .map(|at| new_difference(Kind::Missing, at, state(at))),
     );
     found.extend(
         cloud
             .difference(&here)
-            .map(|at| one(Kind::Extra, at, state(at))),
+            .map(|at| new_difference(Kind::Extra, at, state(at))),
     );
     let is_moving = |at: IpAddr| {
         let mut jobs = ledger.jobs_of(eni.node);
         audit.moved.contains(&at) || jobs.any(|job| job.addresses.contains(&at))
     };
-    found.retain(|one| !one.address.is_some_and(is_moving));
+    found.retain(|difference| !difference.address.is_some_and(is_moving));
     found
 }
 

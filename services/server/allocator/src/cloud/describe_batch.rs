@@ -2,7 +2,7 @@
 //! jobs need few calls.
 
 use berth_cloud::call::{DescribeNetworkInterfaces, ENIS_PER_CALL};
-use berth_cloud::conductor::{AWAITED_LOOK_EVERY_MS, Look};
+use berth_cloud::conductor::{EniQuery, URGENT_POLL_EVERY_MS};
 use berth_cloud::eni::Eni;
 use berth_cloud::id::EniId;
 use berth_domain::id::JobId;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The minimum interval between two batches of ENI queries, if no pod is waiting for them.
 const EVERY_MS: u64 = 1_000;
 /// The minimum interval between two batches of ENI queries while a pod is waiting.
-const EVERY_AWAITED_MS: u64 = AWAITED_LOOK_EVERY_MS;
+const EVERY_AWAITED_MS: u64 = URGENT_POLL_EVERY_MS;
 /// How long the first query of a batch waits for other queries to join it, if no pod is waiting.
 const GATHER_MS: u64 = 200;
 
@@ -32,7 +32,7 @@ pub(super) enum Urgency {
 /// Collects the ENI queries of cloud jobs until the next batch is due.
 #[derive(Debug, Default)]
 pub(super) struct DescribeBatch {
-    wanted: BTreeMap<Look, BTreeSet<JobId>>,
+    wanted: BTreeMap<EniQuery, BTreeSet<JobId>>,
     first_wanted_at_ms: u64,
     urgency: Urgency,
     last_ms: Option<u64>,
@@ -52,7 +52,7 @@ pub(super) struct DescribeInFlight {
 // === impl DescribeBatch ===
 
 impl DescribeBatch {
-    pub(crate) fn want(&mut self, look: Look, job: JobId, urgency: Urgency, now_ms: u64) {
+    pub(crate) fn add_query(&mut self, look: EniQuery, job: JobId, urgency: Urgency, now_ms: u64) {
         if self.wanted.is_empty() {
             self.first_wanted_at_ms = now_ms;
         }
@@ -85,7 +85,7 @@ impl DescribeBatch {
         let mut named: Vec<(EniId, BTreeSet<JobId>)> = Vec::new();
         for (look, jobs) in std::mem::take(&mut self.wanted) {
             match look {
-                Look::Eni(eni) => named.push((eni, jobs)),
+                EniQuery::Eni(eni) => named.push((eni, jobs)),
                 other => taken.push(DescribeInFlight::new(other.filter(), jobs)),
             }
         }
@@ -117,8 +117,8 @@ impl DescribeInFlight {
 mod tests {
     use super::*;
 
-    fn eni(number: u32) -> Look {
-        Look::Eni(EniId::new(format!("eni-{number}")).expect("a name"))
+    fn eni(number: u32) -> EniQuery {
+        EniQuery::Eni(EniId::new(format!("eni-{number}")).expect("a name"))
     }
 
     /// Promise: a hundred ENIs are looked at by one call, once a second at most, and whoever comes meanwhile is in the next.
@@ -127,7 +127,7 @@ mod tests {
         let mut describe_batch = DescribeBatch::default();
         assert_eq!(describe_batch.due_ms(), None);
         for number in 0..100 {
-            describe_batch.want(
+            describe_batch.add_query(
                 eni(number),
                 JobId(u64::from(number)),
                 Urgency::Background,
@@ -141,7 +141,7 @@ mod tests {
             (1, 100, 100)
         );
         for number in 0..101 {
-            describe_batch.want(
+            describe_batch.add_query(
                 eni(number),
                 JobId(u64::from(number)),
                 Urgency::Background,
@@ -152,9 +152,9 @@ mod tests {
         assert_eq!(describe_batch.take(1_250).len(), 2);
         assert_eq!(describe_batch.due_ms(), None);
         // All that is wanted goes with what a pod waits for.
-        describe_batch.want(eni(1), JobId(1), Urgency::Background, 1_300);
+        describe_batch.add_query(eni(1), JobId(1), Urgency::Background, 1_300);
         assert_eq!(describe_batch.due_ms(), Some(2_250));
-        describe_batch.want(eni(2), JobId(2), Urgency::StaticPod, 1_310);
+        describe_batch.add_query(eni(2), JobId(2), Urgency::StaticPod, 1_310);
         assert_eq!(describe_batch.due_ms(), Some(1_500));
         assert_eq!(describe_batch.take(1_500)[0].jobs.len(), 2);
     }

@@ -11,7 +11,7 @@ pub type OnAnswer = Box<dyn FnOnce(Result<Reply, Error>) + Send>;
 pub type Executor = Arc<dyn Fn(Order, OnAnswer) + Send + Sync>;
 
 /// Returns an executor that spawns each call on the current tokio runtime.
-pub(crate) fn of_runtime(cloud: Arc<dyn Cloud>) -> Executor {
+pub(crate) fn tokio_executor(cloud: Arc<dyn Cloud>) -> Executor {
     let runtime = tokio::runtime::Handle::current();
     Arc::new(move |order, answering| {
         let call = cloud.call(order);

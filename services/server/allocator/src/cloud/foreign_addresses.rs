@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// The maximum number of addresses in one `NoteForeign` command.
-const NOTED_MAX: usize = 512;
+const ADDRESSES_PER_COMMAND: usize = 512;
 
 /// The result of scanning a vSwitch for addresses that other cloud resources use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,9 +17,9 @@ pub struct ForeignAddresses {
     pub vswitch: VSwitchId,
     /// The addresses on ENIs that do not belong to this cluster, plus all addresses in IPv4
     /// prefixes and CIDR reservations.
-    pub theirs: BTreeSet<IpAddr>,
+    pub current: BTreeSet<IpAddr>,
     /// The foreign addresses that the previous scan found.
-    pub before: BTreeSet<IpAddr>,
+    pub previous: BTreeSet<IpAddr>,
     /// If true, every foreign address that the current scan does not show is freed. If false, it is
     /// freed only if the previous scan showed it. Some resources have no visible ENI, so their
     /// addresses never appear in a scan, and a scan cannot show that they were deleted.
@@ -45,21 +45,21 @@ pub(super) fn free_among<'a>(
 /// Compares a scan of a vSwitch with the ledger. Returns the addresses that other cloud resources
 /// have started to use, and those that they have stopped using. Both lists are empty if the ledger
 /// is up to date.
-pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
+pub(crate) fn changes_from_ledger(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
     let has_gone = |(at, state): &(IpAddr, AddressState)| {
         *state == AddressState::Foreign
-            && !seen.theirs.contains(at)
-            && (seen.tries_all || seen.before.contains(at))
+            && !seen.current.contains(at)
+            && (seen.tries_all || seen.previous.contains(at))
     };
     let gone = ledger.addresses(seen.vswitch).filter(has_gone);
     NoteForeign {
         vswitch: seen.vswitch,
-        come: free_among(ledger, seen.vswitch, seen.theirs.iter()),
+        come: free_among(ledger, seen.vswitch, seen.current.iter()),
         gone: gone.map(|(at, _)| at).collect(),
     }
 }
 
-/// Splits the changes into commands of at most `NOTED_MAX` addresses each.
+/// Splits the changes into commands of at most `ADDRESSES_PER_COMMAND` addresses each.
 pub(crate) fn commands(news: &NoteForeign) -> Vec<Command> {
     let note = |come: &[IpAddr], gone: &[IpAddr]| {
         Command::NoteForeign(NoteForeign {
@@ -68,8 +68,14 @@ pub(crate) fn commands(news: &NoteForeign) -> Vec<Command> {
             gone: gone.to_vec(),
         })
     };
-    let come = news.come.chunks(NOTED_MAX).map(|some| note(some, &[]));
-    let gone = news.gone.chunks(NOTED_MAX).map(|some| note(&[], some));
+    let come = news
+        .come
+        .chunks(ADDRESSES_PER_COMMAND)
+        .map(|some| note(some, &[]));
+    let gone = news
+        .gone
+        .chunks(ADDRESSES_PER_COMMAND)
+        .map(|some| note(&[], some));
     come.chain(gone).collect()
 }
 
@@ -78,7 +84,7 @@ mod tests {
     use super::*;
     use berth_domain::command::{Header, SetClusterVersion};
     use berth_domain::id::ClusterId;
-    use berth_domain::version::CLOUD;
+    use berth_domain::version::V3;
     use berthd_replica::samples::{create_vswitch, ip, proposal};
 
     const HEADER: Header = Header {
@@ -90,19 +96,19 @@ mod tests {
     #[test]
     fn addresses_are_others_as_long_as_they_are_shown() {
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
-        let risen = proposal(Command::SetClusterVersion(SetClusterVersion { to: CLOUD }));
+        let risen = proposal(Command::SetClusterVersion(SetClusterVersion { to: V3 }));
         let made = create_vswitch("pods", "10.0.0.0/24", 0);
         ledger.apply(&HEADER, vec![risen, made]);
         let vswitch = ledger.vswitches().next().expect("made").id;
         let set = |texts: &[&str]| texts.iter().copied().map(ip).collect::<BTreeSet<_>>();
         let look = |theirs: &[&str], before: &[&str], tries_all| ForeignAddresses {
             vswitch,
-            theirs: set(theirs),
-            before: set(before),
+            current: set(theirs),
+            previous: set(before),
             tries_all,
         };
         let mut note = |seen: &ForeignAddresses| {
-            let news = news(&ledger, seen);
+            let news = changes_from_ledger(&ledger, seen);
             let lists = [&news.come, &news.gone].map(|list| list.len());
             if lists == [0, 0] {
                 return lists;

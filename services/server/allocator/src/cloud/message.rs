@@ -8,12 +8,12 @@ use berth_cloud::id::InstanceTypeName;
 use berth_cloud::reply::Body;
 use berth_cloud::{Call, Error};
 use berthd_replica::failure::Failure;
-use berthd_replica::feed::Dated;
+use berthd_replica::feed::RevisionedChange;
 
 /// A batch of changes that were applied to the ledger, in order. They concern cloud jobs, ENIs,
 /// nodes and vSwitches, for example.
 #[derive(Debug)]
-pub struct Changed(pub Vec<Dated>);
+pub struct Changed(pub Vec<RevisionedChange>);
 
 /// Requests the current status of the cloud API calls.
 #[derive(Debug)]

@@ -58,7 +58,7 @@ use types::Types;
 
 /// The rate limiter tracks which node each call is made for. This placeholder is used for calls
 /// that belong to no single node, such as batched queries.
-const NOBODY: u64 = 0;
+const NO_OWNER: u64 = 0;
 
 /// An action that [`CloudState`] needs the actor to perform.
 #[derive(Debug)]
@@ -89,9 +89,9 @@ pub enum Effect {
     /// Makes these nodes recalculate which ENIs and addresses they need. This is necessary, for
     /// example, when some of their ENIs have become unusable, or after a cloud outage during which
     /// they kept surplus addresses.
-    Look(BTreeSet<NodeId>),
+    Replan(BTreeSet<NodeId>),
     /// Answers the requests that are waiting for the limits of these instance types.
-    Told {
+    InstanceTypesAnswered {
         /// The instance types that were queried.
         asked: BTreeSet<InstanceTypeName>,
         /// The reason why the query failed, or `None` if it succeeded.
@@ -180,7 +180,7 @@ pub struct CloudState {
     budget: Budget,
     describe_batch: DescribeBatch,
     /// The requests that are waiting for the rate limiter.
-    asked: BTreeMap<Ticket, CloudRequest>,
+    queued: BTreeMap<Ticket, CloudRequest>,
     /// The requests that have been sent and not yet answered.
     sent: BTreeMap<Ticket, CloudRequest>,
     audits: Audits,
@@ -264,7 +264,7 @@ impl CloudState {
             early: BTreeMap::new(),
             budget: Budget::new(limits),
             describe_batch: DescribeBatch::default(),
-            asked: BTreeMap::new(),
+            queued: BTreeMap::new(),
             sent: BTreeMap::new(),
             audits: Audits::new(from_ms),
             withheld: Default::default(),
@@ -285,7 +285,7 @@ impl CloudState {
             // After a recent recovery, pods wait for the first audit, so run it early. However,
             // wait at least `SETTLE_MS`. Before that, the cloud's listing might not show the
             // previous leader's changes.
-            state.audits.hasten(now_ms + SETTLE_MS);
+            state.audits.schedule_by(now_ms + SETTLE_MS);
         }
         state
     }
@@ -314,14 +314,14 @@ impl CloudState {
         out: &mut Vec<Effect>,
     ) {
         self.early.insert(urgent.job, urgent);
-        self.hasten(urgent.job);
+        self.prioritize_if_urgent(urgent.job);
         self.drive(urgent.job, now_ms, troubles, out);
         self.send(now_ms, troubles, out);
     }
 
     /// Raises the priority of a job and of its queued calls, if a notice has arrived that pods are
     /// waiting for the job.
-    fn hasten(&mut self, job: JobId) {
+    fn prioritize_if_urgent(&mut self, job: JobId) {
         let Some(conducting) = self.conducting.get_mut(&job) else {
             return;
         };
@@ -335,9 +335,9 @@ impl CloudState {
         }
         let lane = RunningJob::urgent_lane(conducting.conductor.job());
         conducting.lane = conducting.lane.min(lane);
-        for (ticket, request) in &self.asked {
+        for (ticket, request) in &self.queued {
             if request.is_for(job) {
-                self.budget.hasten(*ticket, lane);
+                self.budget.raise_priority(*ticket, lane);
             }
         }
     }
@@ -345,7 +345,7 @@ impl CloudState {
     /// Cancels the queued requests that no other job needs. The job will receive no result for
     /// them, so call this only after the job has ended or moved on to another step.
     fn withdraw(&mut self, job: JobId) {
-        self.asked.retain(|ticket, request| {
+        self.queued.retain(|ticket, request| {
             let is_wanted = request.is_wanted_without(job);
             if !is_wanted {
                 self.budget.withdraw(*ticket);
@@ -368,10 +368,10 @@ impl CloudState {
             self.deliver(request, Err(error), now_ms, troubles, out);
         }
         for looking in self.describe_batch.take(now_ms) {
-            self.ask_to_look(looking);
+            self.queue_eni_query(looking);
         }
         for ticket in self.budget.grant(now_ms) {
-            let Some(request) = self.asked.remove(&ticket) else {
+            let Some(request) = self.queued.remove(&ticket) else {
                 continue;
             };
             let request = self.merged(request);
@@ -380,7 +380,7 @@ impl CloudState {
             self.sent.insert(ticket, request);
             out.push(Effect::Send { ticket, call });
         }
-        self.tell_level(troubles, out);
+        self.publish_level(troubles, out);
         let due = [
             self.describe_batch.due_ms(),
             self.budget.next_due_ms(now_ms),
@@ -406,27 +406,27 @@ impl CloudState {
     ///
     /// While calls are limited, nodes keep their surplus addresses. So when the level returns to
     /// normal, all nodes are told to recalculate their needs.
-    fn tell_level(&self, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
+    fn publish_level(&self, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
         let (before, now) = (troubles.level(), self.budget.level());
         troubles.set_level(now);
         if before != now && now == Level::Normal {
             tracing::info!("the cloud API has recovered; Berth no longer restricts its calls");
-            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+            out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
         }
     }
 
-    fn ask_to_look(&mut self, looking: DescribeInFlight) {
-        let of = |job: &JobId| self.conducting.get(job).map(|conducting| conducting.lane);
+    fn queue_eni_query(&mut self, query: DescribeInFlight) {
+        let lane_of = |job: &JobId| self.conducting.get(job).map(|conducting| conducting.lane);
         // Give the query the priority of the most urgent job that is waiting for it. Drop the query
         // if all of those jobs have ended.
-        if let Some(lane) = looking.jobs.iter().filter_map(of).min() {
-            self.ask(CloudRequest::Look(looking), lane, NOBODY);
+        if let Some(lane) = query.jobs.iter().filter_map(lane_of).min() {
+            self.enqueue(CloudRequest::Look(query), lane, NO_OWNER);
         }
     }
 
     /// Queues a request for the rate limiter. If the request is forbidden, it is put in `stopped`
     /// instead, and fails with an error later.
-    fn ask(&mut self, request: CloudRequest, lane: Lane, owner: u64) {
+    fn enqueue(&mut self, request: CloudRequest, lane: Lane, owner: u64) {
         if let Some(why) = self.objection(&request) {
             let error = Error::of(request.call().action().name(), error::Cause::NotSent, why);
             return self.stopped.push((request, error));
@@ -439,15 +439,15 @@ impl CloudState {
             lane,
             owner,
         });
-        self.asked.insert(ticket, request);
+        self.queued.insert(ticket, request);
     }
 
     /// Proposes a command that records an observation about the cloud in the ledger. Does nothing
     /// if the cluster version is too old for that command. If the proposal is lost, the next audit
     /// repeats it.
-    fn note(&self, note: NoteCloud, out: &mut Vec<Effect>) {
+    fn propose_note(&self, note: NoteCloud, out: &mut Vec<Effect>) {
         let command = Command::NoteCloud(note);
-        if command.since() <= self.cluster_row.version {
+        if command.min_version() <= self.cluster_row.version {
             out.push(Effect::propose(command, JobId(0)));
         }
     }
@@ -473,7 +473,7 @@ impl CloudState {
     /// Returns the summary from `observe` with more details. It adds the call counts, the pods
     /// affected by changes in the cloud, and the instances that prevent a recovered cluster from
     /// taking control of its ENIs.
-    pub fn look(&mut self) -> Observation {
+    pub fn observe_in_detail(&mut self) -> Observation {
         let mut observed = self.observe();
         observed.gate_blockers = self.gate_blockers();
         observed.harms = self.audits.harms();

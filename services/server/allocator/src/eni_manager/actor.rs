@@ -16,7 +16,7 @@ use berth_domain::id::{NodeId, Revision, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berthd_replica::definition::Ranges;
 use berthd_replica::failure::Failure;
-use berthd_replica::feed::{self, Dated};
+use berthd_replica::feed::{self, RevisionedChange};
 use berthd_replica::journal::{Committed, Propose};
 use berthd_replica::request::Request;
 use std::cell::Cell;
@@ -31,11 +31,11 @@ pub struct EniManager {
     state: Option<EniManagerState>,
     /// The ledger changes that arrived while a snapshot was being loaded. Those that are newer than
     /// the snapshot are replayed on top of it.
-    kept: Vec<Dated>,
+    changes_during_load: Vec<RevisionedChange>,
     is_loading: bool,
     /// The ledger revision of the last loaded snapshot. Changes up to this revision are already in
     /// `state`, and are skipped.
-    seen: Revision,
+    snapshot_revision: Revision,
     /// The requests that arrived before the state was loaded.
     waiting: Vec<Request>,
     term: Rc<Term>,
@@ -60,7 +60,7 @@ thread_local! {
 
 /// Delivers the applied ledger changes that concern this node, in order.
 #[derive(Debug)]
-pub struct Changed(pub Vec<Dated>);
+pub struct Changed(pub Vec<RevisionedChange>);
 
 /// Makes the actor retry its waiting ADDs. It is sent when a claim that they are waiting for has
 /// changed, or when the operator has reported new Kubernetes state.
@@ -99,9 +99,9 @@ impl EniManager {
         Self {
             node,
             state: None,
-            kept: Vec::new(),
+            changes_during_load: Vec::new(),
             is_loading: false,
-            seen: Revision(0),
+            snapshot_revision: Revision(0),
             waiting: Vec::new(),
             term,
             wake: OneTimer::default(),
@@ -125,9 +125,9 @@ impl EniManager {
 
     /// Creates or refreshes the state from a ledger snapshot, and replays the changes that arrived
     /// meanwhile. Then it handles the requests that were waiting for the state.
-    fn loaded(&mut self, snapshot: NodeSnapshot, context: &mut Context<Self>) {
+    fn on_loaded(&mut self, snapshot: NodeSnapshot, context: &mut Context<Self>) {
         self.is_loading = false;
-        self.seen = snapshot.revision;
+        self.snapshot_revision = snapshot.revision;
         let state = match self.state.take() {
             None => EniManagerState::new(snapshot),
             Some(mut state) => {
@@ -136,15 +136,18 @@ impl EniManager {
             }
         };
         let state = self.state.insert(state);
-        state.on_changed(&feed::later(std::mem::take(&mut self.kept), self.seen));
+        state.on_changed(&feed::changes_after(
+            std::mem::take(&mut self.changes_during_load),
+            self.snapshot_revision,
+        ));
         for request in std::mem::take(&mut self.waiting) {
-            self.request(request, context);
+            self.handle_request(request, context);
         }
         self.work(context, EniManagerState::restock);
     }
 
     /// Passes an ADD, DEL or GC request to the state.
-    fn request(&mut self, request: Request, context: &mut Context<Self>) {
+    fn handle_request(&mut self, request: Request, context: &mut Context<Self>) {
         self.work(context, |state, world, out| match request {
             Request::Add { request, caller } => state.on_add(request, caller, world, out),
             Request::AddAll { requests, caller } => state.on_add_all(requests, caller, world, out),
@@ -192,7 +195,7 @@ impl EniManager {
             }),
         };
         work(state, world, &mut out);
-        state.come_together(world, &mut out);
+        state.advance_bind_groups(world, &mut out);
         drop((view, troubles, free));
         for out in out.drain(..) {
             self.perform(out, context);
@@ -232,7 +235,7 @@ impl EniManager {
                 count,
                 purpose,
                 give_up_at_ms,
-            } => self.ask(
+            } => self.request_addresses(
                 number,
                 (vswitch, ranges),
                 (families, count, purpose, give_up_at_ms),
@@ -257,7 +260,7 @@ impl EniManager {
                     next.deliver(SpareEnis(count));
                 }
             }
-            Effect::Gather => self.gather(context),
+            Effect::PlanSoon => self.schedule_planning(context),
             Effect::Refresh(vswitch) => {
                 if let Some(address) = self.term.vswitches.borrow().get(&vswitch) {
                     address.deliver(Reload);
@@ -272,7 +275,7 @@ impl EniManager {
     /// Schedules planning of the node's ENIs and addresses after a short delay, unless that is
     /// already scheduled. Pods often arrive in bursts, and the delay lets one plan cover all of
     /// them.
-    fn gather(&mut self, context: &mut Context<Self>) {
+    fn schedule_planning(&mut self, context: &mut Context<Self>) {
         if !std::mem::replace(&mut self.will_plan, true) {
             context.run_later(PERIODS.gather_ms, |actor, context| {
                 actor.will_plan = false;
@@ -294,7 +297,7 @@ impl EniManager {
 
     /// Requests free addresses from a vSwitch's `IpAllocator`. The answer arrives as a [`Granted`]
     /// message with the same `number`, even if the request fails.
-    fn ask(
+    fn request_addresses(
         &self,
         number: u64,
         (vswitch, ranges): (VSwitchId, Option<Ranges>),
@@ -303,15 +306,17 @@ impl EniManager {
     ) {
         let address = context.address();
         let node = self.node;
-        let home = self.term.vswitches.borrow().get(&vswitch).cloned();
+        let allocator = self.term.vswitches.borrow().get(&vswitch).cloned();
         let give_back = move |addresses| {
-            if let Some(home) = home {
-                home.deliver(GiveBack { node, addresses });
+            if let Some(allocator) = allocator {
+                allocator.deliver(GiveBack { node, addresses });
             }
         };
         let reply = Reply::call(move |answer: Result<Grant, Unanswered>| {
             let grant = answer.unwrap_or_else(|_| {
-                dry("the vSwitch was deleted or the leader changed during the request; try again")
+                failed_grant(
+                    "the vSwitch was deleted or the leader changed during the request; try again",
+                )
             });
             address.deliver(Granted::new(number, grant, give_back));
         });
@@ -328,7 +333,7 @@ impl EniManager {
         let Some(address) = vswitches.get(&vswitch) else {
             return ask.reply.answer(Grant {
                 sets: Vec::new(),
-                dry: Some(Failure::Refused(Refusal::NotFound {
+                shortage: Some(Failure::Refused(Refusal::NotFound {
                     what: "vSwitch",
                     name: vswitch.to_string(),
                 })),
@@ -337,7 +342,7 @@ impl EniManager {
         if let Err(undelivered) = address.try_send(ask) {
             undelivered.into_message().reply.answer(Grant {
                 sets: Vec::new(),
-                dry: Some(Failure::Busy {
+                shortage: Some(Failure::Busy {
                     what: "too many requests are waiting for this vSwitch",
                     retry_after_ms: 50,
                 }),
@@ -346,16 +351,16 @@ impl EniManager {
     }
 
     fn on_alarm(&mut self, context: &mut Context<Self>) {
-        self.wake.rang();
+        self.wake.mark_fired();
         self.work(context, EniManagerState::on_wake);
     }
 }
 
 /// Returns an answer that grants no addresses, and fails with `Unavailable` for the given reason.
-fn dry(reason: &str) -> Grant {
+fn failed_grant(reason: &str) -> Grant {
     Grant {
         sets: Vec::new(),
-        dry: Some(Failure::Unavailable {
+        shortage: Some(Failure::Unavailable {
             reason: reason.into(),
         }),
     }
@@ -378,7 +383,7 @@ impl Actor for EniManager {
 impl Handler<Request> for EniManager {
     fn handle(&mut self, request: Request, context: &mut Context<Self>) {
         match self.state {
-            Some(_) => self.request(request, context),
+            Some(_) => self.handle_request(request, context),
             // Queue the request until the state is loaded. The leader's admission control limits
             // the number of requests, so this list is bounded.
             None => self.waiting.push(request),
@@ -389,7 +394,7 @@ impl Handler<Request> for EniManager {
 impl Handler<Loaded> for EniManager {
     fn handle(&mut self, Loaded(snapshot): Loaded, context: &mut Context<Self>) {
         match snapshot {
-            Ok(Some(snapshot)) => self.loaded(snapshot, context),
+            Ok(Some(snapshot)) => self.on_loaded(snapshot, context),
             Ok(None) => {
                 let name = format!("{} (it was removed)", self.node);
                 self.end(
@@ -424,9 +429,9 @@ impl Handler<Granted> for EniManager {
 impl Handler<Changed> for EniManager {
     fn handle(&mut self, Changed(changes): Changed, context: &mut Context<Self>) {
         if self.is_loading {
-            self.kept.extend_from_slice(&changes);
+            self.changes_during_load.extend_from_slice(&changes);
         }
-        let changes = feed::later(changes, self.seen);
+        let changes = feed::changes_after(changes, self.snapshot_revision);
         self.work(context, |state, world, out| {
             state.on_changed(&changes);
             state.restock(world, out);
@@ -451,11 +456,11 @@ impl Handler<Retry> for EniManager {
 
 impl Handler<Yield> for EniManager {
     fn handle(&mut self, asked: Yield, context: &mut Context<Self>) {
-        let mut some = false;
+        let mut has_yielded = false;
         self.work(context, |state, world, out| {
-            some = state.on_yield(asked.vswitch, asked.sets, asked.pods, world, out);
+            has_yielded = state.on_yield(asked.vswitch, asked.sets, asked.pods, world, out);
         });
-        asked.reply.answer(some);
+        asked.reply.answer(has_yielded);
     }
 }
 
@@ -473,7 +478,7 @@ impl Handler<SpareEnis> for EniManager {
 
 impl Handler<Scheduled> for EniManager {
     fn handle(&mut self, _: Scheduled, context: &mut Context<Self>) {
-        self.gather(context);
+        self.schedule_planning(context);
     }
 }
 

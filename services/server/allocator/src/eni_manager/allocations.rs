@@ -35,16 +35,16 @@ impl Allocations {
 
     /// Adds an allocation, replacing any earlier allocation of the same attachment.
     pub fn insert(&mut self, row: Arc<Allocation>) {
-        self.uses.come(&row);
+        self.uses.add(&row);
         if let Some(before) = self.rows.insert(Arc::clone(&row.key), row) {
-            self.uses.go(&before);
+            self.uses.remove(&before);
         }
     }
 
     /// Removes the attachment's allocation, if there is one.
     pub fn remove(&mut self, key: &AttachmentKey) {
         if let Some(before) = self.rows.remove(key) {
-            self.uses.go(&before);
+            self.uses.remove(&before);
         }
     }
 }

@@ -18,8 +18,8 @@ mod slot;
 mod tenants;
 mod vm;
 
-pub(super) use claim::{Move, Source, held};
-pub(super) use requirements::{Wishes, prepare};
+pub(super) use claim::{Move, Source, failure_from_refusal};
+pub(super) use requirements::{PodRequest, prepare};
 pub(super) use slot::promise;
 
 pub(crate) use super::allocations::Allocations;
@@ -91,7 +91,7 @@ pub enum Found {
 
 impl Found {
     /// Returns a short label for traces.
-    pub fn word(&self) -> &'static str {
+    pub fn label(&self) -> &'static str {
         match self {
             Self::Given => "given",
             Self::Ahead => "ahead",
@@ -189,24 +189,24 @@ pub(super) fn decide(
     world: &World<'_>,
 ) -> Decision {
     let bound = allocations.get(&add.key);
-    let bound = bound.or_else(|| interfaces::ahead(add, allocations, world));
+    let bound = bound.or_else(|| interfaces::allocation_made_ahead(add, allocations, world));
     if let Some(allocation) = bound.filter(|allocation| allocation.boot == add.request.boot) {
-        return match interfaces::fits(add, allocation, world) {
-            Ok(()) => Decision::Bind(repeat(allocation)),
+        return match interfaces::check_allocation_made_ahead(add, allocation, world) {
+            Ok(()) => Decision::Bind(repeat_allocation(allocation)),
             Err(failure) => Decision::Refuse(failure),
         };
     }
     if let Some(decision) = declared::decide(add, world) {
         return decision;
     }
-    let name = add.wishes.own_claim.clone();
+    let name = add.pod_request.own_claim.clone();
     if let Some(claim) = name.as_ref().and_then(|name| world.view.claim(name)) {
         return claim::decide(add, node, claim, allocations, world);
     }
     if let Some(refusal) = world.view.recovering() {
         return Decision::Refuse(Failure::Refused(refusal));
     }
-    let known = match known(add, node, world) {
+    let known = match pod_info_for_decision(add, node, world) {
         Ok(known) => known,
         Err(decision) => return *decision,
     };
@@ -229,16 +229,20 @@ pub(super) fn decide(
 /// Returns the information about the pod that is needed to decide the ADD: the pod's reported
 /// Kubernetes state, and its PodNetworking rule. If the operator has not reported the pod yet, this
 /// may return an `Err` with the decision to wait.
-fn known(add: &Add, node: &Node, world: &World<'_>) -> Result<Known, Box<Decision>> {
-    let wishes = &add.wishes;
+fn pod_info_for_decision(
+    add: &Add,
+    node: &Node,
+    world: &World<'_>,
+) -> Result<PodInfo, Box<Decision>> {
+    let wishes = &add.pod_request;
     let Some(lookup) = &wishes.lookup else {
-        return Ok(Known::default());
+        return Ok(PodInfo::default());
     };
     if wishes.lacks_namespace {
         let reason = "do not include the pod's namespace yet";
         return Err(Box::new(await_fact(add, reason, world)));
     }
-    let decided_on = |version: &FactsVersion| Known {
+    let decided_on = |version: &FactsVersion| PodInfo {
         fact: wishes.fact.clone(),
         rule: wishes.request.rule.clone(),
         version: Some(*version),
@@ -254,7 +258,7 @@ fn known(add: &Add, node: &Node, world: &World<'_>) -> Result<Known, Box<Decisio
     };
     let decision = match lookup {
         Lookup::Gone(version)
-            if wishes.is_told && !missing_facts::will_be_reported(add, *version) =>
+            if wishes.is_report_settled && !missing_facts::will_be_reported(add, *version) =>
         {
             return Ok(decided_on(version));
         }
@@ -270,7 +274,7 @@ fn known(add: &Add, node: &Node, world: &World<'_>) -> Result<Known, Box<Decisio
 
 /// Returns true if `fact` describes the ADD's pod, and not an earlier pod with the same name. If
 /// either UID is missing, they are assumed to match.
-fn is_of(add: &Add, fact: &PodFact) -> bool {
+fn is_same_pod(add: &Add, fact: &PodFact) -> bool {
     let uid = add.request.pod.uid.as_str();
     uid.is_empty() || fact.uid.is_empty() || fact.uid == uid
 }
@@ -278,8 +282,8 @@ fn is_of(add: &Add, fact: &PodFact) -> bool {
 /// Returns true if the ADD is for the first interface of its sandbox. No other interface may have
 /// an address yet. If several interfaces are allocated together, this one must also be the first of
 /// that group.
-fn is_first(add: &Add, allocations: &Allocations) -> bool {
-    let is_beside = |key: &AttachmentKey| {
+fn is_first_interface(add: &Add, allocations: &Allocations) -> bool {
+    let is_sibling = |key: &AttachmentKey| {
         key.cluster == add.key.cluster
             && key.container == add.key.container
             && key.interface != add.key.interface
@@ -288,13 +292,13 @@ fn is_first(add: &Add, allocations: &Allocations) -> bool {
         .group
         .as_ref()
         .is_none_or(|group| group.first == add.key);
-    leads && !allocations.keys().any(|key| is_beside(key))
+    leads && !allocations.keys().any(|key| is_sibling(key))
 }
 
 /// Returns a choice that repeats an existing allocation, for a retried ADD. It is proposed like any
 /// other choice. The ledger then returns the existing allocation, or reports that the ADD's
 /// parameters differ.
-fn repeat(allocation: &Allocation) -> Choice {
+fn repeat_allocation(allocation: &Allocation) -> Choice {
     Choice {
         vswitch: allocation.vswitch,
         eni: allocation.eni.clone(),
@@ -313,7 +317,11 @@ fn repeat(allocation: &Allocation) -> Choice {
 /// Replaces the claim and the Kubernetes state version in a `Bind` decision, and returns other
 /// decisions unchanged. This is used for claims that several pods may use. For those, the proposal
 /// must tell the ledger why this pod is entitled to the claim.
-fn shared(decision: Decision, claim: BindClaim, facts: Option<FactsVersion>) -> Decision {
+fn with_shared_claim(
+    decision: Decision,
+    claim: BindClaim,
+    facts: Option<FactsVersion>,
+) -> Decision {
     match decision {
         Decision::Bind(choice) => Decision::Bind(Choice {
             claim,
@@ -363,7 +371,7 @@ fn await_facts(add: &Add, reason: String) -> Decision {
 
 /// The reported Kubernetes state of a pod, as far as it is available.
 #[derive(Debug, Default)]
-struct Known {
+struct PodInfo {
     fact: Option<Arc<PodFact>>,
     /// The PodNetworking rule that applies to the pod.
     rule: Option<Arc<PodNetworking>>,
@@ -375,10 +383,10 @@ fn plan(
     node: &Node,
     allocations: &Allocations,
     name: Option<ClaimName>,
-    known: &Known,
+    known: &PodInfo,
     world: &World<'_>,
 ) -> Result<Plan, Failure> {
-    let request = &add.wishes.request;
+    let request = &add.pod_request.request;
     request.asked.shared.checked()?;
     let key = request
         .asked
@@ -390,19 +398,19 @@ fn plan(
         (None, Some(policy), Some(name)) => BindClaim::New { name, policy },
         _ => BindClaim::None,
     };
-    places(add, node, allocations, claim, None, known, world)
+    plan_new_address(add, node, allocations, claim, None, known, world)
 }
 
 /// Builds the plan for a pod that needs a new address, by choosing the candidate vSwitches. They
 /// come from the first of these sources that names any: the pod's request, its PodNetworking rule,
 /// its node's pool, or its network.
-fn places(
+fn plan_new_address(
     add: &Add,
     node: &Node,
     allocations: &Allocations,
     claim: BindClaim,
     of_claim: Option<ClaimRequirements<'_>>,
-    known: &Known,
+    known: &PodInfo,
     world: &World<'_>,
 ) -> Result<Plan, Failure> {
     let rule = known.rule.as_deref();
@@ -431,8 +439,8 @@ fn places(
             .iter()
             .filter_map(|id| world.view.vswitch_by_id(*id).cloned())
             .collect(),
-        (_, Some(ruled), None) => default_vswitch::of_link(add, allocations, ruled),
-        (_, None, None) => default_vswitch::of_network(add, node, allocations, world)?,
+        (_, Some(ruled), None) => default_vswitch::restrict_to_link(add, allocations, ruled),
+        (_, None, None) => default_vswitch::candidates_for_network(add, node, allocations, world)?,
     };
     let candidates = tenants::allowed(candidates, &add.request.pod.namespace)?;
     if !requested.is_empty() {
@@ -476,7 +484,7 @@ fn named_vswitch(add: &Add, world: &World<'_>) -> Result<Option<Arc<VSwitch>>, F
         };
         return Ok(Some(world.view.vswitch(name).cloned().ok_or_else(missing)?));
     }
-    if let Some(id) = add.wishes.request.asked.vswitch.checked()? {
+    if let Some(id) = add.pod_request.request.asked.vswitch.checked()? {
         return Ok(world.view.vswitch_by_id(*id).cloned());
     }
     if let Some(address) = add.request.requested.first() {
@@ -487,7 +495,7 @@ fn named_vswitch(add: &Add, world: &World<'_>) -> Result<Option<Arc<VSwitch>>, F
 }
 
 /// Returns all vSwitches in the node's zone, oldest first. Fails if there is none.
-fn of_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>, Failure> {
+fn vswitches_in_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let anywhere = node.zone.as_str().is_empty();
     let fit = |vswitch: &&Arc<VSwitch>| node.is_in_zone_of(vswitch);
     let found: Vec<Arc<VSwitch>> = view.vswitches().filter(fit).cloned().collect();

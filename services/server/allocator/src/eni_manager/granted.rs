@@ -68,7 +68,7 @@ mod tests {
         let set = addresses.iter().map(|text| text.parse().expect("valid"));
         let grant = Grant {
             sets: vec![set.collect()],
-            dry: None,
+            shortage: None,
         };
         let granted = Granted::new(7, grant, move |addresses| {
             send.send(addresses).expect("heard");

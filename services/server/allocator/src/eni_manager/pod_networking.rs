@@ -24,8 +24,8 @@ use std::sync::Arc;
 pub(super) fn lacks_namespace(add: &Add, world: &World<'_>) -> bool {
     let rules = world.view.pod_networkings();
     let selectors = rules.filter_map(|rule| rule.spec.selector.namespaces.as_ref());
-    let mut requirements = selectors.flat_map(|one| &one.requirements);
-    let asks = requirements.any(|one| one.key.as_str() != NAMESPACE_NAME);
+    let mut requirements = selectors.flat_map(|selector| &selector.requirements);
+    let asks = requirements.any(|requirement| requirement.key.as_str() != NAMESPACE_NAME);
     let namespace = &add.request.pod.namespace;
     asks && !add.key.cluster.is_load_test() && !world.facts.namespace(&add.key.cluster, namespace).1
 }
@@ -60,7 +60,7 @@ pub(super) fn isolating_rule<'a>(
         let is_outside =
             |row: &Arc<VSwitch>| row.cloud.is_some() && !pool.vswitches.contains(&row.id);
         let isolates = !groups.is_empty() && groups != pool.groups_of(node)
-            || near(rule, node, world).iter().any(is_outside);
+            || vswitches_in_zone(rule, node, world).iter().any(is_outside);
         isolates && may_select(rule, add.request.pod.namespace.as_str())
     })
 }
@@ -96,7 +96,7 @@ pub(super) fn expected_need(
 }
 
 /// Returns the rule's vSwitches that are usable in the node's zone.
-fn near(rule: &PodNetworking, node: &Node, world: &World<'_>) -> Vec<Arc<VSwitch>> {
+fn vswitches_in_zone(rule: &PodNetworking, node: &Node, world: &World<'_>) -> Vec<Arc<VSwitch>> {
     let ids = rule.spec.vswitches.iter();
     let rows = ids.filter_map(|id| world.view.vswitch_by_id(*id));
     // A vSwitch or node without a zone matches every zone.
@@ -118,7 +118,7 @@ pub(super) fn candidates(
     if rule.spec.vswitches.is_empty() {
         return Ok(None);
     }
-    let mut found = near(rule, node, world);
+    let mut found = vswitches_in_zone(rule, node, world);
     if found.is_empty() {
         let ids = rule.spec.vswitches.iter();
         let rows = ids.filter_map(|id| world.view.vswitch_by_id(*id));
@@ -135,7 +135,9 @@ pub(super) fn candidates(
     }
     match rule.spec.choice {
         VSwitchChoice::Ordered => {}
-        VSwitchChoice::Random => found.sort_by_key(|row| scattered(row.id.0, &add.parameters)),
+        VSwitchChoice::Random => {
+            found.sort_by_key(|row| random_sort_key(row.id.0, &add.parameters))
+        }
         VSwitchChoice::MostFree => {
             let free = |row: &Arc<VSwitch>| world.free.get(&row.id).copied().unwrap_or(0);
             found.sort_by_key(|row| Reverse(free(row)));
@@ -146,7 +148,7 @@ pub(super) fn candidates(
 
 /// Returns a pseudo-random sort key for a vSwitch. It is the same for every retry of one ADD, but
 /// unrelated between pods.
-fn scattered(vswitch: u64, parameters: &[u8; 16]) -> u64 {
+fn random_sort_key(vswitch: u64, parameters: &[u8; 16]) -> u64 {
     let mut salted = blake3::Hasher::new();
     salted.update(parameters).update(&vswitch.to_le_bytes());
     let mut first = [0; 8];

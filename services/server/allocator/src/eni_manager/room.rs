@@ -26,11 +26,11 @@ pub(super) fn check(
     let staying = || {
         allocations
             .values()
-            .filter(|held| !makes_room(add, held))
+            .filter(|held| !is_replaced_by_add(add, held))
             .flat_map(|held| &held.addresses)
     };
     let used = |family| {
-        let of_family = staying().filter(|address| Family::counted(**address) == family);
+        let of_family = staying().filter(|address| Family::of_canonical(**address) == family);
         u32::try_from(of_family.count()).unwrap_or(u32::MAX)
     };
     let most = |vswitch: &VSwitch| Families::of(vswitch).iter().map(used).max().unwrap_or(0);
@@ -47,7 +47,7 @@ pub(super) fn check(
 
 /// Returns true if this ADD would replace the allocation `held`, because that belongs to the same
 /// attachment or to an earlier sandbox of the same pod.
-fn makes_room(add: &Add, held: &Allocation) -> bool {
+fn is_replaced_by_add(add: &Add, held: &Allocation) -> bool {
     let uid = &add.request.pod.uid;
     *held.key == *add.key || (!uid.as_str().is_empty() && held.pod.uid == *uid)
 }

@@ -117,7 +117,7 @@ impl CloudWorld<'_> {
     /// Returns true if the node currently cannot get addresses from this vSwitch. Either the cloud
     /// has recently rejected such a request, or the vSwitch is misconfigured.
     fn refuses(&self, node: NodeId, vswitch: VSwitchId, now_ms: u64) -> bool {
-        let rests = |scope| self.troubles.rests(scope, now_ms).is_some();
+        let rests = |scope| self.troubles.pause_of(scope, now_ms).is_some();
         rests(Scope::VSwitch(vswitch))
             || rests(Scope::Pair(node, vswitch))
             || self.troubles.bad_vswitch(vswitch).is_some()
@@ -181,7 +181,7 @@ pub enum Effect {
     FlushSoon,
     /// Calls [`EniManagerState::restock`] after a short delay. The delay lets more pods arrive, so
     /// that they can share a cloud API call. One call can assign addresses for ten pods.
-    Gather,
+    PlanSoon,
     /// Reloads this node's state and this vSwitch's free addresses from the ledger, because the
     /// ledger rejected several choices in a row.
     Refresh(VSwitchId),
@@ -239,14 +239,14 @@ pub struct EniManagerState {
     allocations: Allocations,
     lanes: HashMap<Arc<AttachmentKey>, VecDeque<Work>, RandomState>,
     /// The groups of ADDs that are allocated together, by group number.
-    together: BTreeMap<u64, GroupState>,
+    bind_groups: BTreeMap<u64, GroupState>,
     /// The pod interfaces whose request queues must be processed again. An ADD was removed from
     /// each of these queues, because the group that it belonged to had failed.
     cleared: Vec<Arc<AttachmentKey>>,
     /// The pod interfaces whose ADDs need free addresses that have not been requested yet, grouped
     /// by the kind of address. `flush` sends one request for each group.
     wanted: BTreeMap<AskKey, Vec<Arc<AttachmentKey>>>,
-    asked: BTreeMap<u64, Asked>,
+    asked: BTreeMap<u64, PendingAsk>,
     jobs: BTreeMap<u64, Job>,
     warm: Warm,
     supply: Supply,
@@ -261,7 +261,7 @@ type AskKey = (VSwitchId, Families, Option<Ranges>);
 
 /// A request for free addresses that the vSwitch's `IpAllocator` has not answered yet.
 #[derive(Debug)]
-struct Asked {
+struct PendingAsk {
     vswitch: VSwitchId,
     families: Families,
     ranges: Option<Ranges>,
@@ -271,7 +271,7 @@ struct Asked {
     keys: VecDeque<Arc<AttachmentKey>>,
     give_up_at_ms: u64,
     /// The reason why the vSwitch could not grant enough addresses, once its answer has arrived.
-    dry: Option<Failure>,
+    shortage: Option<Failure>,
     for_job: bool,
 }
 
@@ -333,7 +333,7 @@ impl EniManagerState {
             node: snapshot.node,
             allocations: Allocations::new(snapshot.allocations),
             lanes: HashMap::default(),
-            together: BTreeMap::new(),
+            bind_groups: BTreeMap::new(),
             cleared: Vec::new(),
             wanted: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -346,7 +346,7 @@ impl EniManagerState {
 
 /// Builds the choice for an ADD from the plan's requested addresses and the newly found `set`, with
 /// IPv4 first.
-fn chosen(
+fn build_choice(
     plan: &Plan,
     vswitch: &VSwitch,
     eni: Option<EniId>,

@@ -17,7 +17,7 @@ mod tests;
 pub(super) use grow::Planner;
 pub(super) use idle::{Counts, Idle};
 pub(super) use inventory::{EniDetail, Inventory, STUCK_MS, is_stuck, sets};
-pub(super) use shrink::{unused, yielded};
+pub(super) use shrink::{jobs_to_yield, unused};
 
 use crate::eni_model::{Class, Need, NodeSpec};
 use crate::term::message::Urgent;
@@ -114,7 +114,7 @@ pub(super) struct Supply {
     pub jobs: BTreeMap<JobId, Arc<Job>>,
     /// The jobs that have already been reported to the cloud actor as urgent. The flag is true if
     /// the report was for a static address.
-    hurried: BTreeSet<(JobId, bool)>,
+    reported_urgent: BTreeSet<(JobId, bool)>,
     /// The monotonic time before which no new job is started.
     rest_until_ms: u64,
     /// Maps each ENI to the monotonic time at which it is old enough to be deleted.
@@ -185,7 +185,7 @@ impl Supply {
         supply.refresh(enis, jobs);
         // Skip the initial warm-up if the node already has ENIs, because a previous leader has
         // started it.
-        supply.idle = Idle::of_node(!supply.enis.is_empty());
+        supply.idle = Idle::new(!supply.enis.is_empty());
         supply
     }
 
@@ -220,25 +220,26 @@ impl Supply {
     /// Returns true if a job that moves this claim's address has been proposed, but is not in the
     /// ledger yet.
     pub fn is_proposed(&self, claim: ClaimId) -> bool {
-        self.proposed
-            .values()
-            .any(|one| matches!(one, Proposed::Move { claims, .. } if claims.contains(&claim)))
+        self.proposed.values().any(
+            |proposed| matches!(proposed, Proposed::Move { claims, .. } if claims.contains(&claim)),
+        )
     }
 
     /// Returns the requirements of all ADDs that are waiting for a new or a static address.
     pub fn needs(&self) -> impl Iterator<Item = &Need> {
         self.waiting
             .values()
-            .chain(self.incoming.values().map(|one| &one.need))
+            .chain(self.incoming.values().map(|incoming| &incoming.need))
     }
 
     /// Returns a notice for each job that adds addresses to the node, to tell the cloud actor that
     /// the job is urgent. Each notice is returned only once.
-    pub(crate) fn hurry(&mut self, is_static: bool) -> Vec<Urgent> {
-        self.hurried.retain(|(id, _)| self.jobs.contains_key(id));
-        let brings = self.jobs.values().filter(|job| job.work.brings());
+    pub(crate) fn new_urgency_notices(&mut self, is_static: bool) -> Vec<Urgent> {
+        self.reported_urgent
+            .retain(|(id, _)| self.jobs.contains_key(id));
+        let brings = self.jobs.values().filter(|job| job.work.adds_addresses());
         let brings = brings.map(|job| job.id);
-        let new = brings.filter(|id| self.hurried.insert((*id, is_static)));
+        let new = brings.filter(|id| self.reported_urgent.insert((*id, is_static)));
         new.map(|job| Urgent { job, is_static }).collect()
     }
 
@@ -262,12 +263,12 @@ impl Supply {
 
     /// Pauses all planning after a job's proposal has failed, and returns the time at which the
     /// pause ends.
-    pub(crate) fn rest(&mut self, now_ms: u64) -> u64 {
+    pub(crate) fn pause(&mut self, now_ms: u64) -> u64 {
         self.rest_until_ms = now_ms + REFUSED_MS;
         self.rest_until_ms
     }
 
-    pub(crate) fn rests(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_paused(&self, now_ms: u64) -> bool {
         now_ms < self.rest_until_ms
     }
 

@@ -50,7 +50,7 @@ impl Warm {
         facts: &Facts,
     ) -> Option<(Option<EniId>, Vec<IpAddr>)> {
         self.take_unless_stale(vswitch, families, barred, facts)
-            .or_else(|| self.stock.take_beside(vswitch, families, barred))
+            .or_else(|| self.stock.take_except(vswitch, families, barred))
     }
 
     /// Works like `take`, but never returns an address that some node's NetworkPolicy rules still
@@ -64,7 +64,7 @@ impl Warm {
     ) -> Option<(Option<EniId>, Vec<IpAddr>)> {
         let mut passed = Vec::new();
         let mut found = None;
-        while let Some((eni, set)) = self.stock.take_beside(vswitch, families, barred) {
+        while let Some((eni, set)) = self.stock.take_except(vswitch, families, barred) {
             let stale_peers = facts.stale_peers();
             let is_stale = |address: &IpAddr| {
                 stale_peers
@@ -121,11 +121,11 @@ impl Warm {
         // Request no more than fits into one ledger command. The cast is safe, because the quotient
         // is small.
         let fit = (ADDRESSES_MAX / families.iter().count().max(1)) as u32;
-        let count = self.stock.wanted(vswitch.id, families).min(fit);
+        let count = self.stock.sets_to_request(vswitch.id, families).min(fit);
         if count == 0 {
             return None;
         }
-        self.stock.asked(vswitch.id, count);
+        self.stock.record_request(vswitch.id, count);
         Some(Shortfall {
             vswitch: vswitch.id,
             families,
@@ -135,11 +135,11 @@ impl Warm {
 
     /// Records that a request for `count` address sets has ended, whether or not it succeeded.
     pub fn answered(&mut self, vswitch: VSwitchId, count: u32) {
-        self.stock.answered(vswitch, count);
+        self.stock.record_response(vswitch, count);
     }
 
     /// Pauses requests after one has failed, and returns the time at which to try again.
-    pub(crate) fn rest(&mut self, now_ms: u64) -> u64 {
+    pub(crate) fn pause(&mut self, now_ms: u64) -> u64 {
         self.rest_until_ms = now_ms + REST_MS;
         self.rest_until_ms
     }

@@ -3,7 +3,7 @@
 
 mod bind_group;
 
-use super::choice::{Choice, Plan, Wishes};
+use super::choice::{Choice, Plan, PodRequest};
 use berth_actors::Reply;
 use berth_domain::command::Bind;
 use berth_domain::id::{AttachmentKey, MachineId, NodeId, Owners, Revision};
@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tracing::Span;
 
-pub(super) use bind_group::{BindGroup, gathered};
+pub(super) use bind_group::{BindGroup, split_reply};
 
 /// The result of a DEL that releases several attachments.
 pub(super) type ReleasingAll = Result<Vec<Released>, Failure>;
@@ -59,7 +59,7 @@ pub(super) struct Add {
     /// allocated alone.
     pub group: Option<Arc<BindGroup>>,
     /// The pod's address request, as computed for the last decision.
-    pub wishes: Wishes,
+    pub pod_request: PodRequest,
     /// Whether the ADD follows its network's CNI configuration, or is exempt because the network
     /// has pods from an earlier release. It is `Unknown` until the configuration has been applied.
     pub provenance: Provenance,
@@ -138,7 +138,7 @@ impl Add {
             None => answer,
         };
         if let Err(failure) = &answer {
-            spans::failed(&self.span, failure);
+            spans::record_failure(&self.span, failure);
         }
         for (number, caller) in self.callers.into_iter().enumerate() {
             let own = answer.clone().map(|allocated| Allocated {
@@ -157,7 +157,7 @@ impl Add {
 
     /// Returns true if the ADD's network may use this address.
     pub(crate) fn may_have(&self, address: IpAddr) -> bool {
-        { self.request.definition.as_ref() }.is_none_or(|one| one.allows(address))
+        { self.request.definition.as_ref() }.is_none_or(|definition| definition.allows(address))
     }
 
     /// Builds the ledger command that allocates the chosen addresses to this ADD's interface.
@@ -174,7 +174,7 @@ impl Add {
             addresses: choice.addresses.clone(),
             claim: choice.claim.clone(),
             parameters: match self.provenance {
-                Provenance::Defined => Provenance::marked(self.parameters),
+                Provenance::Defined => Provenance::mark_as_defined(self.parameters),
                 Provenance::Legacy | Provenance::Unknown => self.parameters,
             },
             session: request.session,
@@ -185,7 +185,7 @@ impl Add {
 
     /// Returns true if `other` is a retry of this ADD, so that one result serves both. An ADD that
     /// is part of a group never counts as a retry, because it must wait for its group.
-    pub(crate) fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_retry_of(&self, other: &Self) -> bool {
         other.group.is_none()
             && self.parameters == other.parameters
             && self.request.boot == other.request.boot
@@ -232,19 +232,19 @@ impl Del {
 
     /// Returns true if both DELs request the same release, apart from their invocation times.
     fn is_alike(&self, other: &Self) -> bool {
-        let (one, two) = (&self.request, &other.request);
+        let (own, others) = (&self.request, &other.request);
         self.is_collected() == other.is_collected()
-            && one.principal == two.principal
-            && one.node == two.node
-            && one.boot == two.boot
-            && one.generation == two.generation
-            && one.link_gone == two.link_gone
-            && one.stranger == two.stranger
+            && own.principal == others.principal
+            && own.node == others.node
+            && own.boot == others.boot
+            && own.generation == others.generation
+            && own.link_gone == others.link_gone
+            && own.stranger == others.stranger
     }
 
     /// Returns true if this DEL was invoked after the ADD in the same boot, so that the ADD must no
     /// longer take effect.
-    pub fn ends(&self, add: &Add) -> bool {
+    pub fn cancels(&self, add: &Add) -> bool {
         !self.is_collected()
             && self.request.boot == add.request.boot
             && self.request.invoked_at_ms >= add.request.invoked_at_ms

@@ -7,7 +7,7 @@ use berth_domain::Ledger;
 use berth_domain::id::{SecurityGroup, VSwitchId};
 use berth_domain::row::{AddressState, Eni, EniState, Node, VSwitch};
 use berth_domain::version::ClusterVersion;
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl NodeEnis {
             enis: enis.collect(),
             free: refused.map(|id| (id, 0)).collect(),
             can_create: !is_cut_off && !limits.enis.contains_key(&node.id),
-            can_park: ledger.version() >= OWNERS && !limits.is_parking_refused,
+            can_park: ledger.version() >= V9 && !limits.is_parking_refused,
             refused_classes: limits.classes.keys().cloned().collect(),
             bad_groups: limits.groups.keys().cloned().collect(),
             spec,

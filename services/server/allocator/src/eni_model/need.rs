@@ -6,7 +6,7 @@ use berth_domain::capacity::NodeMode;
 use berth_domain::id::{ClaimName, SecurityGroup, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Eni, EniKind, EniType, PodNetworking, VSwitch, VSwitchChoice};
-use berth_domain::version::{ClusterVersion, LIFE_CYCLE};
+use berth_domain::version::{ClusterVersion, V8};
 use std::sync::Arc;
 
 const UPGRADE: &str =
@@ -160,7 +160,7 @@ impl NodeSpec {
         let groups = pod.groups();
         let has_own_groups = !groups.is_empty() && groups != self.pool_groups;
         let is_member = self.is_member(pod, has_own_groups)?;
-        if has_own_groups && !is_member && settings.cluster_version() < LIFE_CYCLE {
+        if has_own_groups && !is_member && settings.cluster_version() < V8 {
             return Err(pod.refuse_groups(&format!(
                 "on node {} an ENI with other groups than its pool's {UPGRADE}",
                 self.name
@@ -303,7 +303,7 @@ impl NodeSpec {
             format!(
                 "it is not in pool {pool}; add it there or to the pod's PodNetworking, or schedule the pod in a pool that has it"
             )
-        } else if settings.cluster_version() < LIFE_CYCLE {
+        } else if settings.cluster_version() < V8 {
             format!("a vSwitch outside pool {pool} {UPGRADE}")
         } else if vswitch.ipv6.is_some() && !self.supports_ipv6 {
             "it is dual-stack, and the node's instance type has too few IPv6 addresses per ENI; use another type".to_owned()

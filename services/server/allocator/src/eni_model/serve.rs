@@ -45,7 +45,9 @@ impl NodeEnis {
         }
         let is_static = need.address == AddressKind::Static;
         if !is_static
-            && let Some(eni) = self.fullest(need, |eni| self.has(need, eni, Primary::Warm))
+            && let Some(eni) = self.fullest(need, |eni| {
+                self.has_address_in_state(need, eni, Primary::Warm)
+            })
         {
             return Ok(vec![Step::Take(eni)]);
         }
@@ -85,7 +87,7 @@ impl NodeEnis {
             self.spec.member_slots.is_some_and(|slots| slots > 0) && self.trunk().is_none();
         let slots = self.spec.eni_slots.saturating_sub(u32::from(lacks_trunk));
         (1..=slots)
-            .map(|slots| u32::from(self.slot(false, slots).is_some()))
+            .map(|slots| u32::from(self.steps_to_free_slot(false, slots).is_some()))
             .sum()
     }
 
@@ -126,7 +128,7 @@ impl NodeEnis {
                 Step::Assign(index) => {
                     self.enis[*index].pods += 1;
                     if need.address != AddressKind::Static {
-                        self.draw(self.enis[*index].class.vswitch);
+                        self.consume_free_address(self.enis[*index].class.vswitch);
                     }
                 }
                 Step::Await(index) => {
@@ -144,7 +146,7 @@ impl NodeEnis {
                     self.enis[*index].parked = 0;
                 }
                 Step::Create(kind, class) => {
-                    self.draw(class.vswitch);
+                    self.consume_free_address(class.vswitch);
                     self.enis.push(EniUsage {
                         warm: 1,
                         primary: Primary::Warm,
@@ -183,7 +185,7 @@ impl NodeEnis {
 
     /// Returns true if the ENI has an address in the given state (warm or pending) that the pod can
     /// take or replace.
-    fn has(&self, need: &Need, eni: &EniUsage, state: Primary) -> bool {
+    fn has_address_in_state(&self, need: &Need, eni: &EniUsage, state: Primary) -> bool {
         let count = if state == Primary::Warm {
             eni.warm
         } else {
@@ -210,7 +212,7 @@ impl NodeEnis {
         self.free.get(&vswitch).copied().unwrap_or(u64::MAX)
     }
 
-    fn draw(&mut self, vswitch: VSwitchId) {
+    fn consume_free_address(&mut self, vswitch: VSwitchId) {
         self.free
             .entry(vswitch)
             .and_modify(|free| *free = free.saturating_sub(1));
@@ -221,7 +223,7 @@ impl NodeEnis {
     fn on_full_eni(&self, need: &Need) -> Option<Vec<Step>> {
         let with = |state| {
             self.fullest(need, |eni| {
-                self.has(need, eni, state)
+                self.has_address_in_state(need, eni, state)
                     && (need.address != AddressKind::Static || self.can_assign(need, eni))
             })
         };
@@ -268,14 +270,15 @@ impl NodeEnis {
         } else if lacks_trunk && self.spec.is_ordinary(&class) {
             (
                 EniKind::Trunk,
-                self.slot(false, self.spec.eni_slots)
+                self.steps_to_free_slot(false, self.spec.eni_slots)
                     .ok_or(Shortage::Slots)?,
             )
         } else {
             let slots = self.spec.eni_slots.saturating_sub(u32::from(lacks_trunk));
             (
                 EniKind::Secondary,
-                self.slot(false, slots).ok_or(Shortage::Slots)?,
+                self.steps_to_free_slot(false, slots)
+                    .ok_or(Shortage::Slots)?,
             )
         };
         if !self.can_create {
@@ -329,10 +332,12 @@ impl NodeEnis {
     ) -> Result<Vec<Step>, Shortage> {
         let slots = self.spec.member_slots.ok_or(Shortage::TrunkUnknown)?;
         if self.trunk().is_some() {
-            return self.slot(true, slots).ok_or(Shortage::Members);
+            return self
+                .steps_to_free_slot(true, slots)
+                .ok_or(Shortage::Members);
         }
         let mut steps = self
-            .slot(false, self.spec.eni_slots)
+            .steps_to_free_slot(false, self.spec.eni_slots)
             .ok_or(Shortage::Trunk)?;
         let mut vswitches = need.trunk_vswitches.clone();
         vswitches.retain(|id| *id != vswitch || self.free_in(*id) > addresses);
@@ -352,7 +357,7 @@ impl NodeEnis {
     /// Finds a free ENI slot, either on the trunk or on the instance, where `slots` is the total
     /// number of slots. Returns the steps that free a slot, which are empty if one is free already.
     /// Returns `None` if no slot can be freed.
-    fn slot(&self, on_trunk: bool, slots: u32) -> Option<Vec<Step>> {
+    fn steps_to_free_slot(&self, on_trunk: bool, slots: u32) -> Option<Vec<Step>> {
         let takes_one = |eni: &EniUsage| {
             eni.status != Status::Removed && (eni.kind == EniKind::Member) == on_trunk
         };

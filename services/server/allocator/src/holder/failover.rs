@@ -32,7 +32,7 @@ impl<'a> Judge<'a> {
         };
         let row = self.rows.node(*node)?;
         let node = &row.name;
-        match self.awaited(self.rows.static_allocation(key)?, false) {
+        match self.verdict_for_awaited(self.rows.static_allocation(key)?, false) {
             Verdict::Vetoed(proof) if self.is_on(row) => Some(format!(
                 "Switch the machine of node {node} off: although {}, it still answers the other nodes' probes, so the old pod may \
                  still use the address",
@@ -75,7 +75,7 @@ impl<'a> Judge<'a> {
         // Skip egress claims. No pod holds their address, and the nodes that announce it need no
         // fencing.
         let claim = self.rows.claim(claim).filter(|_| !claim.is_egress())?;
-        let explain = |one: &Obstacle| format!("{}; {}", one.cause, one.remedy);
+        let explain = |obstacle: &Obstacle| format!("{}; {}", obstacle.cause, obstacle.remedy);
         let fencing = self.check_fencing(claim, self.rows.vswitch(claim.vswitch)?);
         let template = claim
             .name
@@ -86,12 +86,12 @@ impl<'a> Judge<'a> {
             (Ok(when), Ok(waits)) => {
                 format!("automatic, once {waits}, and {when}")
             }
-            (Err(one), Ok(_)) | (Ok(_), Err(one)) => {
-                format!("not automatic, because {}", explain(one))
+            (Err(obstacle), Ok(_)) | (Ok(_), Err(obstacle)) => {
+                format!("not automatic, because {}", explain(obstacle))
             }
-            (Err(one), Err(other)) => format!(
+            (Err(obstacle), Err(other)) => format!(
                 "not automatic, because {}. Besides, {}",
-                explain(one),
+                explain(obstacle),
                 explain(other)
             ),
         };
@@ -161,10 +161,15 @@ impl<'a> Judge<'a> {
                 session.is_some_and(|row| self.sessions.has_long_been_unable_to_drop(row.epoch))
             }
             Cause::NoAgent => {
-                let mut reports = self.witnesses().confirming.iter().map(|one| &one.report);
+                let mut reports = self
+                    .witnesses()
+                    .confirming
+                    .iter()
+                    .map(|witness| &witness.report);
                 !self.facts.is_loading()
                     && (session.is_none()
-                        || reports.any(|one| one.probes.get(node.name.as_str()) == Some(&true)))
+                        || reports
+                            .any(|report| report.probes.get(node.name.as_str()) == Some(&true)))
             }
             Cause::NotProbedBy(_) => false,
             Cause::OldAgent | Cause::AnswersProbesOf(_) => true,
@@ -212,16 +217,18 @@ impl<'a> Judge<'a> {
             Fencing::Overlay => self
                 .check_overlay(claim, vswitch)
                 .map(|()| "the other nodes drop the old pod's packets"),
-            Fencing::Lease => match holder.filter(|one| !self.has_lease(one.row, claim, vswitch)) {
-                None => Ok("the old node's session has expired"),
-                Some(one) => Err(Obstacle::new(
-                    format!(
-                        "no agent on node {} has a lease for the address",
-                        one.node.name
-                    ),
-                    "start berth-agent there, and see `berthctl session list`",
-                )),
-            },
+            Fencing::Lease => {
+                match holder.filter(|holder| !self.has_lease(holder.row, claim, vswitch)) {
+                    None => Ok("the old node's session has expired"),
+                    Some(holder) => Err(Obstacle::new(
+                        format!(
+                            "no agent on node {} has a lease for the address",
+                            holder.node.name
+                        ),
+                        "start berth-agent there, and see `berthctl session list`",
+                    )),
+                }
+            }
             Fencing::Cloud => Ok("the cloud reports the old machine as stopped or released"),
         }
     }
@@ -238,7 +245,7 @@ impl<'a> Judge<'a> {
                 witnesses
                     .confirming
                     .first()
-                    .map_or(NodeId(0), |one| one.node.id)
+                    .map_or(NodeId(0), |witness| witness.node.id)
             }
         };
         let cluster = &claim.name.cluster;
@@ -257,7 +264,7 @@ impl<'a> Judge<'a> {
                 expired: session.expired.or(Some(Revision(u64::MAX))),
                 ..Session::clone(session)
             };
-            expired.silences(row.generation, claim.id, vswitch)
+            expired.proves_fenced(row.generation, claim.id, vswitch)
         })
     }
 
@@ -278,7 +285,7 @@ impl<'a> Judge<'a> {
         }
         let pod = self
             .holder(claim)
-            .map(|one| &one.row.pod.name)
+            .map(|holder| &holder.row.pod.name)
             .or(name.pod());
         let lookup = pod.map(|pod| self.facts.pod(&name.cluster, &name.namespace, pod));
         let owner = match &lookup {

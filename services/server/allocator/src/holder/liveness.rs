@@ -17,9 +17,9 @@ impl<'a> Judge<'a> {
     /// Returns the nodes whose agents are unresponsive, which the other nodes should probe.
     pub(crate) fn silent_nodes(&self) -> Vec<ProbeTarget> {
         let reachable = self.real_nodes().filter(|node| address(node).is_some());
-        let (silent, heard): (Vec<&Node>, Vec<&Node>) =
+        let (silent, responsive): (Vec<&Node>, Vec<&Node>) =
             reachable.partition(|node| self.is_agent_silent(node));
-        let in_use = LazyCell::new(|| HashSet::<_>::from_iter(heard.into_iter().map(address)));
+        let in_use = LazyCell::new(|| HashSet::<_>::from_iter(responsive.into_iter().map(address)));
         let target = |node: &Node| ProbeTarget {
             name: node.name.clone(),
             is_inherited: in_use.contains(&address(node)),
@@ -31,15 +31,16 @@ impl<'a> Judge<'a> {
     /// no session.
     pub(super) fn may_still_send(&self, case: Case<'_>) -> bool {
         let Case { row, node, .. } = case;
-        let is_heard = matches!(case.kubelet, Kubelet::There { is_ready: true, boot } if *boot == *row.boot.as_str());
-        if is_heard || self.has_rebooted(row) {
+        let is_kubelet_ready = matches!(case.kubelet, Kubelet::Present { is_ready: true, boot } if *boot == *row.boot.as_str());
+        if is_kubelet_ready || self.has_rebooted(row) {
             return false;
         }
         if let Some((vswitch, claim)) = self.rows.vswitch(row.vswitch).zip(row.claim)
             && vswitch.fencing() == Fencing::Lease
         {
             let session = self.rows.session(node.id);
-            if session.is_some_and(|session| session.silences(row.generation, claim, vswitch)) {
+            if session.is_some_and(|session| session.proves_fenced(row.generation, claim, vswitch))
+            {
                 return false;
             }
             if self.rows.has_lost_session(node.id) && self.sessions.may_have_old_leases() {
@@ -62,17 +63,17 @@ impl<'a> Judge<'a> {
     fn may_be_on(&self, node: &Node) -> bool {
         let may_answer =
             self.sessions.answers_probes(&node.name) || self.sessions.awaits_probes(&node.name);
-        may_answer && !self.has_heir(node) && !planted::has(Planted::HungNodeBelieved)
+        may_answer && !self.has_replacement(node) && !planted::has(Planted::HungNodeBelieved)
     }
 
     pub(super) fn is_on(&self, node: &Node) -> bool {
-        self.sessions.answers_probes(&node.name) && !self.has_heir(node)
+        self.sessions.answers_probes(&node.name) && !self.has_replacement(node)
     }
 
     /// Returns true if a kubelet with a different boot ID now uses the node's name and IP address.
     /// Answers to probes then come from that replacement.
-    fn has_heir(&self, node: &Node) -> bool {
-        let addresses = self.facts.node_addresses(&node.name.small());
+    fn has_replacement(&self, node: &Node) -> bool {
+        let addresses = self.facts.node_addresses(&node.name.to_lowercase());
         address(node).is_some_and(|own| addresses.contains(&own)) && self.has_other_kubelet(node)
     }
 

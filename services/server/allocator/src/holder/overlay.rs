@@ -51,7 +51,10 @@ impl Judge<'_> {
         witnesses
             .check_without(node.id)
             .map_err(|obstacle| obstacle.cause)?;
-        if let Some(own) = witnesses.blockers.iter().find(|one| one.node.id == node.id)
+        if let Some(own) = witnesses
+            .blockers
+            .iter()
+            .find(|blocker| blocker.node.id == node.id)
             && self.given_up_at(case).is_none()
             && self.by_node_object(case).is_none()
         {
@@ -62,7 +65,7 @@ impl Judge<'_> {
         }
         if !node
             .fences
-            .of(row.generation)
+            .find(row.generation)
             .is_some_and(|bind| bind.by_overlay)
         {
             let reason = format!("node {name} answers neither Kubernetes nor the servers");
@@ -71,7 +74,7 @@ impl Judge<'_> {
         if let Some(late) = witnesses
             .confirming
             .iter()
-            .find(|one| !one.report.dropped.contains(&row.generation))
+            .find(|witness| !witness.report.dropped.contains(&row.generation))
             && !planted::has(Planted::FenceUnconfirmed)
         {
             return Err(format!(

@@ -11,7 +11,7 @@ use berth_domain::command::{
 };
 use berth_domain::id::*;
 use berth_domain::row::{Announce, NodeEndpoint, Outside, Policy, TunnelledNetwork};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{BesideFact, ClusterNetworkFact, WorkloadFact};
 use berth_proto::v1::{FactsBegin, FactsReport, FactsSynced, NodeFact, PodAddresses, PodFact};
@@ -128,7 +128,7 @@ impl Scene {
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
         apply(
             &mut ledger,
-            Command::SetClusterVersion(SetClusterVersion { to: OWNERS }),
+            Command::SetClusterVersion(SetClusterVersion { to: V9 }),
         );
         let mut create = create_vswitch("a", "10.0.0.0/24", 0).command;
         if let Command::CreateVSwitch(create) = &mut create {
@@ -230,7 +230,7 @@ impl Scene {
 
     fn verdict(self) -> Verdict {
         self.ask(|judge, ledger| {
-            judge.awaited(ledger.allocations_unordered().next().expect("bound"), false)
+            judge.verdict_for_awaited(ledger.allocations_unordered().next().expect("bound"), false)
         })
     }
 
@@ -241,7 +241,7 @@ impl Scene {
         sessions.lead();
         let epochs = || ledger.sessions_from(NodeId(0)).map(|row| row.epoch);
         for _ in 0..self.served_s {
-            sessions.due(epochs());
+            sessions.take_expired(epochs());
             clock.advance(1_000);
         }
         for (epoch, report) in epochs().zip(self.reports) {

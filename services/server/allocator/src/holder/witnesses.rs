@@ -53,13 +53,16 @@ impl<'a> Judge<'a> {
     fn find_witnesses(&self) -> Witnesses<'a> {
         let mut nodes = Vec::from_iter(self.real_nodes());
         nodes.sort_by_key(|node| node.id);
-        let (mut silent, heard): (Vec<&Node>, Vec<&Node>) = nodes
+        let (mut silent, responsive): (Vec<&Node>, Vec<&Node>) = nodes
             .into_iter()
             .partition(|node| self.is_agent_silent(node));
-        let mut in_use: HashSet<IpAddr> =
-            heard.iter().copied().filter_map(tunnel_address).collect();
+        let mut in_use: HashSet<IpAddr> = responsive
+            .iter()
+            .copied()
+            .filter_map(tunnel_address)
+            .collect();
         let mut found = Witnesses::default();
-        for node in heard {
+        for node in responsive {
             match self.report_of(node) {
                 Ok(report) => found.confirming.push(Witness { node, report }),
                 Err(cause) => found.blockers.push(Blocker { node, cause }),
@@ -90,7 +93,7 @@ impl<'a> Judge<'a> {
         let session = self
             .rows
             .session(node.id)
-            .filter(|row| self.sessions.speaks(row.epoch));
+            .filter(|row| self.sessions.is_recently_renewed(row.epoch));
         match session.and_then(|row| self.sessions.fence_report(row.epoch)) {
             Some(report) if report.can_drop => Ok(report),
             Some(report) if report.is_too_old => Err(Cause::OldAgent),
@@ -103,7 +106,9 @@ impl<'a> Judge<'a> {
         self.is_deleted(node)
             || self
                 .facts
-                .node_matches(node.name.small().as_str(), |fact| fact.out_of_service)
+                .node_matches(node.name.to_lowercase().as_str(), |fact| {
+                    fact.out_of_service
+                })
     }
 
     pub(super) fn real_nodes(&self) -> impl Iterator<Item = &'a Node> {
@@ -119,13 +124,17 @@ impl<'a> Witnesses<'a> {
     /// packets, now or after that node dies. No other node may block the failover, and a majority
     /// of all nodes must be able to confirm the drop.
     pub fn check_without(&self, holder: NodeId) -> Result<(), Obstacle> {
-        if let Some(blocker) = self.blockers.iter().find(|one| one.node.id != holder) {
+        if let Some(blocker) = self
+            .blockers
+            .iter()
+            .find(|blocker| blocker.node.id != holder)
+        {
             return Err(blocker.obstacle());
         }
         let confirming = self
             .confirming
             .iter()
-            .filter(|one| one.node.id != holder)
+            .filter(|witness| witness.node.id != holder)
             .count();
         let absent = self.absent.iter().filter(|node| node.id != holder).count();
         let total = confirming + absent + 1;

@@ -14,7 +14,7 @@ use berth_domain::id::{NodeId, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Change, VSwitch};
 use berthd_replica::failure::Failure;
-use berthd_replica::feed::Dated;
+use berthd_replica::feed::RevisionedChange;
 use berthd_replica::journal::{Committed, Propose};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -41,7 +41,7 @@ pub struct End(pub Failure);
 
 /// A node's answer to a request to release warm (pre-allocated) addresses. The flag is true if it
 /// is releasing any.
-struct Taken(NodeId, bool);
+struct YieldAnswered(NodeId, bool);
 
 /// The result of a proposal to the ledger. `tag` identifies what the proposal was for.
 struct Answered {
@@ -137,7 +137,7 @@ impl IpAllocator {
                     node,
                     addresses,
                     pods,
-                } => self.take(node, (addresses, pods), context),
+                } => self.reclaim_from_node(node, (addresses, pods), context),
                 Effect::WakeAt(at_ms) => self.wake.at(at_ms, context, Self::on_alarm),
             }
         }
@@ -145,7 +145,7 @@ impl IpAllocator {
 
     /// Reclaims warm (pre-allocated) addresses from a node. A node in a pool is asked to unassign
     /// them in the cloud. For any other node, a ledger command is enough.
-    fn take(
+    fn reclaim_from_node(
         &mut self,
         node: NodeId,
         (addresses, pods): (Vec<IpAddr>, u32),
@@ -158,8 +158,8 @@ impl IpAllocator {
             });
         };
         let address = context.address();
-        let reply = Reply::call(move |some: Result<bool, Unanswered>| {
-            address.deliver(Taken(node, some.unwrap_or(false)));
+        let reply = Reply::call(move |has_yielded: Result<bool, Unanswered>| {
+            address.deliver(YieldAnswered(node, has_yielded.unwrap_or(false)));
         });
         pooled.deliver(Yield {
             vswitch: self.id,
@@ -169,7 +169,7 @@ impl IpAllocator {
         });
     }
 
-    fn loaded(&mut self, snapshot: VSwitchSnapshot, context: &mut Context<Self>) {
+    fn on_loaded(&mut self, snapshot: VSwitchSnapshot, context: &mut Context<Self>) {
         let mut is_there = true;
         self.work(context, |state, now_ms, out| {
             is_there = state.on_loaded(snapshot, now_ms, out)
@@ -184,7 +184,7 @@ impl IpAllocator {
     }
 
     fn on_alarm(&mut self, context: &mut Context<Self>) {
-        self.wake.rang();
+        self.wake.mark_fired();
         self.work(context, IpAllocatorState::on_wake);
     }
 }
@@ -250,7 +250,7 @@ impl Handler<Changed> for IpAllocator {
     fn handle(&mut self, Changed(changes): Changed, context: &mut Context<Self>) {
         // Reload the addresses if the vSwitch itself was edited, because its set of addresses may
         // have changed.
-        let is_set = |(_, change): &Dated| {
+        let is_vswitch_edited = |(_, change): &RevisionedChange| {
             matches!(
                 change,
                 Change::VSwitch {
@@ -260,11 +260,11 @@ impl Handler<Changed> for IpAllocator {
                 }
             )
         };
-        let is_set = changes.iter().any(is_set);
+        let is_vswitch_edited = changes.iter().any(is_vswitch_edited);
         self.work(context, |state, now_ms, out| {
             state.on_changed(changes, now_ms, out)
         });
-        if is_set && self.state.reload() {
+        if is_vswitch_edited && self.state.reload() {
             self.load(context);
         }
     }
@@ -278,10 +278,14 @@ impl Handler<Answered> for IpAllocator {
     }
 }
 
-impl Handler<Taken> for IpAllocator {
-    fn handle(&mut self, Taken(node, some): Taken, context: &mut Context<Self>) {
+impl Handler<YieldAnswered> for IpAllocator {
+    fn handle(
+        &mut self,
+        YieldAnswered(node, has_yielded): YieldAnswered,
+        context: &mut Context<Self>,
+    ) {
         self.work(context, |state, now_ms, out| {
-            state.on_taken(node, some, now_ms, out)
+            state.on_taken(node, has_yielded, now_ms, out)
         });
     }
 }
@@ -301,7 +305,7 @@ impl Handler<Result<VSwitchSnapshot, Unanswered>> for IpAllocator {
         context: &mut Context<Self>,
     ) {
         match snapshot {
-            Ok(snapshot) => self.loaded(snapshot, context),
+            Ok(snapshot) => self.on_loaded(snapshot, context),
             Err(Unanswered) => {
                 context.run_later(LOAD_AGAIN_AFTER_MS, Self::load);
             }

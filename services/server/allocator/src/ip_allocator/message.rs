@@ -6,7 +6,7 @@ use berth_domain::Ledger;
 use berth_domain::choose::VSwitchPool;
 use berth_domain::command::Proposal;
 use berth_domain::id::{NodeId, Revision, VSwitchId};
-use berthd_replica::feed::Dated;
+use berthd_replica::feed::RevisionedChange;
 use berthd_replica::journal::Committed;
 use std::net::IpAddr;
 
@@ -27,7 +27,7 @@ pub struct CreateClaim {
 
 /// Delivers the applied ledger changes to this vSwitch and its addresses, in order.
 #[derive(Clone, Debug)]
-pub struct Changed(pub Vec<Dated>);
+pub struct Changed(pub Vec<RevisionedChange>);
 
 /// Takes a warm (pre-allocated) address back from its node, because someone has requested exactly
 /// this address. The address is then reserved for that requester until it is used or returned.

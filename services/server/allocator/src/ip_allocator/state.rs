@@ -22,7 +22,7 @@ use berth_domain::outcome::{Answer, Refusal};
 use berth_domain::row::{AddressState, Change, NO_NODE, VSwitch};
 use berthd_replica::definition::Ranges;
 use berthd_replica::failure::Failure;
-use berthd_replica::feed::{self, Dated};
+use berthd_replica::feed::{self, RevisionedChange};
 use berthd_replica::journal::{Committed, LedgerClock};
 use deferred::Deferred;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -116,12 +116,12 @@ pub struct IpAllocatorState {
     /// The warm (pre-allocated) addresses that are being reclaimed from nodes.
     reclaiming: Vec<IpAddr>,
     /// The number of nodes that have not yet answered a request to release addresses.
-    asked: usize,
+    unanswered_nodes: usize,
     /// The nodes that recently released no addresses, each with the time until which it is skipped.
-    keeping: BTreeMap<NodeId, u64>,
+    skipped_nodes: BTreeMap<NodeId, u64>,
     /// The time until which attempts to free addresses are paused, because the last attempt has not
     /// freed any yet.
-    rest_until_ms: u64,
+    paused_until_ms: u64,
     /// Some nodes may already be unassigning addresses in the cloud for this vSwitch. While they
     /// do, no further node is asked to release addresses before this time.
     yielded_until_ms: u64,
@@ -131,7 +131,7 @@ pub struct IpAllocatorState {
 #[derive(Debug)]
 enum Pool {
     /// The addresses are being loaded. The list has the ledger changes that have arrived meanwhile.
-    Loading(Vec<Dated>),
+    Loading(Vec<RevisionedChange>),
     /// The addresses are loaded, and are updated with every change. Changes up to the given
     /// revision were already in the snapshot.
     Ready(Box<VSwitchPool>, Revision),
@@ -194,9 +194,9 @@ impl IpAllocatorState {
             number: 0,
             expiring: false,
             reclaiming: Vec::new(),
-            asked: 0,
-            keeping: BTreeMap::new(),
-            rest_until_ms: 0,
+            unanswered_nodes: 0,
+            skipped_nodes: BTreeMap::new(),
+            paused_until_ms: 0,
             yielded_until_ms: 0,
         }
     }
@@ -244,7 +244,7 @@ impl IpAllocatorState {
     }
 
     /// Returns the addresses in `taking_back` that these ledger changes have freed.
-    fn taken_back(&self, changes: &[Dated]) -> Vec<IpAddr> {
+    fn taken_back(&self, changes: &[RevisionedChange]) -> Vec<IpAddr> {
         if self.taking_back.is_empty() {
             return Vec::new();
         }
@@ -267,7 +267,7 @@ impl IpAllocatorState {
     /// it.
     fn keep_taken_back(&mut self, address: IpAddr) {
         let is_kept = match &mut self.pool {
-            Pool::Ready(pool, _) => pool.promise(address),
+            Pool::Ready(pool, _) => pool.set_aside(address),
             Pool::Loading(_) => true,
         };
         if is_kept {
@@ -326,7 +326,12 @@ impl IpAllocatorState {
     }
 
     /// Applies ledger changes to this vSwitch and its addresses, and then serves waiting requests.
-    pub(crate) fn on_changed(&mut self, changes: Vec<Dated>, now_ms: u64, out: &mut Vec<Effect>) {
+    pub(crate) fn on_changed(
+        &mut self,
+        changes: Vec<RevisionedChange>,
+        now_ms: u64,
+        out: &mut Vec<Effect>,
+    ) {
         for (_, change) in &changes {
             match change {
                 Change::VSwitch {
@@ -347,7 +352,7 @@ impl IpAllocatorState {
         let taken_back = self.taken_back(&changes);
         match &mut self.pool {
             Pool::Loading(kept) => kept.extend(changes),
-            Pool::Ready(pool, seen) => feed::later(changes, *seen)
+            Pool::Ready(pool, seen) => feed::changes_after(changes, *seen)
                 .iter()
                 .for_each(|change| self.deferred.observe(pool, change)),
         }
@@ -370,12 +375,12 @@ impl IpAllocatorState {
             return false;
         };
         if let Pool::Loading(kept) = &mut self.pool {
-            let kept = feed::later(std::mem::take(kept), snapshot.revision);
+            let kept = feed::changes_after(std::mem::take(kept), snapshot.revision);
             kept.iter().for_each(|change| pool.observe(change));
             for address in self.promised.values().flatten() {
                 // Ignore a failure. It means that the address is in use by now, and needs no
                 // reservation.
-                pool.promise(*address);
+                pool.set_aside(*address);
             }
             self.pool = Pool::Ready(Box::new(pool), snapshot.revision);
         }
@@ -397,24 +402,24 @@ impl IpAllocatorState {
     }
 
     /// Handles the answer of a node with ENIs that was asked to release warm (pre-allocated)
-    /// addresses. `some` is true if the node is releasing any. They must first be unassigned in the
+    /// addresses. `has_yielded` is true if the node is releasing any. They must first be unassigned in the
     /// cloud, which takes a while.
     pub(crate) fn on_taken(
         &mut self,
         node: NodeId,
-        some: bool,
+        has_yielded: bool,
         now_ms: u64,
         out: &mut Vec<Effect>,
     ) {
-        self.reclaimed();
-        if some {
+        self.record_reclaim_answer();
+        if has_yielded {
             self.yielded_until_ms = now_ms + YIELD_MS;
             // Pause briefly. The released addresses become visible here only once the node's cloud
             // jobs have started. Without the pause, we would meanwhile reclaim more addresses than
             // we need.
-            self.rest_until_ms = now_ms + LOOK_AGAIN_AFTER_MS;
+            self.paused_until_ms = now_ms + LOOK_AGAIN_AFTER_MS;
         } else {
-            self.keeping.insert(node, now_ms + KEEPS_MS);
+            self.skipped_nodes.insert(node, now_ms + KEEPS_MS);
         }
         self.serve(now_ms, out);
     }
@@ -454,7 +459,7 @@ impl IpAllocatorState {
             matches!(&committed, Ok(Answer { result: Ok(Outcome::Rows(rows)), .. }) if *rows > 0);
         match tag {
             Tag::Expire => self.expiring = false,
-            Tag::Reclaim => self.reclaimed(),
+            Tag::Reclaim => self.record_reclaim_answer(),
             Tag::Forget => return self.on_forgotten(helped, now_ms, out),
             Tag::Claim(number) => return self.on_claim_committed(number, committed, now_ms, out),
             Tag::TakeBack(number) => {
@@ -465,7 +470,7 @@ impl IpAllocatorState {
             }
         }
         if !helped {
-            self.rest_until_ms = now_ms + LOOK_AGAIN_AFTER_MS;
+            self.paused_until_ms = now_ms + LOOK_AGAIN_AFTER_MS;
         }
         self.serve(now_ms, out);
     }
@@ -555,7 +560,7 @@ impl Waiting {
         match self.who {
             Requester::Node { reply, .. } => reply.answer(Grant {
                 sets: Vec::new(),
-                dry: Some(failure),
+                shortage: Some(failure),
             }),
             Requester::Claim(claiming) => claiming.reply.answer(Err(failure)),
         }

@@ -12,7 +12,7 @@ use berth_domain::id::*;
 use berth_domain::outcome::{Answer, Outcome, Refusal};
 use berth_domain::row::{NO_NODE, Policy};
 use berthd_replica::failure::Failure;
-use berthd_replica::feed::{Batches, Dated};
+use berthd_replica::feed::{Batches, RevisionedChange};
 use berthd_replica::journal::{Committed, LedgerClock};
 use berthd_replica::samples::*;
 use std::future::Future;
@@ -95,12 +95,12 @@ impl World {
     }
 
     /// Applies a command; what changed, as the feed brings it.
-    fn apply(&mut self, command: Command) -> (Answer, Vec<Dated>) {
+    fn apply(&mut self, command: Command) -> (Answer, Vec<RevisionedChange>) {
         let applied = self
             .ledger
             .apply(&header(self.now_ms), vec![proposal(command)]);
         let mut batches = Batches::default();
-        batches.take(&applied.groups);
+        batches.add_groups(&applied.groups);
         let changes = batches.vswitches.remove(&VSWITCH).unwrap_or_default();
         (applied.answers[0].clone(), changes)
     }
@@ -196,12 +196,12 @@ fn told<T>(waiting: &mut Waiting<T>) -> Option<T> {
 
 fn sets(mut waiting: Waiting<Grant>) -> Vec<IpAddr> {
     let grant = told(&mut waiting).expect("granted");
-    assert_eq!(grant.dry, None);
+    assert_eq!(grant.shortage, None);
     grant.sets.into_iter().flatten().collect()
 }
 
 fn dry(mut waiting: Waiting<Grant>) -> Failure {
-    told(&mut waiting).expect("told").dry.expect("dry")
+    told(&mut waiting).expect("told").shortage.expect("dry")
 }
 
 fn bind(node: NodeId, container: &str, address: IpAddr) -> Command {
@@ -407,7 +407,7 @@ fn a_dry_vswitch_takes_idle_ones_back() {
     let pods = world.ask(NodeId(9), 2, Purpose::Pods, 10_000);
     assert_eq!(world.settle(), ["reclaim"]);
     assert_eq!(sets(pods).len(), 2);
-    let idle = |world: &World, node| world.ledger.node_standing(node).count();
+    let idle = |world: &World, node| world.ledger.node_unbound_addresses(node).count();
     assert_eq!(
         (idle(&world, ONE), idle(&world, OTHER)),
         (1, 1),
@@ -665,7 +665,7 @@ fn an_aged_ledger_shrinks() {
     assert_eq!(wait(&mut world).len(), 1_200);
     let reused = world.ask(ONE, 1, Purpose::Pods, 90_000);
     assert_eq!(sets(reused), [address(1)]);
-    let to = berth_domain::version::LOSSES;
+    let to = berth_domain::version::V11;
     world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
     let kept = Vec::from_iter([1].into_iter().chain(201..=1_200));
     assert_eq!(wait(&mut world), kept);

@@ -1,7 +1,9 @@
 //! Reads what a pod requests for one interface through its annotations, PodNetworking rule and
 //! claim template. Any claim that the pod already has is ignored here.
 
-use super::{Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, listed, no_statics};
+use super::{
+    Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, listed, static_forbidden_message,
+};
 use crate::release_policy;
 use berth_domain::id::{ClaimIdentity, ClaimKey, VSwitchId};
 use berth_domain::outcome::Refusal;
@@ -10,8 +12,8 @@ use berth_domain::row::{
 };
 use berthd_facts::annotations::addresses::AddressList;
 use berthd_facts::annotations::{
-    self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, OTHER_ZONE_ANNOTATION, STATIC_ANNOTATION, Said,
-    VSWITCH_ANNOTATION,
+    self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, InterfaceAnnotation, OTHER_ZONE_ANNOTATION,
+    STATIC_ANNOTATION, VSWITCH_ANNOTATION,
 };
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -91,10 +93,10 @@ impl Asked {
         if let Some(rule) = rule.filter(|rule| rule.spec.allocation == AllocationType::ElasticOnly)
         {
             if asked.key().is_some() {
-                asked.shared = Part::invalid(CLAIM_ANNOTATION, no_statics(rule));
+                asked.shared = Part::invalid(CLAIM_ANNOTATION, static_forbidden_message(rule));
             }
             if asked.policy.get().is_some() {
-                asked.policy = Part::invalid(STATIC_ANNOTATION, no_statics(rule));
+                asked.policy = Part::invalid(STATIC_ANNOTATION, static_forbidden_message(rule));
             }
         }
         asked
@@ -117,7 +119,7 @@ impl Asked {
         ];
         let all = parts.into_iter().flatten();
         let mut all: Vec<String> = all
-            .map(|said| format!("{}={}", said.name, said.value))
+            .map(|annotation| format!("{}={}", annotation.name, annotation.value))
             .collect();
         all.dedup();
         all
@@ -140,22 +142,26 @@ impl Asked {
 }
 
 impl<R: Rows> Reader<'_, R> {
-    fn said(&self, known: &str) -> Option<Said> {
-        self.interface.said(&self.pod.named.fact, known)
+    fn annotation(&self, known: &str) -> Option<InterfaceAnnotation> {
+        self.interface.annotation(&self.pod.named.fact, known)
     }
 
     /// Returns the vSwitch name in the annotation, with its letter case corrected to match an
     /// existing vSwitch.
-    fn vswitch_name<'a>(&'a self, said: &'a Said) -> &'a str {
-        annotations::meant(
-            &said.value,
+    fn vswitch_name<'a>(&'a self, annotation: &'a InterfaceAnnotation) -> &'a str {
+        annotations::resolve_name(
+            &annotation.value,
             self.rows.vswitch_rows().map(|row| row.name.as_str()),
         )
     }
 
     fn fit(&self, vswitch: Option<VSwitchId>, has_it: &dyn Fn(&Allocation) -> bool) -> Fit {
-        let exact = self.said(VSWITCH_ANNOTATION).filter(|said| said.is_exact);
-        let annotated = exact.as_ref().map(|said| self.vswitch_name(said));
+        let exact = self
+            .annotation(VSWITCH_ANNOTATION)
+            .filter(|annotation| annotation.is_exact);
+        let annotated = exact
+            .as_ref()
+            .map(|annotation| self.vswitch_name(annotation));
         let row = self.rows.vswitch_rows().find(|row| Some(row.id) == vswitch);
         self.interface
             .placement
@@ -163,16 +169,16 @@ impl<R: Rows> Reader<'_, R> {
     }
 
     fn vswitch(&self) -> Part<VSwitchId> {
-        let Some(said) = self.said(VSWITCH_ANNOTATION) else {
+        let Some(annotation) = self.annotation(VSWITCH_ANNOTATION) else {
             return Part::Open;
         };
-        let name = self.vswitch_name(&said).to_owned();
+        let name = self.vswitch_name(&annotation).to_owned();
         let found = self
             .rows
             .vswitch_rows()
             .find(|row| row.name.as_str() == name);
         match found {
-            Some(row) => Part::Set(row.id, Source::Annotation(said)),
+            Some(row) => Part::Set(row.id, Source::Annotation(annotation)),
             None => Part::Invalid(Box::new(Refusal::NotFound {
                 what: "vSwitch",
                 name,
@@ -181,17 +187,17 @@ impl<R: Rows> Reader<'_, R> {
     }
 
     fn key(&self) -> Part<Wanted> {
-        let Some(said) = self.said(CLAIM_ANNOTATION) else {
+        let Some(annotation) = self.annotation(CLAIM_ANNOTATION) else {
             return Part::Open;
         };
         let name = |key: &ClaimKey| self.pod.claim_name(ClaimIdentity::Key(key.clone()));
-        let key = ClaimKey::new(&said.value).and_then(|typed| {
-            let name = name(&typed);
+        let key = ClaimKey::new(&annotation.value).and_then(|as_written| {
+            let name = name(&as_written);
             if self.rows.claim_row(&name).is_some() {
-                return Ok(typed);
+                return Ok(as_written);
             }
-            ClaimKey::new(annotations::meant(
-                typed.as_str(),
+            ClaimKey::new(annotations::resolve_name(
+                as_written.as_str(),
                 self.rows.keys_near(&name),
             ))
         });
@@ -200,11 +206,11 @@ impl<R: Rows> Reader<'_, R> {
             .ok()
             .and_then(|key| self.rows.claim_row(&name(key)));
         let has_it = |other: &Allocation| claim.is_some_and(|claim| other.claim == Some(claim.id));
-        if !said.is_exact && self.fit(claim.map(|claim| claim.vswitch), &has_it) == Fit::No {
+        if !annotation.is_exact && self.fit(claim.map(|claim| claim.vswitch), &has_it) == Fit::No {
             return Part::Open;
         }
         match key {
-            Ok(key) => Part::Set(Wanted::Key(key), Source::Annotation(said)),
+            Ok(key) => Part::Set(Wanted::Key(key), Source::Annotation(annotation)),
             Err(error) => Part::invalid(CLAIM_ANNOTATION, error.to_string()),
         }
     }
@@ -225,26 +231,29 @@ impl<R: Rows> Reader<'_, R> {
     }
 
     fn addresses(&self) -> Part<Addresses> {
-        let Some(said) = self.said(ADDRESS_ANNOTATION) else {
+        let Some(annotation) = self.annotation(ADDRESS_ANNOTATION) else {
             return Part::Open;
         };
-        let addresses = match AddressList::parse(&said.value)
+        let addresses = match AddressList::parse(&annotation.value)
             .and_then(|list| listed::pick(&list, self.pod, self.rows))
         {
             Ok(addresses) => addresses,
-            Err(reason) if said.name == ADDRESS_ANNOTATION => {
+            Err(reason) if annotation.name == ADDRESS_ANNOTATION => {
                 return Part::invalid(ADDRESS_ANNOTATION, reason);
             }
             Err(reason) => {
-                return Part::invalid(ADDRESS_ANNOTATION, format!("{reason} (in {})", said.name));
+                return Part::invalid(
+                    ADDRESS_ANNOTATION,
+                    format!("{reason} (in {})", annotation.name),
+                );
             }
         };
         let vswitch = addresses.first().and_then(|at| self.rows.vswitch_with(at));
         let has_it = |other: &Allocation| addresses.are_met_by(&other.addresses);
-        if !said.is_exact && self.fit(vswitch.map(|row| row.id), &has_it) == Fit::No {
+        if !annotation.is_exact && self.fit(vswitch.map(|row| row.id), &has_it) == Fit::No {
             return Part::Open;
         }
-        Part::Set(addresses, Source::Annotation(said))
+        Part::Set(addresses, Source::Annotation(annotation))
     }
 
     fn template(&self) -> Option<Arc<ClaimTemplate>> {
@@ -264,7 +273,7 @@ impl<R: Rows> Reader<'_, R> {
     }
 
     fn policy(&self, rule: Option<&PodNetworking>) -> Part<Policy> {
-        let Some(said) = self.said(STATIC_ANNOTATION) else {
+        let Some(annotation) = self.annotation(STATIC_ANNOTATION) else {
             return match rule.map(|rule| (rule.spec.allocation, &rule.name)) {
                 Some((AllocationType::Fixed(policy), name)) => {
                     Part::Set(policy, Source::Rule(name.clone()))
@@ -272,22 +281,22 @@ impl<R: Rows> Reader<'_, R> {
                 _ => Part::Open,
             };
         };
-        match release_policy::parse(&said.value) {
-            Ok(policy) => Part::Set(policy, Source::Annotation(said)),
+        match release_policy::parse(&annotation.value) {
+            Ok(policy) => Part::Set(policy, Source::Annotation(annotation)),
             Err(reason) => Part::invalid(STATIC_ANNOTATION, reason),
         }
     }
 
     fn may_change_zone(&self) -> Part<bool> {
-        let Some(said) = self
-            .said(OTHER_ZONE_ANNOTATION)
-            .filter(|said| !said.is_exact)
+        let Some(annotation) = self
+            .annotation(OTHER_ZONE_ANNOTATION)
+            .filter(|annotation| !annotation.is_exact)
         else {
             return Part::Open;
         };
-        match said.value.as_str() {
-            "wait" => Part::Set(false, Source::Annotation(said)),
-            "new-address" => Part::Set(true, Source::Annotation(said)),
+        match annotation.value.as_str() {
+            "wait" => Part::Set(false, Source::Annotation(annotation)),
+            "new-address" => Part::Set(true, Source::Annotation(annotation)),
             other => Part::invalid(
                 OTHER_ZONE_ANNOTATION,
                 format!("must be wait or new-address, not {other:?}"),

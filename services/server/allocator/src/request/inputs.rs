@@ -8,7 +8,7 @@ use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName, ClusterName, Nam
 use berth_domain::pod_networking::resolve;
 use berth_domain::row::{Allocation, Claim, ClaimState, ClaimTemplate, PodNetworking, VSwitch};
 use berth_domain::workload::stateful_set_of;
-use berthd_facts::annotations::{self, Link, Said, peers};
+use berthd_facts::annotations::{self, InterfaceAnnotation, Link, peers};
 use berthd_facts::{Facts, NamedPod, PodFact};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -209,12 +209,13 @@ impl<'a> Interface<'a> {
     /// Returns the value of the Berth annotation named `known` for this interface. If it is not
     /// set, this falls back to the equivalent annotation of another IPAM plugin. The fallback
     /// applies only if the network honours such annotations.
-    pub(crate) fn said(&self, fact: &PodFact, known: &str) -> Option<Said> {
+    pub(crate) fn annotation(&self, fact: &PodFact, known: &str) -> Option<InterfaceAnnotation> {
         if fact.annotations.is_empty() {
             return None;
         }
-        let of_peers = || peers::of_interface(&fact.annotations, known, self.link, &fact.owner);
-        annotations::of_interface(&fact.annotations, known, self.link)
+        let of_peers =
+            || peers::find_for_interface(&fact.annotations, known, self.link, &fact.owner);
+        annotations::find_for_interface(&fact.annotations, known, self.link)
             .or_else(|| self.peer_annotations.then(of_peers)?)
     }
 

@@ -6,7 +6,7 @@ use berth_domain::address::AddressRange;
 use berth_domain::id::PodNetworkingName;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimTemplate};
-use berthd_facts::annotations::Said;
+use berthd_facts::annotations::InterfaceAnnotation;
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub enum Part<T> {
 
 #[derive(Clone, Debug)]
 pub enum Source {
-    Annotation(Said),
+    Annotation(InterfaceAnnotation),
     Claim(Arc<Claim>),
     Template(Arc<ClaimTemplate>),
     Rule(PodNetworkingName),
@@ -62,9 +62,9 @@ impl<T: Clone> Part<T> {
     }
 
     /// Returns the annotation that set this part, if its source is an annotation.
-    pub fn annotation(&self) -> Option<&Said> {
+    pub fn annotation(&self) -> Option<&InterfaceAnnotation> {
         match self {
-            Self::Set(_, Source::Annotation(said)) => Some(said),
+            Self::Set(_, Source::Annotation(annotation)) => Some(annotation),
             _ => None,
         }
     }
@@ -92,10 +92,10 @@ impl<T: Clone> Part<T> {
     }
 
     /// Returns descriptions of the value and of its source, or `None` if this part is unset.
-    pub(super) fn described(&self, words: impl Fn(&T) -> String) -> Option<(String, String)> {
+    pub(super) fn described(&self, describe: impl Fn(&T) -> String) -> Option<(String, String)> {
         match self {
             Self::Open => None,
-            Self::Set(value, source) => Some((words(value), source.to_string())),
+            Self::Set(value, source) => Some((describe(value), source.to_string())),
             Self::Invalid(refusal) => Some(("a corrected annotation".into(), refusal.to_string())),
         }
     }
@@ -113,7 +113,9 @@ impl<T: Clone> Part<Vec<T>> {
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Annotation(said) => write!(f, "annotation {}: {}", said.name, said.value),
+            Self::Annotation(annotation) => {
+                write!(f, "annotation {}: {}", annotation.name, annotation.value)
+            }
             Self::Claim(claim) => write!(f, "claim {}", claim.name),
             Self::Template(template) => write!(f, "claim template {}", template.name),
             Self::Rule(name) => write!(f, "PodNetworking {name}"),

@@ -4,7 +4,7 @@
 use super::{AddressRequest, Rows, Wanted};
 use berth_domain::id::ClaimIdentity;
 use berthd_facts::Facts;
-use berthd_facts::declared::{RULE, TEMPLATE, is_young};
+use berthd_facts::declared::{RULE, TEMPLATE, is_created_with_resource};
 
 impl AddressRequest {
     /// Returns true if the pod's claim should be ended the next time that the pod starts. Two
@@ -12,7 +12,7 @@ impl AddressRequest {
     /// - Only one sandbox has ever used the claim.
     /// - The claim was created just before a claim template that selects the pod, or just before a
     ///   rule that gives the pod other vSwitches.
-    pub fn claim_gives_way(&self, rows: &impl Rows, facts: &Facts) -> bool {
+    pub fn should_end_own_claim(&self, rows: &impl Rows, facts: &Facts) -> bool {
         let Some(claim) = self
             .existing
             .as_ref()
@@ -24,7 +24,8 @@ impl AddressRequest {
         let is_of_its_release = |namespace: &str, kind: &str, name: &str| {
             let object = facts.applied(&claim.name.cluster, namespace, kind, name);
             object.is_some_and(|object| {
-                !object.fact.is_edited && is_young(claim, object.fact.created_wall_ms)
+                !object.fact.is_edited
+                    && is_created_with_resource(claim, object.fact.created_wall_ms)
             })
         };
         match (self.asked.shared.get(), &self.rule) {

@@ -12,8 +12,8 @@ use berth_domain::id::{ClaimName, ClusterId, NodeId, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Change, VSwitch};
 use berthd_replica::failure::Failure;
-use berthd_replica::feed::{Batches, Dated};
-use berthd_replica::journal::Raised;
+use berthd_replica::feed::{Batches, RevisionedChange};
+use berthd_replica::journal::VersionRaised;
 use berthd_replica::machine::Effect;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -90,7 +90,7 @@ impl TermActors {
     /// Returns the reason why a node in a pool cannot get more addresses. This is a cloud error for
     /// one of the pool's vSwitches in the node's zone, if there is one. Otherwise it is the node's
     /// reduced capacity.
-    pub fn trouble(&self, node: NodeId) -> Option<String> {
+    pub fn why_node_lacks_addresses(&self, node: NodeId) -> Option<String> {
         let (view, troubles) = (self.term.view.borrow(), self.term.troubles.borrow());
         let node = view.node_by_id(node)?;
         let is_near = |id: &&VSwitchId| {
@@ -146,7 +146,7 @@ impl TermActors {
         let mut batches = Batches::default();
         for effect in &effects {
             self.housekeeping.due_ms = effect.next_due_ms;
-            batches.take(&effect.groups);
+            batches.add_groups(&effect.groups);
         }
         let before = self.term.view.borrow().revision();
         if batches.revision <= before {
@@ -156,8 +156,8 @@ impl TermActors {
         for (_, change) in rows.into_iter().filter(|(revision, _)| *revision > before) {
             self.observe(&change, spawner);
         }
-        self.term.view.borrow_mut().reach(batches.revision);
-        self.tell_everyone(&batches.everyone);
+        self.term.view.borrow_mut().set_revision(batches.revision);
+        self.broadcast(&batches.everyone);
         if let Some(cloud) = &self.cloud
             && !batches.cloud.is_empty()
         {
@@ -195,7 +195,7 @@ impl TermActors {
     /// Sends ledger changes to the actors of all nodes and vSwitches. These are the rare changes
     /// that affect which addresses are usable. They are sent before the other changes of the same
     /// batch.
-    fn tell_everyone(&self, changes: &[Dated]) {
+    fn broadcast(&self, changes: &[RevisionedChange]) {
         if changes.is_empty() {
             return;
         }
@@ -243,7 +243,7 @@ impl TermActors {
             | Change::ClaimTemplate { .. } => self.wake_all(),
             Change::Session {
                 after: Some(row), ..
-            } if row.expired.is_some() => self.wake_heirs(row.epoch),
+            } if row.expired.is_some() => self.wake_waiting_for_session(row.epoch),
             Change::Session {
                 node,
                 after: Some(_),
@@ -252,7 +252,9 @@ impl TermActors {
             Change::Cluster { before, after } if before.is_released != after.is_released => {
                 self.wake_all()
             }
-            Change::Cluster { after, .. } => self.term.journal.deliver(Raised(after.version)),
+            Change::Cluster { after, .. } => {
+                self.term.journal.deliver(VersionRaised(after.version))
+            }
             _ => {}
         }
     }

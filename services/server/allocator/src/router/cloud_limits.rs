@@ -5,7 +5,7 @@ use super::Router;
 use crate::term::{CloudLimits, Flaw, Scope};
 use berth_actors::{Context, Handler, Reply};
 use berth_domain::id::NodeId;
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use std::collections::BTreeMap;
 
 /// After a cloud error, Berth pauses before it retries. The scheduler keeps avoiding the affected
@@ -24,7 +24,11 @@ impl Handler<GetCloudLimits> for Router {
         };
         let (view, errors) = (leading.term.view.borrow(), leading.term.troubles.borrow());
         let since_ms = context.now_ms().saturating_sub(GRACE_MS);
-        let refusal = |scope| errors.rests(scope, since_ms).map(|(_, why)| why.to_owned());
+        let refusal = |scope| {
+            errors
+                .pause_of(scope, since_ms)
+                .map(|(_, why)| why.to_owned())
+        };
         let by_node = |scope: fn(NodeId) -> Scope| -> BTreeMap<NodeId, String> {
             view.nodes()
                 .filter_map(|node| Some((node.id, refusal(scope(node.id))?)))
@@ -35,7 +39,7 @@ impl Handler<GetCloudLimits> for Router {
         let outdated = errors
             .outdated
             .keys()
-            .filter(|_| view.cluster_row().version >= AUDIT);
+            .filter(|_| view.cluster_row().version >= V7);
         let moved = flawed.keys().filter(|eni| flawed[*eni] == Flaw::Moved);
         reply.answer(CloudLimits {
             closed: flawed.keys().chain(outdated).copied().collect(),
@@ -49,7 +53,7 @@ impl Handler<GetCloudLimits> for Router {
                 .filter(|id| refusal(Scope::VSwitch(*id)).is_some())
                 .collect(),
             groups: errors.drift.groups.clone(),
-            classes: errors.resting_classes(since_ms),
+            classes: errors.paused_classes(since_ms),
             nodes: by_node(Scope::Node),
             enis: by_node(Scope::Enis),
             is_parking_refused: errors.is_parking_refused(),

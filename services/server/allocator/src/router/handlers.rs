@@ -64,7 +64,7 @@ impl Handler<Scheduled> for Router {
         let Some(leading) = self.leading() else {
             return;
         };
-        let name = NodeName::said(&node).ok();
+        let name = NodeName::parse_lenient(&node).ok();
         let id = name.and_then(|name| leading.term.view.borrow().node(&name).map(|node| node.id));
         let pooled = leading.term.pooled.borrow();
         if let Some(address) = id.and_then(|id| pooled.get(&id)) {
@@ -84,7 +84,7 @@ impl Handler<FactsUsable> for Router {
 impl Handler<NodeGone> for Router {
     fn handle(&mut self, _: NodeGone, _: &mut Context<Self>) {
         if let Some(leading) = self.leading() {
-            leading.follow_guests();
+            leading.switch_migrated_claims();
             leading.hand_over_all();
         }
     }
@@ -115,7 +115,7 @@ impl Handler<ObserveCloud> for Router {
 impl Handler<NodeError> for Router {
     fn handle(&mut self, NodeError { node, reply }: NodeError, _: &mut Context<Self>) {
         let leading = self.leading();
-        reply.answer(leading.and_then(|leading| leading.trouble(node)));
+        reply.answer(leading.and_then(|leading| leading.why_node_lacks_addresses(node)));
     }
 }
 

@@ -7,15 +7,15 @@
 
 use super::actors::TermActors;
 use super::orphans::Suspect;
-use super::sessions::dead;
-use super::vms::unheeded;
+use super::sessions::release_for_dead_node;
+use super::vms::ignore_result;
 use crate::cloud::CheckMachine;
 use crate::holder::{Judge, Proof, Verdict};
 use crate::term::Holder;
 use berth_domain::command::{Command, FenceChange, Release, SetFence};
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, ClaimState, FencedBind, Node};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 
 impl TermActors {
     /// Releases the addresses of pods that have been proven to be gone for long enough.
@@ -95,7 +95,7 @@ impl TermActors {
             .node_by_id(row.node)
             .is_some_and(|node| node.pool.is_some());
         let is_machine_off = is_pooled && self.term.troubles.borrow().is_off(bind);
-        match judge.awaited(row, is_machine_off) {
+        match judge.verdict_for_awaited(row, is_machine_off) {
             Verdict::Gone(proof) => return self.release_holder(row, &proof),
             Verdict::Vetoed(proof) | Verdict::Block(proof) => self.fence(row, &proof, false),
             Verdict::Drop(proof) => self.fence(row, &proof, true),
@@ -117,13 +117,13 @@ impl TermActors {
         self.fence(row, proof, false);
         let release = Release {
             pod_gone: proof.pod_gone,
-            ..dead(&row.key, row.node, row.generation)
+            ..release_for_dead_node(&row.key, row.node, row.generation)
         };
-        self.say(
+        self.propose_with_reason(
             Command::Release(release),
             proof.facts,
             &proof.reason,
-            unheeded(),
+            ignore_result(),
         );
     }
 
@@ -134,10 +134,10 @@ impl TermActors {
         let view = self.term.view.borrow();
         let known = view
             .node_by_id(row.node)
-            .and_then(|node| node.fences.of(row.generation));
+            .and_then(|node| node.fences.find(row.generation));
         let is_needed = by_overlay
             || known.is_none() && row.claim.is_some() && view.session(row.node).is_some();
-        if is_needed && view.version() >= OWNERS {
+        if is_needed && view.version() >= V9 {
             let change = FenceChange::Add {
                 key: (*row.key).clone(),
                 generation: row.generation,
@@ -147,7 +147,7 @@ impl TermActors {
                 node: row.node,
                 change,
             });
-            self.say(command, proof.facts, &proof.reason, unheeded());
+            self.propose_with_reason(command, proof.facts, &proof.reason, ignore_result());
         }
     }
 
@@ -177,6 +177,6 @@ impl TermActors {
             node: node.id,
             change,
         });
-        self.say(command, None, reason, unheeded());
+        self.propose_with_reason(command, None, reason, ignore_result());
     }
 }

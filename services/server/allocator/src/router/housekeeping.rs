@@ -30,7 +30,7 @@ pub(super) struct Housekeeping {
 }
 
 /// The result of one scan for pods and nodes that are gone, which ran on another thread.
-pub(super) struct Looked {
+pub(super) struct ScanFinished {
     term: u64,
     seen: Option<Scan>,
 }
@@ -59,20 +59,20 @@ impl Housekeeping {
 
 impl Router {
     /// Runs the periodic work now, and schedules the next run in one second.
-    pub(super) fn keep_house(&mut self, context: &mut Context<Self>) {
+    pub(super) fn run_housekeeping(&mut self, context: &mut Context<Self>) {
         self.expire(context);
         let now_ms = context.now_ms();
         if let Some(leading) = self.leading() {
             leading.term.journal.deliver(ReadClock);
-            leading.follow_guests();
+            leading.switch_migrated_claims();
             leading.claim_imported();
             leading.time_recovery_out(now_ms);
             leading.watch_claims(now_ms);
         }
         self.park_claims(context);
         self.watch_nodes();
-        self.seek_departed(context);
-        context.run_later(EVERY_MS, Self::keep_house);
+        self.scan_for_departed_pods(context);
+        context.run_later(EVERY_MS, Self::run_housekeeping);
     }
 
     fn expire(&mut self, context: &mut Context<Self>) {
@@ -96,7 +96,7 @@ impl Router {
 
     /// Starts a scan of the next batch of nodes for pods that are gone, unless a scan is still
     /// running. Covering a large ledger takes many such scans.
-    fn seek_departed(&mut self, context: &mut Context<Self>) {
+    fn scan_for_departed_pods(&mut self, context: &mut Context<Self>) {
         let address = context.address();
         let Some(leading) = self.leading() else {
             return;
@@ -109,7 +109,7 @@ impl Router {
         let number = term.number;
         let reply = Reply::call(move |seen: Result<Scan, Unanswered>| {
             let (term, seen) = (number, seen.ok());
-            address.deliver(Looked { term, seen });
+            address.deliver(ScanFinished { term, seen });
         });
         let evidence = Evidence {
             facts: term.facts.clone(),
@@ -117,7 +117,7 @@ impl Router {
         };
         let after = house.orphans.after;
         let ledger = &term.ledger;
-        ledger.read_frozen(reply, move |ledger, _| evidence.look(ledger, after));
+        ledger.read_frozen(reply, move |ledger, _| evidence.scan(ledger, after));
     }
 
     /// Handles a DEL for a pod interface that has no allocation on any node. The DEL succeeds. The
@@ -158,20 +158,20 @@ impl Router {
     }
 }
 
-impl Handler<Looked> for Router {
-    fn handle(&mut self, looked: Looked, _: &mut Context<Self>) {
+impl Handler<ScanFinished> for Router {
+    fn handle(&mut self, finished: ScanFinished, _: &mut Context<Self>) {
         let leading = self.leading();
-        let Some(leading) = leading.filter(|leading| leading.term.number == looked.term) else {
+        let Some(leading) = leading.filter(|leading| leading.term.number == finished.term) else {
             return;
         };
         leading.housekeeping.is_seeking = false;
-        if let Some((seen, now_ms)) = looked.seen.zip(leading.term.sessions.served_ms()) {
+        if let Some((seen, now_ms)) = finished.seen.zip(leading.term.sessions.served_ms()) {
             leading.withdraw_endpoints(&seen.stale_endpoints);
             for note in &seen.late_owners {
                 // Ignore the result. If the proposal fails, the next scan repeats it.
                 let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
                 let reason = "Kubernetes has named the pod's owner";
-                leading.say(Command::NoteOwners(note.clone()), None, reason, reply);
+                leading.propose_with_reason(Command::NoteOwners(note.clone()), None, reason, reply);
             }
             let orphans = &mut leading.housekeeping.orphans;
             let gone = orphans.take(seen, now_ms);
@@ -216,7 +216,7 @@ impl TermActors {
         for due in all {
             // Ignore the result. If the proposal fails, a later sweep checks the claim again.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-            self.say(due.command, due.facts, due.reason, reply);
+            self.propose_with_reason(due.command, due.facts, due.reason, reply);
         }
     }
 

@@ -5,7 +5,7 @@
 //! The scan also finds nodes that were deleted from Kubernetes. Their warm (pre-allocated)
 //! addresses are freed. If such a node had registered itself, it is also removed from the ledger.
 
-use super::owners::{NOTES_PER_LOOK, late_note};
+use super::owners::{NOTES_PER_SCAN, late_note};
 use crate::hand_over;
 use crate::holder::{Case, Judge, NODE_GONE_ALONE_MS, Proof, Verdict, has_uid};
 use crate::sessions::Sessions;
@@ -14,7 +14,7 @@ use berth_domain::Ledger;
 use berth_domain::command::NoteOwners;
 use berth_domain::id::{ClusterName, Generation, NodeId};
 use berth_domain::row::{AddressState, Allocation, Fencing, Node, Session};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berthd_facts::{Facts, Kubelet};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// One scan stops after this many allocations, which keeps the scans at about 2% of a core. A full
 /// round over 150,000 pods then takes 15 s. That is fast enough, because most proofs that a pod is
 /// gone must hold for longer anyway.
-const ROWS_PER_LOOK: usize = 10_000;
+const ROWS_PER_SCAN: usize = 10_000;
 /// The shortest time that a recovery waits for a report from a node that was deleted from
 /// Kubernetes. An agent without a session retries at least every six seconds. So if the agent is
 /// still running, it has made three attempts by then.
@@ -136,7 +136,7 @@ impl Orphans {
 impl Evidence {
     /// Scans the next batch of nodes with IDs greater than `after`. If the scan reaches the last
     /// node, the next one starts from the beginning.
-    pub fn look(&self, ledger: &Ledger, after: NodeId) -> Scan {
+    pub fn scan(&self, ledger: &Ledger, after: NodeId) -> Scan {
         let mut seen = Scan {
             after,
             last: None,
@@ -158,8 +158,8 @@ impl Evidence {
         while let Some(node) = nodes.next() {
             let held: Vec<&Arc<Allocation>> = ledger.node_allocations(node.id).collect();
             rows += held.len();
-            if ledger.version() >= OWNERS {
-                let room = NOTES_PER_LOOK - seen.late_owners.len();
+            if ledger.version() >= V9 {
+                let room = NOTES_PER_SCAN - seen.late_owners.len();
                 let notes = held.iter().filter_map(|row| late_note(row, &self.facts));
                 seen.late_owners.extend(notes.take(room));
             }
@@ -175,7 +175,7 @@ impl Evidence {
             if held.is_empty() && self.is_deserted(ledger, node) {
                 seen.deserted.push(Arc::clone(node));
             }
-            if rows >= ROWS_PER_LOOK && nodes.peek().is_some() {
+            if rows >= ROWS_PER_SCAN && nodes.peek().is_some() {
                 seen.last = Some(node.id);
                 break;
             }
@@ -249,8 +249,8 @@ impl Evidence {
     fn has_stale_endpoint(&self, ledger: &Ledger, node: &Node) -> bool {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
         let is_overdue = |session: &Arc<Session>| {
-            let left = self.sessions.left(session.epoch);
-            left.is_some_and(|left| left.heard_ms_ago >= self.sessions.times().fence_after_ms)
+            let left = self.sessions.time_left(session.epoch);
+            left.is_some_and(|left| left.renewed_ms_ago >= self.sessions.times().fence_after_ms)
         };
         node.endpoint.iter().any(|own| !own.addresses.is_empty())
             && ledger.open_session(node.id).is_none_or(is_overdue)
@@ -271,7 +271,7 @@ impl Evidence {
         let waits = |(_, state): (IpAddr, AddressState)| {
             matches!(state, AddressState::Idle { .. } | AddressState::Lent { .. })
         };
-        let keeps = || node.pool.is_none() && ledger.node_standing(node.id).any(waits);
+        let keeps = || node.pool.is_none() && ledger.node_unbound_addresses(node.id).any(waits);
         ledger.open_session(node.id).is_none()
             && judge.is_runtime_silent(node)
             && !node.zone.is_load_test()
@@ -298,10 +298,10 @@ impl Evidence {
             let (_, kubelet) = match known.take().filter(|(of, _)| *of == cluster) {
                 Some(same) => known.insert(same),
                 None => {
-                    let said = self
-                        .facts
-                        .kubelet(cluster, node.name.small().as_str(), is_ours);
-                    known.insert((cluster, said))
+                    let reported =
+                        self.facts
+                            .kubelet(cluster, node.name.to_lowercase().as_str(), is_ours);
+                    known.insert((cluster, reported))
                 }
             };
             let verdict = judge.verdict(Case {

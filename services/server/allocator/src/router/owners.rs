@@ -9,7 +9,7 @@ use berthd_replica::history::holdings::is_misleading;
 
 /// The maximum number of owner updates that one scan proposes. After an upgrade, every pod may need
 /// such an update, and without a limit these would delay ADDs.
-pub(super) const NOTES_PER_LOOK: usize = 128;
+pub(super) const NOTES_PER_SCAN: usize = 128;
 
 /// Returns the command that records a pod's owners in its allocation, or `None` if that is not
 /// needed. Each command costs a log entry. So a pod with a dynamic address is skipped if its owners

@@ -79,7 +79,7 @@ impl Router {
             ledger_ms: leading.term.clock.ledger_ms(now_ms),
             ..Demand::default()
         };
-        for claim in view.exposed() {
+        for claim in view.claims_on_no_eni() {
             let next_ms = now_ms + PARK_AFTER_MS;
             // Skip the delay while addresses are being freed for an administrator. The delay gives
             // a pod time to arrive, but here the claim is only moving from one detached ENI to
@@ -88,7 +88,12 @@ impl Router {
             let mut due_ms = before.get(&claim.id).copied().unwrap_or(first_ms);
             let is_awaited = leading.term.watchers.borrow().contains_key(&claim.name);
             let pair = Scope::Pair(NO_NODE, claim.vswitch);
-            let rests = leading.term.troubles.borrow().rests(pair, now_ms).is_some();
+            let rests = leading
+                .term
+                .troubles
+                .borrow()
+                .pause_of(pair, now_ms)
+                .is_some();
             if now_ms >= due_ms && is_awaited {
                 // An ADD is waiting for this claim, so parking the address would be pointless: the
                 // ADD would move it again at once. Wake the ADD instead. If the ADD still has to

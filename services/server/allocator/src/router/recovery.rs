@@ -27,7 +27,7 @@ impl TermActors {
         let reason = format!("node {} no longer exists", node.name);
         // Ignore the result. If the proposal fails, a later scan repeats it.
         let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-        self.say(confirm, None, &reason, reply);
+        self.propose_with_reason(confirm, None, &reason, reply);
     }
 
     /// Proposes to end a recovery that has waited long enough for nodes that have not reported.
@@ -43,7 +43,7 @@ impl TermActors {
         });
         // Ignore the result. If the proposal fails, it is repeated a second later.
         let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-        self.say(
+        self.propose_with_reason(
             timeout,
             None,
             "not all nodes reported their pods in time",

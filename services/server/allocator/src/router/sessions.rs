@@ -15,7 +15,7 @@ use berth_domain::id::{
 };
 use berth_domain::outcome::Answer;
 use berth_domain::row::{ClaimState, Node, NodeEndpoint};
-use berth_domain::version::OVERLAY;
+use berth_domain::version::V6;
 use berthd_replica::journal::{Committed, Propose};
 use berthd_replica::request::proposal;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use tracing::Span;
 
 /// A node whose runtime has made a call within this time is not cleaned up. This is longer than it
 /// takes to scan the node and act on the result.
-const SPOKE_WITHIN_MS: u64 = 20_000;
+const RECENT_CALL_MS: u64 = 20_000;
 
 // === impl Router ===
 
@@ -52,7 +52,7 @@ impl TermActors {
         for session in view.open_sessions() {
             sessions.follow_lease(session);
         }
-        let due = sessions.due(view.open_sessions().map(|session| session.epoch));
+        let due = sessions.take_expired(view.open_sessions().map(|session| session.epoch));
         for epoch in due {
             let Some(session) = view.open_sessions().find(|row| row.epoch == epoch) else {
                 continue;
@@ -75,12 +75,12 @@ impl TermActors {
                 // retried. An unknown outcome means that the leader's term has ended, which
                 // discards this state anyway.
                 if !matches!(committed, Ok(Ok(Answer { result: Ok(_), .. }))) {
-                    memory.keep(epoch);
+                    memory.cancel_expiry(epoch);
                 }
             });
             tracing::warn!(node = %session.node, session = %epoch, "a node's agent has stopped renewing its session, so the session \
              expires; check the node and its berth-agent");
-            self.say(Command::ExpireSession(expire), None, &reason, reply);
+            self.propose_with_reason(Command::ExpireSession(expire), None, &reason, reply);
         }
     }
 
@@ -99,7 +99,7 @@ impl TermActors {
             // sandbox again.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
             let facts = gone.without_pod;
-            self.say(Command::Release(release_of(&gone)), facts, reason, reply);
+            self.propose_with_reason(Command::Release(release_of(&gone)), facts, reason, reply);
         }
     }
 
@@ -127,7 +127,7 @@ impl TermActors {
                 format!("node {name} was deleted from Kubernetes, and its agent is silent");
             // Ignore the result. If the proposal fails, a later scan finds the node again.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-            self.say(withdraw, None, &reason, reply);
+            self.propose_with_reason(withdraw, None, &reason, reply);
         }
     }
 
@@ -158,15 +158,15 @@ impl TermActors {
             tracing::info!(node = %name, stays = !node.joined, "the node's machine is gone; releasing its warm addresses");
             // If the node stays registered, keep its certificate valid, because someone may have
             // issued that certificate manually.
-            let keeps_certificate = !node.joined && self.term.view.borrow().version() >= OVERLAY;
+            let keeps_certificate = !node.joined && self.term.view.borrow().version() >= V6;
             let spare = keeps_certificate.then_some(SetNodeCertificate {
                 node: node.id,
                 certificate: None,
             });
             let spare = spare.map(Command::SetNodeCertificate);
-            for command in spare.into_iter().chain(forget(&node)) {
+            for command in spare.into_iter().chain(node_cleanup_commands(&node)) {
                 let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-                self.say(command, None, &reason, reply);
+                self.propose_with_reason(command, None, &reason, reply);
             }
         }
     }
@@ -179,14 +179,14 @@ impl TermActors {
         let session = view.session(id);
         let is_open = session.is_some_and(|row| row.expired.is_none());
         let heard_ms_ago = self.term.sessions.runtime_heard_ms_ago(id);
-        let is_heard = heard_ms_ago.is_some_and(|ms_ago| ms_ago < SPOKE_WITHIN_MS);
+        let has_called_recently = heard_ms_ago.is_some_and(|ms_ago| ms_ago < RECENT_CALL_MS);
         view.node_by_id(id)
-            .filter(|_| !is_open && !is_heard)
+            .filter(|_| !is_open && !has_called_recently)
             .cloned()
     }
 
     /// Proposes a command in the name of `berthd/housekeeping`, with a reason for the history.
-    pub(super) fn say(
+    pub(super) fn propose_with_reason(
         &self,
         command: Command,
         facts: Option<FactsVersion>,
@@ -207,10 +207,10 @@ impl TermActors {
 
     /// Called when a node's session has expired. Wakes the ADDs that are waiting for a static
     /// address which a pod on that node holds, because the address may now be able to move.
-    pub(super) fn wake_heirs(&self, session: SessionEpoch) {
+    pub(super) fn wake_waiting_for_session(&self, session: SessionEpoch) {
         let names: Vec<ClaimName> = {
             let view = self.term.view.borrow();
-            let is_heir = |name: &&ClaimName| {
+            let is_held_in_session = |name: &&ClaimName| {
                 let state = view.claim(name).map(|claim| &claim.state);
                 let holder = match state {
                     Some(ClaimState::Bound { node, .. }) => view.session(*node),
@@ -219,7 +219,11 @@ impl TermActors {
                 holder.is_some_and(|row| row.epoch == session)
             };
             let watchers = self.term.watchers.borrow();
-            watchers.keys().filter(is_heir).cloned().collect()
+            watchers
+                .keys()
+                .filter(is_held_in_session)
+                .cloned()
+                .collect()
         };
         names.iter().for_each(|name| self.wake_watchers(name));
     }
@@ -231,7 +235,7 @@ const REASON_CHARS: usize = 200;
 
 /// Returns the commands that clean up a node whose machine is gone. A node that registered itself
 /// is just removed. One that an administrator registered is removed and then registered again.
-pub(super) fn forget(node: &Node) -> Vec<Command> {
+pub(super) fn node_cleanup_commands(node: &Node) -> Vec<Command> {
     let remove = Command::RemoveNode(RemoveNode {
         node: node.id,
         confirmed_dead: true,
@@ -255,7 +259,11 @@ pub(super) fn forget(node: &Node) -> Vec<Command> {
 
 /// Returns a command that releases an allocation because its node is considered dead, without any
 /// report from the node itself.
-pub(super) fn dead(key: &AttachmentKey, node: NodeId, generation: Generation) -> Release {
+pub(super) fn release_for_dead_node(
+    key: &AttachmentKey,
+    node: NodeId,
+    generation: Generation,
+) -> Release {
     Release {
         key: key.clone(),
         node,

@@ -29,7 +29,7 @@ pub struct TermSnapshot {
 /// A search of the ledger for the pod interface that a DEL refers to. It is needed when the DEL's
 /// node is unknown.
 #[derive(Clone, Debug)]
-pub struct Sought {
+pub struct AllocationSearch {
     named: Named,
     /// The caller's boot ID, used to find the sandbox's allocation under another network name. With
     /// `None`, only an exact match of the attachment's key is found.
@@ -53,7 +53,7 @@ impl TermSnapshot {
 
 // === impl Sought ===
 
-impl Sought {
+impl AllocationSearch {
     /// Creates the search for a DEL whose node name is not registered.
     pub fn of(del: &Release) -> Self {
         let boot = Some(&del.boot).filter(|boot| del.anywhere && !boot.as_str().is_empty());
@@ -75,7 +75,7 @@ impl Sought {
             .nodes()
             .flat_map(|node| ledger.node_allocations(node.id));
         let mut own = rows.filter(|row| Some(&row.boot) == self.boot.as_ref());
-        own.find(|row| self.named.may_be(&row.key))
+        own.find(|row| self.named.matches_sandbox(&row.key))
             .map(|row| row.node)
     }
 }

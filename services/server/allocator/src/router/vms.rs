@@ -18,19 +18,19 @@ impl TermActors {
     ///
     /// It is called when a VirtualMachineInstance changes, and also every second. A failed proposal
     /// is therefore repeated, even by a new leader.
-    pub(super) fn follow_guests(&self) {
+    pub(super) fn switch_migrated_claims(&self) {
         let view = self.term.view.borrow();
         let moved = view
             .migrating()
-            .filter_map(|claim| moved(claim, &view, &self.term.facts));
+            .filter_map(|claim| switch_if_migrated(claim, &view, &self.term.facts));
         let moved: Vec<_> = moved.collect();
         drop(view);
         for (switch, version, reason) in moved {
-            self.say(
+            self.propose_with_reason(
                 Command::SwitchSandbox(switch),
                 Some(version),
                 &reason,
-                unheeded(),
+                ignore_result(),
             );
         }
     }
@@ -45,20 +45,20 @@ impl TermActors {
         let due: Vec<_> = due.collect();
         drop(view);
         for (command, version) in due {
-            self.say(command, Some(version), imported::REASON, unheeded());
+            self.propose_with_reason(command, Some(version), imported::REASON, ignore_result());
         }
     }
 }
 
 /// Returns a reply that discards the proposal's result.
-pub(super) fn unheeded() -> Reply<Committed> {
+pub(super) fn ignore_result() -> Reply<Committed> {
     Reply::call(|_: Result<Committed, Unanswered>| {})
 }
 
 /// Returns the command that switches a claim to its standby sandbox, which is the second pod of a
 /// live migration. Returns `None` unless the VirtualMachineInstance's migration state shows that
 /// the machine runs in that pod.
-fn moved(
+fn switch_if_migrated(
     claim: &Claim,
     view: &LedgerView,
     facts: &Facts,
@@ -86,7 +86,9 @@ fn moved(
         false if state.arrived && state.target_pod == standby.pod.name.as_str() => {
             "has migrated to"
         }
-        true if state.target_pod == active.pod.name.as_str() && node.is_said(&instance.node) => {
+        true if state.target_pod == active.pod.name.as_str()
+            && node.matches_lenient(&instance.node) =>
+        {
             "failed to migrate, and stays on"
         }
         _ => return None,

@@ -18,7 +18,7 @@ const BOOTS_MAX: usize = 8;
 const SAME_KERNEL_MS: u64 = 1_000;
 /// This leader may never have received a call from a node's previous boot. In that case, a new boot
 /// counts as its successor only after making calls for this long.
-const SPEAKS_FOR_MS: u64 = 5_000;
+const SUCCESSOR_ACTIVE_MS: u64 = 5_000;
 /// The time allowed for a call to travel to the leader. A boot's start time is estimated from its
 /// calls, so the estimate is late by the travel time of the fastest call.
 const TRANSIT_MS: i64 = 2_000;
@@ -85,7 +85,7 @@ impl Boots {
     /// Records a CNI call, and detects two machines that share the node's name. The sign of that is
     /// a new call from a boot that a newer boot had already replaced. In that case, this returns
     /// the ID of the newer boot.
-    pub fn hear(&mut self, node: NodeId, call: Call<'_>, now_ms: u64) -> Option<BootId> {
+    pub fn record_call(&mut self, node: NodeId, call: Call<'_>, now_ms: u64) -> Option<BootId> {
         if call.boot.as_bytes().is_empty() {
             return None;
         }
@@ -141,7 +141,7 @@ impl Boots {
 
     /// Returns how long ago a later boot than `id` made its first call. Returns `None` if `id` may
     /// still be the node's current boot.
-    pub(crate) fn over_for(&self, node: NodeId, id: &BootId, now_ms: u64) -> Option<u64> {
+    pub(crate) fn rebooted_ms_ago(&self, node: NodeId, id: &BootId, now_ms: u64) -> Option<u64> {
         let boots = self.nodes.get(&node)?;
         let own = boots.iter().find(|boot| boot.id == *id);
         let others = boots.iter().filter(|other| other.id != *id);
@@ -182,7 +182,7 @@ impl Boot {
             ..
         }) = before
         else {
-            return (self.last_ms? >= first_ms + SPEAKS_FOR_MS).then_some(first_ms);
+            return (self.last_ms? >= first_ms + SUCCESSOR_ACTIVE_MS).then_some(first_ms);
         };
         let is_same_kernel = self.started_ms.abs_diff(started_ms) <= SAME_KERNEL_MS;
         let began_later = self.started_ms >= signed(last_ms);
@@ -213,7 +213,7 @@ mod tests {
                 boot: &boot(name),
                 uptime_ms: *uptime_ms,
             };
-            boots.hear(NODE, call, *now_ms);
+            boots.record_call(NODE, call, *now_ms);
         }
         boots
     }
@@ -222,14 +222,23 @@ mod tests {
     #[test]
     fn the_next_boot_ends_one() {
         let first = ("a", 900_000, 10_000);
-        assert_eq!(heard(&[first]).over_for(NODE, &boot("a"), 99_000), None);
+        assert_eq!(
+            heard(&[first]).rebooted_ms_ago(NODE, &boot("a"), 99_000),
+            None
+        );
         let boots = heard(&[first, ("b", 5_000, 60_000), ("b", 35_000, 90_000)]);
-        assert_eq!(boots.over_for(NODE, &boot("a"), 99_000), Some(39_000));
-        assert_eq!(boots.over_for(NODE, &boot("b"), 99_000), None);
-        assert_eq!(boots.over_for(NodeId(2), &boot("a"), 99_000), None);
+        assert_eq!(
+            boots.rebooted_ms_ago(NODE, &boot("a"), 99_000),
+            Some(39_000)
+        );
+        assert_eq!(boots.rebooted_ms_ago(NODE, &boot("b"), 99_000), None);
+        assert_eq!(boots.rebooted_ms_ago(NodeId(2), &boot("a"), 99_000), None);
         // The same kernel under another boot id, as a test has it.
         let renamed = heard(&[first, ("b", 901_000, 11_000)]);
-        assert_eq!(renamed.over_for(NODE, &boot("a"), 21_000), Some(10_000));
+        assert_eq!(
+            renamed.rebooted_ms_ago(NODE, &boot("a"), 21_000),
+            Some(10_000)
+        );
     }
 
     /// Promise: of two machines under one name neither ends the other, although one of them is silent: the other had begun before.
@@ -238,8 +247,16 @@ mod tests {
         let boots = heard(&[("a", 900_000, 10_000), ("b", 600_000, 20_000)]);
         let turns = heard(&[("a", 9, 10), ("b", 19, 20), ("a", 29, 30), ("b", 39, 40)]);
         for name in ["a", "b"] {
-            assert_eq!(boots.over_for(NODE, &boot(name), 99_000), None, "{name}");
-            assert_eq!(turns.over_for(NODE, &boot(name), 99_000), None, "{name}");
+            assert_eq!(
+                boots.rebooted_ms_ago(NODE, &boot(name), 99_000),
+                None,
+                "{name}"
+            );
+            assert_eq!(
+                turns.rebooted_ms_ago(NODE, &boot(name), 99_000),
+                None,
+                "{name}"
+            );
         }
     }
 
@@ -248,9 +265,15 @@ mod tests {
     fn a_late_word_ends_nothing() {
         let late = ("a", 900_000, 61_000);
         let boots = heard(&[("b", 5_000, 60_000), late]);
-        assert_eq!(boots.over_for(NODE, &boot("b"), 99_000), None);
-        assert_eq!(heard(&[late]).over_for(NODE, &boot("b"), 99_000), None);
+        assert_eq!(boots.rebooted_ms_ago(NODE, &boot("b"), 99_000), None);
+        assert_eq!(
+            heard(&[late]).rebooted_ms_ago(NODE, &boot("b"), 99_000),
+            None
+        );
         let speaks = heard(&[("b", 5_000, 60_000), ("b", 10_000, 65_000)]);
-        assert_eq!(speaks.over_for(NODE, &boot("a"), 99_000), Some(39_000));
+        assert_eq!(
+            speaks.rebooted_ms_ago(NODE, &boot("a"), 99_000),
+            Some(39_000)
+        );
     }
 }

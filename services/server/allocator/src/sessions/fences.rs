@@ -63,7 +63,7 @@ impl Sessions {
     /// Returns true if the session's renewal is overdue. Time only counts while this server was the
     /// leader and its process was running.
     pub(crate) fn is_overdue(&self, session: SessionEpoch) -> bool {
-        self.left(session).is_some() && !self.speaks(session)
+        self.time_left(session).is_some() && !self.is_recently_renewed(session)
     }
 
     /// Records that a recovery is currently in progress.

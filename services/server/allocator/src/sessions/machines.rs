@@ -78,7 +78,7 @@ impl Sessions {
     }
 
     /// Restarts the timer of [`Self::await_agent`], because the agent has shown a sign of life.
-    pub fn hear_agent(&self, session: SessionEpoch) {
+    pub fn restart_agent_wait(&self, session: SessionEpoch) {
         self.state().awaited_since_ms.remove(&session);
     }
 
@@ -95,7 +95,7 @@ impl Sessions {
         let now_ms = self.clock.now_ms();
         let mut state = self.state();
         state.boots.load(node.id, rows, ledger_ms, now_ms);
-        let Some(other) = state.boots.hear(node.id, call, now_ms) else {
+        let Some(other) = state.boots.record_call(node.id, call, now_ms) else {
             return;
         };
         drop(state);

@@ -60,7 +60,7 @@ struct Row {
 impl Missing {
     /// Replaces the list of sandboxes that a session's agent reports as missing. A sandbox that is
     /// no longer listed has been found again, so its timer is dropped.
-    pub fn say(&mut self, session: SessionEpoch, missed: Vec<Missed>, now_ms: u64) {
+    pub fn replace(&mut self, session: SessionEpoch, missed: Vec<Missed>, now_ms: u64) {
         let mut before = self.rows.remove(&session).unwrap_or_default();
         let mut rows = BTreeMap::new();
         for Missed {

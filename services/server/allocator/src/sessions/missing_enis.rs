@@ -11,14 +11,14 @@ pub type MissingEnis = BTreeMap<EniId, String>;
 
 impl Sessions {
     /// Stores the ENIs that this node's agent cannot find, replacing its previous report.
-    pub fn miss_enis(&self, node: &NodeName, missing: MissingEnis) {
+    pub fn report_missing_enis(&self, node: &NodeName, missing: MissingEnis) {
         let mut all = self.all_missing_enis();
-        let before = all.remove(&node.small()).unwrap_or_default();
+        let before = all.remove(&node.to_lowercase()).unwrap_or_default();
         for (eni, pod) in missing.iter().filter(|(eni, _)| !before.contains_key(*eni)) {
-            tracing::warn!("{}", sentence(node, eni, pod));
+            tracing::warn!("{}", missing_eni_message(node, eni, pod));
         }
         if !missing.is_empty() {
-            all.insert(node.small(), missing);
+            all.insert(node.to_lowercase(), missing);
         }
     }
 
@@ -26,9 +26,9 @@ impl Sessions {
     /// remedy.
     pub fn missing_enis(&self, node: &NodeName) -> BTreeMap<EniId, String> {
         let all = self.all_missing_enis();
-        let missing = all.get(&node.small()).into_iter().flatten();
+        let missing = all.get(&node.to_lowercase()).into_iter().flatten();
         missing
-            .map(|(eni, pod)| (eni.clone(), sentence(node, eni, pod)))
+            .map(|(eni, pod)| (eni.clone(), missing_eni_message(node, eni, pod)))
             .collect()
     }
 
@@ -40,7 +40,7 @@ impl Sessions {
     }
 }
 
-fn sentence(node: &NodeName, eni: &EniId, pod: &str) -> String {
+fn missing_eni_message(node: &NodeName, eni: &EniId, pod: &str) -> String {
     format!(
         "node {node} cannot find ENI {eni}, which pod {pod} needs. New pods get other ENIs. Delete the pods that use this one; `berthctl \
          check --cloud` shows whether it was detached or deleted"

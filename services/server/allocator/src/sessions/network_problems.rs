@@ -42,7 +42,7 @@ impl Sessions {
             first_at_ms: now_ms,
             ..Reported::default()
         });
-        let peers = problems.iter().filter_map(|one| one.peer.as_ref());
+        let peers = problems.iter().filter_map(|problem| problem.peer.as_ref());
         let since_ms = |peer| reported.peers_since_ms.get(peer).copied().unwrap_or(now_ms);
         reported.peers_since_ms = peers.map(|peer| (peer.clone(), since_ms(peer))).collect();
         reported.problems = problems.into_iter().map(Arc::new).collect();
@@ -76,7 +76,7 @@ impl Sessions {
             .state()
             .network_problems
             .get(&session)
-            .map(|one| one.problems.clone());
+            .map(|last_report| last_report.problems.clone());
         reported
             .filter(|_| self.is_renewing(session))
             .unwrap_or_default()
@@ -85,7 +85,9 @@ impl Sessions {
     /// Returns true if the agent has missed session renewals. A new leader waits one renewal
     /// interval, plus some slack, before it considers the first renewal missed.
     pub fn misses_renewals(&self, session: SessionEpoch) -> bool {
-        let silent_ms = self.left(session).map_or(0, |left| left.heard_ms_ago);
+        let silent_ms = self
+            .time_left(session)
+            .map_or(0, |left| left.renewed_ms_ago);
         !self.is_renewing(session) && silent_ms > self.times.ttl_ms / 3
     }
 

@@ -71,8 +71,9 @@ pub struct OutsideStatus {
 
 impl OutsideReport {
     pub fn has(&self, expected: &Expected) -> bool {
-        let holds =
-            |subnets: &[IpNet], address: &IpAddr| subnets.iter().any(|one| one.contains(address));
+        let holds = |subnets: &[IpNet], address: &IpAddr| {
+            subnets.iter().any(|subnet| subnet.contains(address))
+        };
         match expected {
             Expected::Forwarded(address) => holds(&self.forwarded, address),
             Expected::Masqueraded(address, is_on) => holds(&self.masqueraded, address) == *is_on,
@@ -81,7 +82,7 @@ impl OutsideReport {
             Expected::AnyRoute(address) => self.route_to(*address).is_some(),
             Expected::Session(peer) => self
                 .session(peer)
-                .is_some_and(|one| one.state == ESTABLISHED),
+                .is_some_and(|session| session.state == ESTABLISHED),
         }
     }
 
@@ -94,7 +95,7 @@ impl OutsideReport {
     pub fn session(&self, peer: &BgpPeerName) -> Option<&BgpSession> {
         self.bgp_sessions
             .iter()
-            .find(|one| one.peer == peer.as_str())
+            .find(|session| session.peer == peer.as_str())
     }
 }
 
@@ -120,13 +121,13 @@ impl Sessions {
         let Some(now_ms) = self.served_ms() else {
             return;
         };
-        expected.retain(|one| report.as_ref().is_none_or(|report| !report.has(one)));
+        expected.retain(|item| report.as_ref().is_none_or(|report| !report.has(item)));
         let last = self.outside(session);
-        let dated = expected.into_iter().map(|one| {
+        let dated = expected.into_iter().map(|item| {
             let since_ms = last
                 .as_ref()
-                .and_then(|last| last.missing_since_ms.get(&one).copied());
-            (one, since_ms.unwrap_or(now_ms))
+                .and_then(|last| last.missing_since_ms.get(&item).copied());
+            (item, since_ms.unwrap_or(now_ms))
         });
         let status = OutsideStatus {
             report,

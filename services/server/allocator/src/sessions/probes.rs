@@ -47,7 +47,9 @@ impl Sessions {
         };
         let mut answers: BTreeMap<&str, bool> = BTreeMap::new();
         for (session, last) in &state.fences {
-            if !last.report.probes.is_empty() && state.speaks(*session, now_ms, self.times) {
+            if !last.report.probes.is_empty()
+                && state.is_recently_renewed(*session, now_ms, self.times)
+            {
                 for (name, has_answered) in &last.report.probes {
                     *answers.entry(name).or_default() |= has_answered;
                 }

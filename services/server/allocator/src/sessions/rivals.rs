@@ -20,7 +20,7 @@ const SHOWN_MS: u64 = 60_000;
 pub enum Former {
     /// The agent is from a release that does not report this.
     #[default]
-    Unsaid,
+    Unreported,
     /// The machine has no record of an earlier boot.
     None,
     /// The ID of the previous boot, and the time of the last session renewal that the agent saved
@@ -56,7 +56,7 @@ struct Row {
     is_another: bool,
     /// True if the requester reported a different identity than the node's. That is no proof,
     /// because an agent may try several identities.
-    says_another: bool,
+    has_other_identity: bool,
 }
 
 /// The other machines that have tried to use a node's name. The outer key is the node's current
@@ -82,16 +82,22 @@ impl Former {
 // === impl Rivals ===
 
 impl Rivals {
-    /// Records that a machine has asked for a node's session. `speaks` is the node's current boot
-    /// ID. `says_another` is true if the machine reported a different identity than the node's.
-    pub fn ask(&mut self, speaks: &BootId, claimant: &Claimant, says_another: bool, now_ms: u64) {
-        let rows = self.rows.entry(speaks.clone()).or_default();
+    /// Records that a machine has asked for a node's session. `current_boot` is the node's current boot
+    /// ID. `has_other_identity` is true if the machine reported a different identity than the node's.
+    pub fn record_request(
+        &mut self,
+        current_boot: &BootId,
+        claimant: &Claimant,
+        has_other_identity: bool,
+        now_ms: u64,
+    ) {
+        let rows = self.rows.entry(current_boot.clone()).or_default();
         let known = rows.remove(&claimant.boot);
         let row = Row {
             claimant: claimant.clone(),
             asked_at_ms: now_ms,
             is_another: known.is_some_and(|known| known.is_another),
-            says_another,
+            has_other_identity,
         };
         rows.insert(claimant.boot.clone(), row);
         if rows.len() > RIVALS_MAX {
@@ -106,42 +112,46 @@ impl Rivals {
     ///
     /// There is one exception. A new boot may have this very renewal in the record of its previous
     /// boot. It is then the same machine after a reboot, and the renewal merely arrived late.
-    pub fn heard(&mut self, speaks: &BootId, sent_at_ms: u64) {
+    pub fn record_renewal(&mut self, current_boot: &BootId, sent_at_ms: u64) {
         for row in self
             .rows
-            .get_mut(speaks)
+            .get_mut(current_boot)
             .into_iter()
             .flat_map(BTreeMap::values_mut)
         {
-            let remembered = row.claimant.former.of(speaks);
+            let remembered = row.claimant.former.of(current_boot);
             row.is_another |= remembered.is_none_or(|at_ms| sent_at_ms > at_ms);
         }
     }
 
     /// Returns true if `boot` is certainly on a different machine than the node's current boot.
-    pub(crate) fn is_another(&self, speaks: &BootId, boot: &BootId) -> bool {
-        let row = self.rows.get(speaks).and_then(|rows| rows.get(boot));
+    pub(crate) fn is_another(&self, current_boot: &BootId, boot: &BootId) -> bool {
+        let row = self.rows.get(current_boot).and_then(|rows| rows.get(boot));
         row.is_some_and(|row| row.is_another)
     }
 
     /// Returns the boots that asked for the node while its current boot was still renewing its
     /// session.
-    pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
-        let rows = self.rows.get(speaks).into_iter().flatten();
+    pub fn known_clones(&self, current_boot: &BootId) -> Vec<BootId> {
+        let rows = self.rows.get(current_boot).into_iter().flatten();
         let clones = rows.filter(|(_, row)| row.is_another);
         clones.map(|(boot, _)| boot.clone()).collect()
     }
 
     /// Called when a new boot has taken over a node. Forgets the other machines that had competed
     /// with the old boot for that node.
-    pub fn settle(&mut self, speaks: &BootId) {
-        self.rows.remove(speaks);
+    pub fn forget(&mut self, old_boot: &BootId) {
+        self.rows.remove(old_boot);
     }
 
     /// Returns the other machines that have recently asked for the node, for display to users.
-    pub fn shown(&self, speaks: &BootId, now_ms: u64) -> Vec<Rival> {
-        let rows = self.rows.get(speaks).into_iter().flat_map(BTreeMap::values);
-        let rows = rows.filter(|row| row.is_another || row.says_another);
+    pub fn recent_rivals(&self, current_boot: &BootId, now_ms: u64) -> Vec<Rival> {
+        let rows = self
+            .rows
+            .get(current_boot)
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        let rows = rows.filter(|row| row.is_another || row.has_other_identity);
         let rivals = rows.map(|row| Rival {
             boot: row.claimant.boot.clone(),
             identity: row.claimant.identity.clone(),
@@ -153,7 +163,7 @@ impl Rivals {
     }
 
     /// Forgets the machines that have made no request for `KEPT_MS`.
-    pub fn look(&mut self, now_ms: u64) {
+    pub fn forget_expired(&mut self, now_ms: u64) {
         self.rows.retain(|_, rows| {
             rows.retain(|_, row| now_ms < row.asked_at_ms + KEPT_MS);
             !rows.is_empty()

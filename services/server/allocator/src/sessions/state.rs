@@ -35,13 +35,13 @@ pub struct Times {
 /// The maximum time between two checks that counts towards the sessions' timeouts. The leader
 /// checks every second. A longer gap means that its process was paused, so that it could not
 /// receive renewals.
-const LOOK_MS_MAX: u64 = 2_000;
+const CHECK_GAP_MAX_MS: u64 = 2_000;
 
 /// The age of a session's last renewal, and the time until the session expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeLeft {
     /// The time since the agent last renewed the session.
-    pub heard_ms_ago: u64,
+    pub renewed_ms_ago: u64,
     /// The time until the session expires, unless it is renewed.
     pub expires_in_ms: u64,
 }
@@ -62,9 +62,9 @@ pub struct SessionsState {
     /// A clock that runs only while this leader is able to serve requests. `None` if this server is
     /// not the leader.
     clock: Option<Served>,
-    heard: BTreeMap<SessionEpoch, LastSeen>,
+    last_seen: BTreeMap<SessionEpoch, LastSeen>,
     missing: Missing,
-    doubted: Unconfirmed,
+    unconfirmed: Unconfirmed,
     /// The address differences that each agent has found in its pods. An agent that found none has
     /// no entry.
     differences: BTreeMap<SessionEpoch, Vec<Difference>>,
@@ -81,7 +81,7 @@ pub struct SessionsState {
     /// The nodes whose certificates the servers reject, each with its open session if it has one.
     pub(super) locked_out: BTreeMap<NodeId, Option<SessionEpoch>>,
     /// The lent addresses that agents must return.
-    pub(super) wanted: Recalls,
+    pub(super) recalls: Recalls,
     pub(super) network_problems: BTreeMap<SessionEpoch, Reported>,
     pub(super) outside: BTreeMap<SessionEpoch, Arc<OutsideStatus>>,
     pub(super) unshaped: BTreeMap<SessionEpoch, Arc<Unshaped>>,
@@ -139,15 +139,15 @@ enum Renewal {
 
 /// How often a waiting ADD checks whether the old node's agent has confirmed that it blocks the
 /// address.
-const DOUBT_LOOK_EVERY_MS: u64 = 100;
+const UNCONFIRMED_POLL_MS: u64 = 100;
 
 // === impl UnconfirmedRelease ===
 
 impl UnconfirmedRelease {
     /// Returns the delay after which an ADD that is waiting for this confirmation should check
     /// again.
-    pub(crate) fn look_again_in_ms(self) -> u64 {
-        self.silent_in_ms.min(DOUBT_LOOK_EVERY_MS)
+    pub(crate) fn recheck_in_ms(self) -> u64 {
+        self.silent_in_ms.min(UNCONFIRMED_POLL_MS)
     }
 }
 
@@ -221,18 +221,18 @@ impl LastSeen {
         self.at_ms.max(self.excused_until_ms)
     }
 
-    /// Returns how long the agent of the current boot, `speaks`, must be silent before a new boot
+    /// Returns how long the agent of the current boot, `current_boot`, must be silent before a new boot
     /// is accepted as the same machine after a reboot. `former` is what the new boot has on disk
     /// about its previous boot.
-    fn silence_ms(&self, speaks: &BootId, former: &Former, times: Times) -> u64 {
-        match (former.of(speaks), self.renewal) {
+    fn silence_ms(&self, current_boot: &BootId, former: &Former, times: Times) -> u64 {
+        match (former.of(current_boot), self.renewal) {
             // The new boot has a record of the very last renewal, so no wait is needed. Only the
             // same machine can have that record. A clone's disk was copied earlier, so its record
             // would be older.
             (Some(at_ms), Renewal::Written(last_ms)) if at_ms >= last_ms => 0,
             _ if self.has_long_lease => self.times(times).life_ms(),
             (Some(_), _) | (None, Renewal::Unwritten) => times.renewed_within_ms(),
-            (None, _) if *former == Former::Unsaid => times.renewed_within_ms(),
+            (None, _) if *former == Former::Unreported => times.renewed_within_ms(),
             // The new boot has no record of the old one, so the machine was reinstalled or is a
             // different one. Wait for the whole session lifetime.
             (None, _) => times.life_ms(),
@@ -244,10 +244,13 @@ impl LastSeen {
 
 impl Served {
     fn at(&self, now_ms: u64) -> u64 {
-        self.served_ms + now_ms.saturating_sub(self.looked_at_ms).min(LOOK_MS_MAX)
+        self.served_ms
+            + now_ms
+                .saturating_sub(self.looked_at_ms)
+                .min(CHECK_GAP_MAX_MS)
     }
 
-    fn look(&mut self, now_ms: u64) -> u64 {
+    fn advance(&mut self, now_ms: u64) -> u64 {
         self.served_ms = self.at(now_ms);
         self.looked_at_ms = now_ms;
         self.served_ms
@@ -270,16 +273,16 @@ impl SessionsState {
 
     /// Extends a session, and returns `Some(true)`. Returns `Some(false)` if the session's expiry
     /// is already being proposed, and `None` if this server is not the leader.
-    pub fn hear(&mut self, session: SessionEpoch, now_ms: u64) -> Option<bool> {
+    pub fn extend(&mut self, session: SessionEpoch, now_ms: u64) -> Option<bool> {
         let at_ms = self.clock?.at(now_ms);
-        let heard = self.heard.entry(session).or_insert(LastSeen::at(at_ms));
-        if !heard.is_ending {
-            heard.at_ms = at_ms;
+        let last_seen = self.last_seen.entry(session).or_insert(LastSeen::at(at_ms));
+        if !last_seen.is_ending {
+            last_seen.at_ms = at_ms;
         }
-        Some(!heard.is_ending)
+        Some(!last_seen.is_ending)
     }
 
-    /// Extends a session like `hear`, and records the renewal's timestamp. The agent saves that
+    /// Extends a session like `extend`, and records the renewal's timestamp. The agent saves that
     /// timestamp on its node, as a time since boot, and sends it as `sent_at_ms`. The value is 0 if
     /// the agent saved none.
     pub fn record_renewal(
@@ -288,9 +291,9 @@ impl SessionsState {
         sent_at_ms: u64,
         now_ms: u64,
     ) -> Option<bool> {
-        let is_alive = self.hear(session, now_ms)?;
-        if let Some(heard) = self.heard.get_mut(&session) {
-            heard.renewal = match (sent_at_ms, heard.renewal) {
+        let is_alive = self.extend(session, now_ms)?;
+        if let Some(last_seen) = self.last_seen.get_mut(&session) {
+            last_seen.renewal = match (sent_at_ms, last_seen.renewal) {
                 (0, _) => Renewal::Unwritten,
                 // Keep the later timestamp, because renewals may arrive out of order.
                 (sent, Renewal::Written(last)) => Renewal::Written(sent.max(last)),
@@ -300,19 +303,19 @@ impl SessionsState {
         Some(is_alive)
     }
 
-    /// Records a confirmed session renewal from the agent whose boot ID is `speaks`. Another boot
+    /// Records a confirmed session renewal from the agent whose boot ID is `current_boot`. Another boot
     /// may already have asked for the same node. This renewal proves that such a boot is on a
     /// different machine.
-    pub fn renewed(&mut self, speaks: &BootId, sent_at_ms: u64) {
-        self.rivals.heard(speaks, sent_at_ms);
+    pub fn renewed(&mut self, current_boot: &BootId, sent_at_ms: u64) {
+        self.rivals.record_renewal(current_boot, sent_at_ms);
     }
 
-    /// Checks whether `claimant`, an agent with a new boot ID, may now take over a node. `speaks`
+    /// Checks whether `claimant`, an agent with a new boot ID, may now take over a node. `current_boot`
     /// is the node's current boot ID, and `session` is the session of that boot, or `None` if it
     /// has ended.
-    pub fn follow(
+    pub fn check_takeover(
         &mut self,
-        (speaks, session): (&BootId, Option<SessionEpoch>),
+        (current_boot, session): (&BootId, Option<SessionEpoch>),
         claimant: &Claimant,
         now_ms: u64,
         times: Times,
@@ -320,20 +323,20 @@ impl SessionsState {
         let Some(at_ms) = self.clock.map(|clock| clock.at(now_ms)) else {
             return Ok(()); // whoever leads decides
         };
-        let is_another = self.rivals.is_another(speaks, &claimant.boot);
-        let heard =
-            session.map(|session| *self.heard.entry(session).or_insert(LastSeen::at(at_ms)));
-        let contested = match heard {
+        let is_another = self.rivals.is_another(current_boot, &claimant.boot);
+        let last_seen =
+            session.map(|session| *self.last_seen.entry(session).or_insert(LastSeen::at(at_ms)));
+        let contested = match last_seen {
             _ if is_another => Contested::ForEver,
             None => return Ok(()),
-            Some(heard) => {
-                let silence_ms = heard.silence_ms(speaks, &claimant.former, times);
+            Some(last_seen) => {
+                let silence_ms = last_seen.silence_ms(current_boot, &claimant.former, times);
                 // Normally, time during which the node's certificate was rejected does not count as
                 // silence. But if the new boot has a record of the old one, that is additional
                 // evidence of a reboot. In that case, count from the last renewal.
-                let since_ms = match claimant.former.of(speaks) {
-                    Some(_) => heard.at_ms,
-                    None => heard.silent_since_ms(),
+                let since_ms = match claimant.former.of(current_boot) {
+                    Some(_) => last_seen.at_ms,
+                    None => last_seen.silent_since_ms(),
                 };
                 if at_ms.saturating_sub(since_ms) >= silence_ms {
                     return Ok(());
@@ -341,38 +344,47 @@ impl SessionsState {
                 Contested::For(silence_ms)
             }
         };
-        self.rivals.ask(speaks, claimant, false, at_ms);
+        self.rivals
+            .record_request(current_boot, claimant, false, at_ms);
         Err(contested)
     }
 
     /// Records a request for the node from a machine that reports a different identity.
-    pub fn refuse(&mut self, speaks: &BootId, claimant: &Claimant, now_ms: u64) {
+    pub fn refuse(&mut self, current_boot: &BootId, claimant: &Claimant, now_ms: u64) {
         if let Some(clock) = self.clock {
-            self.rivals.ask(speaks, claimant, true, clock.at(now_ms));
+            self.rivals
+                .record_request(current_boot, claimant, true, clock.at(now_ms));
         }
     }
 
-    pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
-        self.rivals.known_clones(speaks)
+    pub fn known_clones(&self, current_boot: &BootId) -> Vec<BootId> {
+        self.rivals.known_clones(current_boot)
     }
 
     /// Called when a new boot has taken over a node from the boot `before`. Forgets the other
     /// machines that had competed with the old boot for that node.
-    pub fn settle(&mut self, before: &BootId) {
-        self.rivals.settle(before);
+    pub fn forget_rivals(&mut self, before: &BootId) {
+        self.rivals.forget(before);
     }
 
-    /// Returns the other machines that recently used the same node name as the boot `speaks`.
-    pub fn rivals(&self, speaks: &BootId, now_ms: u64) -> Vec<Rival> {
+    /// Returns the other machines that recently used the same node name as the boot `current_boot`.
+    pub fn rivals(&self, current_boot: &BootId, now_ms: u64) -> Vec<Rival> {
         let at_ms = self.clock.map(|clock| clock.at(now_ms));
-        at_ms.map_or_else(Vec::new, |at_ms| self.rivals.shown(speaks, at_ms))
+        at_ms.map_or_else(Vec::new, |at_ms| {
+            self.rivals.recent_rivals(current_boot, at_ms)
+        })
     }
 
     /// Returns true if the session was renewed so recently that its machine must still be in the
     /// same boot.
-    pub(crate) fn speaks(&self, session: SessionEpoch, now_ms: u64, times: Times) -> bool {
+    pub(crate) fn is_recently_renewed(
+        &self,
+        session: SessionEpoch,
+        now_ms: u64,
+        times: Times,
+    ) -> bool {
         let left = self.left(session, now_ms, times);
-        left.is_some_and(|left| left.heard_ms_ago < times.renewed_within_ms())
+        left.is_some_and(|left| left.renewed_ms_ago < times.renewed_within_ms())
     }
 
     /// Returns true if this leader has received at least one of the agent's last two expected
@@ -381,8 +393,8 @@ impl SessionsState {
     pub fn is_renewing(&self, session: SessionEpoch, now_ms: u64, times: Times) -> bool {
         let has_renewed = |heard: &LastSeen| heard.renewal != Renewal::None;
         let left = self.left(session, now_ms, times);
-        self.heard.get(&session).is_some_and(has_renewed)
-            && left.is_some_and(|left| left.heard_ms_ago <= times.ttl_ms / 2 + times.drift_ms / 3)
+        self.last_seen.get(&session).is_some_and(has_renewed)
+            && left.is_some_and(|left| left.renewed_ms_ago <= times.ttl_ms / 2 + times.drift_ms / 3)
     }
 
     pub fn due(
@@ -394,11 +406,14 @@ impl SessionsState {
         let Some(clock) = &mut self.clock else {
             return Vec::new();
         };
-        let at_ms = clock.look(now_ms);
+        let at_ms = clock.advance(now_ms);
         let life_ms = |heard: &LastSeen| heard.times(times).life_ms();
-        self.rivals.look(at_ms);
+        self.rivals.forget_expired(at_ms);
         for session in self.locked_out.values().flatten() {
-            let heard = self.heard.entry(*session).or_insert(LastSeen::at(at_ms));
+            let heard = self
+                .last_seen
+                .entry(*session)
+                .or_insert(LastSeen::at(at_ms));
             heard.excused_until_ms = at_ms;
         }
         let open: BTreeSet<SessionEpoch> = open.collect();
@@ -407,10 +422,12 @@ impl SessionsState {
         let is_known = |session: &SessionEpoch, heard: &LastSeen| {
             open.contains(session) || !heard.is_ending && at_ms < heard.at_ms + life_ms(heard)
         };
-        self.heard.retain(|session, heard| is_known(session, heard));
+        self.last_seen
+            .retain(|session, heard| is_known(session, heard));
         self.missing.keep(|session| open.contains(&session));
-        let heard = &self.heard;
-        self.doubted.keep(|session| heard.contains_key(&session));
+        let heard = &self.last_seen;
+        self.unconfirmed
+            .keep(|session| heard.contains_key(&session));
         self.differences
             .retain(|session, _| heard.contains_key(session));
         self.network_problems
@@ -425,7 +442,7 @@ impl SessionsState {
         self.living.retain(|session, _| heard.contains_key(session));
         let mut due = Vec::new();
         for session in open {
-            let heard = self.heard.entry(session).or_insert(LastSeen::at(at_ms));
+            let heard = self.last_seen.entry(session).or_insert(LastSeen::at(at_ms));
             if !heard.is_ending && at_ms >= heard.silent_since_ms() + life_ms(heard) {
                 heard.is_ending = true;
                 due.push(session);
@@ -437,51 +454,59 @@ impl SessionsState {
     pub fn set_long_lease(&mut self, session: SessionEpoch, has_long_lease: bool, now_ms: u64) {
         if let Some(clock) = self.clock {
             let heard = LastSeen::at(clock.at(now_ms));
-            self.heard.entry(session).or_insert(heard).has_long_lease = has_long_lease;
+            self.last_seen
+                .entry(session)
+                .or_insert(heard)
+                .has_long_lease = has_long_lease;
         }
     }
 
     pub fn keep(&mut self, session: SessionEpoch) {
-        if let Some(heard) = self.heard.get_mut(&session) {
+        if let Some(heard) = self.last_seen.get_mut(&session) {
             heard.is_ending = false;
         }
     }
 
     pub fn left(&self, session: SessionEpoch, now_ms: u64, times: Times) -> Option<TimeLeft> {
         let at_ms = self.clock?.at(now_ms);
-        let heard = self.heard.get(&session)?;
+        let heard = self.last_seen.get(&session)?;
         let silent_ms = at_ms.saturating_sub(heard.silent_since_ms());
         Some(TimeLeft {
-            heard_ms_ago: at_ms.saturating_sub(heard.at_ms),
+            renewed_ms_ago: at_ms.saturating_sub(heard.at_ms),
             expires_in_ms: heard.times(times).life_ms().saturating_sub(silent_ms),
         })
     }
 
-    pub fn miss(&mut self, session: SessionEpoch, missed: Vec<Missed>, now_ms: u64) {
+    pub fn report_missing(&mut self, session: SessionEpoch, missed: Vec<Missed>, now_ms: u64) {
         if let Some(clock) = self.clock {
-            self.missing.say(session, missed, clock.at(now_ms));
+            self.missing.replace(session, missed, clock.at(now_ms));
         }
     }
 
-    pub fn differ(&mut self, session: SessionEpoch, differences: Vec<Difference>) {
+    pub fn report_differences(&mut self, session: SessionEpoch, differences: Vec<Difference>) {
         self.differences.remove(&session);
         if self.clock.is_some() && !differences.is_empty() {
             self.differences.insert(session, differences);
         }
     }
 
-    pub fn see(&mut self, session: SessionEpoch, living: BTreeSet<Generation>, at: Revision) {
+    pub fn report_running(
+        &mut self,
+        session: SessionEpoch,
+        living: BTreeSet<Generation>,
+        at: Revision,
+    ) {
         if self.clock.is_some() {
             self.living.insert(session, (living, at));
         }
     }
 
-    pub fn has_looked(&self, session: SessionEpoch, generation: Generation) -> bool {
+    pub fn has_reported(&self, session: SessionEpoch, generation: Generation) -> bool {
         let living = self.living.get(&session);
         living.is_some_and(|(_, at)| at.0 >= generation.0)
     }
 
-    pub fn sees(&self, session: SessionEpoch, generation: Generation) -> bool {
+    pub fn is_reported_running(&self, session: SessionEpoch, generation: Generation) -> bool {
         let living = self.living.get(&session);
         living.is_some_and(|(living, _)| living.contains(&generation))
     }
@@ -494,17 +519,17 @@ impl SessionsState {
         if let Some(clock) = self.clock {
             // If this leader has not seen the session yet, give it its full lifetime from now.
             let heard = LastSeen::at(clock.at(now_ms));
-            self.heard.entry(session).or_insert(heard);
-            self.doubted.add(session, generation);
+            self.last_seen.entry(session).or_insert(heard);
+            self.unconfirmed.add(session, generation);
         }
     }
 
     pub fn clear_unconfirmed(&mut self, generation: Generation) {
-        self.doubted.remove(generation);
+        self.unconfirmed.remove(generation);
     }
 
-    pub fn keeps_open(&mut self, session: SessionEpoch, open: Option<&[Generation]>) {
-        self.doubted.say(session, open);
+    pub fn report_open(&mut self, session: SessionEpoch, open: Option<&[Generation]>) {
+        self.unconfirmed.confirm_except(session, open);
     }
 
     /// Checks whether a released allocation's address may still be active on its old node, and if
@@ -513,16 +538,16 @@ impl SessionsState {
     /// Without renewals, the node's kernel blocks the address when a timer runs out. That timer
     /// started no later than the last renewal that this leader received. Once it must have run out,
     /// this returns `None`.
-    pub fn doubted(
+    pub fn unconfirmed_release(
         &self,
         generation: Generation,
         now_ms: u64,
         times: Times,
     ) -> Option<UnconfirmedRelease> {
-        let session = self.doubted.session(generation)?;
+        let session = self.unconfirmed.session(generation)?;
         let at_ms = self.clock?.at(now_ms);
-        let heard = self.heard.get(&session)?;
-        let silent_at_ms = heard.at_ms + heard.times(times).fence_after_ms + times.drift_ms;
+        let last_seen = self.last_seen.get(&session)?;
+        let silent_at_ms = last_seen.at_ms + last_seen.times(times).fence_after_ms + times.drift_ms;
         (at_ms < silent_at_ms).then(|| UnconfirmedRelease {
             session,
             silent_in_ms: silent_at_ms - at_ms,
@@ -535,7 +560,7 @@ impl SessionsState {
         Some(self.clock?.at(now_ms))
     }
 
-    pub fn misses(&self, session: SessionEpoch, generation: Generation) -> bool {
+    pub fn is_reported_missing(&self, session: SessionEpoch, generation: Generation) -> bool {
         self.missing.has(session, generation)
     }
 

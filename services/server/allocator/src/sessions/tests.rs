@@ -29,18 +29,18 @@ fn watch(
 fn a_silent_session_ends() {
     let mut state = SessionsState::leading(0);
     assert_eq!(watch(&mut state, &[A, B], 0, 30_000), []);
-    assert_eq!(state.hear(A, 30_500), Some(true));
+    assert_eq!(state.extend(A, 30_500), Some(true));
     assert_eq!(
         watch(&mut state, &[A, B], 31_000, 110_000),
         [(75_000, B), (106_000, A)]
     );
     assert_eq!(
-        state.hear(A, 110_500),
+        state.extend(A, 110_500),
         Some(false),
         "it is being ended: nothing is acknowledged"
     );
     state.keep(A);
-    assert_eq!(state.hear(A, 110_600), Some(true));
+    assert_eq!(state.extend(A, 110_600), Some(true));
 }
 
 /// Promise: expiry, a forced release and a boot without proof all wait a long lease out. A short one ends after 75 s (control).
@@ -51,14 +51,18 @@ fn a_long_lease_is_waited_out() {
     state.set_long_lease(A, true, 0);
     state.mark_unconfirmed(A, Generation(9), 0);
     assert_eq!(watch(&mut state, &[A, B], 0, 314_000), [(75_000, B)]);
-    assert!(state.doubted(Generation(9), 314_000, times).is_some());
+    assert!(
+        state
+            .unconfirmed_release(Generation(9), 314_000, times)
+            .is_some()
+    );
     let old = BootId::new("boot-1").expect("a name");
     let claimant = Claimant {
         boot: BootId::new("boot-2").expect("a name"),
         identity: None,
         former: Former::Boot(old.clone(), 1),
     };
-    let follows = state.follow((&old, Some(A)), &claimant, 314_000, times);
+    let follows = state.check_takeover((&old, Some(A)), &claimant, 314_000, times);
     assert_eq!(follows, Err(Contested::For(315_000)));
     assert_eq!(watch(&mut state, &[A], 315_000, 320_000), [(315_000, A)]);
 }
@@ -90,11 +94,11 @@ fn a_stopped_leader_ends_nobody() {
 #[test]
 fn a_new_session_is_remembered() {
     let mut state = SessionsState::leading(0);
-    assert_eq!(state.hear(A, 60_000), Some(true));
+    assert_eq!(state.extend(A, 60_000), Some(true));
     assert_eq!(watch(&mut state, &[], 60_000, 61_000), []);
     let left = state.left(A, 61_500, Times::default()).expect("known");
-    assert_eq!((left.heard_ms_ago, left.expires_in_ms), (1_500, 73_500));
-    assert_eq!(SessionsState::default().hear(A, 0), None);
+    assert_eq!((left.renewed_ms_ago, left.expires_in_ms), (1_500, 73_500));
+    assert_eq!(SessionsState::default().extend(A, 0), None);
 }
 
 fn bound(container: &str, is_static: bool) -> Arc<Allocation> {
@@ -134,7 +138,7 @@ fn missed(allocation: &Arc<Allocation>, looks: &[(bool, bool)]) -> Vec<bool> {
             allocation: Arc::clone(allocation),
             without_pod: by_facts.then_some(version),
         });
-        state.miss(A, missed.into_iter().collect(), (number + 1) * 15_000);
+        state.report_missing(A, missed.into_iter().collect(), (number + 1) * 15_000);
         found.push(!state.take_gone().is_empty());
     }
     found
@@ -194,7 +198,7 @@ fn a_later_bind_is_another() {
             allocation: Arc::clone(allocation),
             without_pod: None,
         };
-        state.miss(A, vec![missed], now_ms);
+        state.report_missing(A, vec![missed], now_ms);
         assert_eq!(
             state.take_gone().len(),
             usize::from(number == 4),
@@ -214,18 +218,18 @@ fn an_agents_last_look_counts() {
         }]
     };
     let mut state = SessionsState::leading(0);
-    assert_eq!(state.hear(A, 0), Some(true));
-    state.differ(A, seen());
+    assert_eq!(state.extend(A, 0), Some(true));
+    state.report_differences(A, seen());
     assert_eq!(watch(&mut state, &[A], 0, 1_000), []);
     assert_eq!(state.differences(A), seen());
     assert_eq!(state.differences(B), []);
-    state.differ(A, Vec::new());
+    state.report_differences(A, Vec::new());
     assert_eq!(state.differences(A), []);
-    state.differ(A, seen());
+    state.report_differences(A, seen());
     assert_eq!(watch(&mut state, &[], 1_000, 80_000), []);
     assert_eq!(state.differences(A), [], "its session is over");
     let mut follower = SessionsState::default();
-    follower.differ(A, seen());
+    follower.report_differences(A, seen());
     assert_eq!(follower.differences(A), []);
 }
 
@@ -235,24 +239,24 @@ fn an_agents_last_look_counts() {
 fn a_word_is_doubted_until_the_agent_knows() {
     const SAID: Generation = Generation(5);
     let left = |state: &SessionsState, now_ms| {
-        let doubt = state.doubted(SAID, now_ms, Times::default());
+        let doubt = state.unconfirmed_release(SAID, now_ms, Times::default());
         doubt.map(|doubt| doubt.silent_in_ms)
     };
     let doubted = || {
         let mut state = SessionsState::leading(0);
-        assert_eq!(state.hear(A, 1_000), Some(true));
+        assert_eq!(state.extend(A, 1_000), Some(true));
         state.mark_unconfirmed(A, SAID, 2_000);
         assert_eq!(left(&state, 2_000), Some(59_000));
         state
     };
     let mut told = doubted();
-    told.keeps_open(B, Some(&[]));
-    told.keeps_open(A, Some(&[Generation(4), SAID]));
+    told.report_open(B, Some(&[]));
+    told.report_open(A, Some(&[Generation(4), SAID]));
     assert_eq!(left(&told, 2_000), Some(59_000));
-    told.keeps_open(A, Some(&[Generation(4)]));
+    told.report_open(A, Some(&[Generation(4)]));
     assert_eq!(left(&told, 2_000), None);
     let mut older = doubted();
-    older.keeps_open(A, None);
+    older.report_open(A, None);
     assert_eq!(left(&older, 2_000), None);
     let mut silent = doubted();
     assert_eq!(watch(&mut silent, &[A], 2_000, 60_000), []);
@@ -284,7 +288,7 @@ fn renewed() -> SessionsState {
 
 fn follow(state: &mut SessionsState, claimant: &Claimant, now_ms: u64) -> Result<(), Contested> {
     let last = (&boot("one"), Some(A));
-    state.follow(last, claimant, now_ms, Times::default())
+    state.check_takeover(last, claimant, now_ms, Times::default())
 }
 
 /// Promise: a machine that reboots is its node again at once, by what it wrote down. Without that it waits until the old boot has certainly ended: a short
@@ -295,7 +299,7 @@ fn a_reboot_is_known_at_once() {
     assert_eq!(follow(&mut renewed(), &next, 30_100), Ok(()));
     let waits = [
         (Former::Boot(boot("one"), 15_005), 20_000),
-        (Former::Unsaid, 20_000),
+        (Former::Unreported, 20_000),
         (Former::None, 75_000),
         (Former::Boot(boot("other"), 90_000), 75_000),
     ];
@@ -318,7 +322,7 @@ fn a_reboot_is_known_at_once() {
 fn a_clone_is_never_the_node() {
     let copies = [
         Former::None,
-        Former::Unsaid,
+        Former::Unreported,
         Former::Boot(boot("one"), 15_005),
     ];
     for former in copies {
@@ -333,7 +337,7 @@ fn a_clone_is_never_the_node() {
         assert_eq!(refused, Contested::ForEver);
         assert_eq!(state.rivals(&boot("one"), 47_000)[0].heard_ms_ago, 1_000);
         let last = (&boot("one"), None);
-        let over = state.follow(last, &clone, 900_000, Times::default());
+        let over = state.check_takeover(last, &clone, 900_000, Times::default());
         assert!(over.is_err(), "the session has ended, and it asks on");
     }
     let mut state = renewed();
@@ -357,6 +361,6 @@ fn a_second_word_counts() {
     state.refuse(&boot("one"), &next, 30_100);
     assert_eq!(state.rivals(&boot("one"), 30_100).len(), 1);
     assert_eq!(follow(&mut state, &next, 30_200), Ok(()));
-    state.settle(&boot("one"));
+    state.forget_rivals(&boot("one"));
     assert_eq!(state.rivals(&boot("one"), 30_300), []);
 }

@@ -41,11 +41,11 @@ pub enum Scope {
 /// actors read them when they plan.
 #[derive(Clone, Debug, Default)]
 pub struct CloudErrors {
-    rests: BTreeMap<Scope, Rest>,
+    rests: BTreeMap<Scope, Backoff>,
     /// The combinations of vSwitch and security groups that the cloud has rejected, and that some
     /// PodNetworking rule or claim requires. Requests for such a combination are paused on all
     /// nodes. Pods with other settings are not delayed.
-    classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), Rest>,
+    classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), Backoff>,
     /// For each vSwitch, how often an address turned out to be used by a resource that the cloud
     /// does not list.
     pub(crate) hidden_conflicts: BTreeMap<VSwitchId, u32>,
@@ -107,14 +107,14 @@ pub struct Trouble {
 
 /// The backoff state for one kind of request that the cloud has rejected.
 #[derive(Clone, Debug, Default)]
-struct Rest {
+struct Backoff {
     until_ms: u64,
     in_a_row: u32,
     /// The cloud's error message. It is empty if nothing is waiting because of this error any more.
     why: String,
 }
 
-impl Rest {
+impl Backoff {
     fn extend(&mut self, why: String, now_ms: u64) {
         self.until_ms = now_ms + (REST_FIRST_MS << self.in_a_row.min(10)).min(REST_MAX_MS);
         self.in_a_row = self.in_a_row.saturating_add(1);
@@ -169,7 +169,7 @@ impl Scope {
 impl CloudErrors {
     /// Records that the cloud has rejected a job that adds ENIs or addresses, and pauses similar
     /// requests.
-    pub fn refused(&mut self, cause: Cause, job: &Job, why: String, now_ms: u64) {
+    pub fn record_refusal(&mut self, cause: Cause, job: &Job, why: String, now_ms: u64) {
         let rest = self.rests.entry(Scope::by(cause, job)).or_default();
         rest.extend(why, now_ms);
         // Retry at once after the first address conflict. The conflicting addresses have been
@@ -181,7 +181,7 @@ impl CloudErrors {
 
     /// Records that a job has successfully added its ENI or addresses, and clears the related
     /// errors.
-    pub(crate) fn brought(&mut self, job: &Job) {
+    pub(crate) fn record_added(&mut self, job: &Job) {
         self.rests.remove(&Scope::VSwitch(job.vswitch));
         self.rests.remove(&Scope::Pair(job.node, job.vswitch));
         self.rests.remove(&Scope::Node(job.node));
@@ -198,7 +198,7 @@ impl CloudErrors {
 
     /// Records that a job has removed addresses or an ENI, which makes room. If it deleted an ENI,
     /// returns the nodes that had hit the ENI quota and may now retry.
-    pub(crate) fn took_off(&mut self, job: &Job) -> BTreeSet<NodeId> {
+    pub(crate) fn record_removed(&mut self, job: &Job) -> BTreeSet<NodeId> {
         self.rests.remove(&Scope::Eni(job.node, job.eni));
         let freed = self.at_quota.keys().filter(|_| job.work == Work::DeleteEni);
         for node in freed.clone() {
@@ -221,7 +221,7 @@ impl CloudErrors {
     }
 
     /// Records why a job is not making progress. `None` clears the entry.
-    pub(crate) fn slow(&mut self, job: &Job, why: Option<String>) {
+    pub(crate) fn set_job_delay(&mut self, job: &Job, why: Option<String>) {
         let key = (job.node, job.id);
         match why {
             Some(why) => self.slow.insert(key, why),
@@ -309,8 +309,8 @@ impl CloudErrors {
 
     /// If requests of this scope are paused at `now_ms`, returns the end of the pause and the error
     /// that caused it.
-    pub(crate) fn rests(&self, what: Scope, now_ms: u64) -> Option<(u64, &str)> {
-        let rest = self.rests.get(&what)?;
+    pub(crate) fn pause_of(&self, scope: Scope, now_ms: u64) -> Option<(u64, &str)> {
+        let rest = self.rests.get(&scope)?;
         (now_ms < rest.until_ms).then_some((rest.until_ms, rest.why.as_str()))
     }
 

@@ -38,7 +38,7 @@ pub struct Drift {
 // === impl Flaw ===
 
 impl Flaw {
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Deleted => "was deleted in the cloud",
             Self::Detached => "was detached in the cloud",

@@ -10,13 +10,13 @@ use std::fmt;
 use std::sync::Arc;
 
 /// A closure that reads the ledger's state machine, and is run on the raft thread.
-pub type Look = Box<dyn FnOnce(&LedgerMachine) + Send>;
+pub type LedgerRead = Box<dyn FnOnce(&LedgerMachine) + Send>;
 
 /// A handle for reading the ledger. If the raft thread is too busy, the read and its reply are
 /// dropped, and the caller should try again later.
 #[derive(Clone)]
 pub struct LedgerReader {
-    look: Arc<dyn Fn(Look) + Send + Sync>,
+    submit: Arc<dyn Fn(LedgerRead) + Send + Sync>,
     aside: SpawnBlocking,
 }
 
@@ -27,11 +27,11 @@ pub type SpawnBlocking = Arc<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 // === impl LedgerReader ===
 
 impl LedgerReader {
-    /// Creates a reader. `look` must pass a read to the raft thread, or drop it. `aside` runs slow
+    /// Creates a reader. `submit` must pass a read to the raft thread, or drop it. `aside` runs slow
     /// reads on another thread.
-    pub fn new(aside: SpawnBlocking, look: impl Fn(Look) + Send + Sync + 'static) -> Self {
+    pub fn new(aside: SpawnBlocking, submit: impl Fn(LedgerRead) + Send + Sync + 'static) -> Self {
         Self {
-            look: Arc::new(look),
+            submit: Arc::new(submit),
             aside,
         }
     }
@@ -43,7 +43,7 @@ impl LedgerReader {
         reply: Reply<T>,
         read: impl FnOnce(&Ledger) -> T + Send + 'static,
     ) {
-        (self.look)(Box::new(move |machine| {
+        (self.submit)(Box::new(move |machine| {
             reply.answer(read(machine.ledger()))
         }));
     }
@@ -57,7 +57,7 @@ impl LedgerReader {
         read: impl FnOnce(&Ledger, BTreeSet<ClusterName>) -> T + Send + 'static,
     ) {
         let aside = Arc::clone(&self.aside);
-        (self.look)(Box::new(move |machine| {
+        (self.submit)(Box::new(move |machine| {
             let (frozen, with_facts) = (machine.ledger().clone(), machine.with_facts().clone());
             aside(Box::new(move || reply.answer(read(&frozen, with_facts))));
         }));

@@ -90,7 +90,7 @@ pub struct LedgerView {
 
 /// Where a claim's address is in the cloud while no pod is using it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum ClaimLocation {
     On(OnEni),
     /// This cloud job is assigning the address to an ENI, or unassigning it.
     Moves(JobId),
@@ -137,15 +137,18 @@ impl LedgerView {
         let rows = ledger.allocations_unordered();
         for row in rows.filter(|row| ledger.node(row.node).is_some()) {
             view.observe_bind(row);
-            view.uses.come(row);
+            view.uses.add(row);
         }
         view.places = Places::of(ledger);
         view.cloud_gate = CloudGate::of(ledger);
         view.recovery = ledger.recovery().filter(|row| row.is_open()).cloned();
-        let formers = ledger.recovery().into_iter().flat_map(|row| row.formers());
+        let formers = ledger
+            .recovery()
+            .into_iter()
+            .flat_map(|row| row.former_cluster_ids());
         view.formers = formers.cloned().collect();
         view.cluster = ledger.cluster_row();
-        view.reach(ledger.revision());
+        view.set_revision(ledger.revision());
         view
     }
 
@@ -272,7 +275,7 @@ impl LedgerView {
     /// Returns the name of the vSwitch that an annotation's value refers to, correcting its letter
     /// case if necessary.
     pub(crate) fn vswitch_meant<'a>(&'a self, value: &'a str) -> &'a str {
-        annotations::meant(value, self.vswitches().map(|row| row.name.as_str()))
+        annotations::resolve_name(value, self.vswitches().map(|row| row.name.as_str()))
     }
 
     /// Returns true if any virtual machine or IPAMClaim in the namespace has a claim. This scans
@@ -348,28 +351,31 @@ impl LedgerView {
 
     /// Returns where a claim's address is in the cloud while no pod is using it. The address is
     /// either on an ENI, being moved by a job, or on no ENI.
-    pub(crate) fn standing(&self, claim: &Claim) -> Standing {
+    pub(crate) fn location_of(&self, claim: &Claim) -> ClaimLocation {
         let of_claim =
             |job: &&Arc<Job>| claim.addresses.iter().any(|at| job.addresses.contains(at));
         match self.jobs.values().find(of_claim) {
-            Some(job) => Standing::Moves(job.id),
+            Some(job) => ClaimLocation::Moves(job.id),
             None => self
                 .places
                 .on(claim.id)
-                .map_or(Standing::Nowhere, |on| Standing::On(on.clone())),
+                .map_or(ClaimLocation::Nowhere, |on| ClaimLocation::On(on.clone())),
         }
     }
 
     /// Returns the claims that no pod is using and whose addresses are on this node's ENIs. Each
     /// claim comes with its ENI.
-    pub(crate) fn standing_on(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Claim>, &EniId)> {
+    pub(crate) fn idle_claims_on(
+        &self,
+        node: NodeId,
+    ) -> impl Iterator<Item = (&Arc<Claim>, &EniId)> {
         let claims = self.places.of_node(node);
         claims.filter_map(|(id, on)| Some((self.claims.get(&id)?, &on.eni)))
     }
 
     /// Returns the claims in cloud vSwitches whose addresses are on no ENI, so that another cloud
     /// resource could take them.
-    pub(crate) fn exposed(&self) -> impl Iterator<Item = &Arc<Claim>> {
+    pub(crate) fn claims_on_no_eni(&self) -> impl Iterator<Item = &Arc<Claim>> {
         let claims = self.places.nowhere().filter_map(|id| self.claims.get(id));
         claims.filter(|claim| {
             let vswitch = self.vswitch_by_id(claim.vswitch);
@@ -396,7 +402,7 @@ impl LedgerView {
     }
 
     /// Records that the view now includes all changes up to this revision.
-    pub fn reach(&mut self, revision: Revision) {
+    pub fn set_revision(&mut self, revision: Revision) {
         self.revision = revision;
     }
 
@@ -418,7 +424,7 @@ impl LedgerView {
             }
             Change::OwedReport { node, after, .. } => {
                 if let Some(row) = self.recovery.as_mut().map(Arc::make_mut) {
-                    row.owe(*node, *after);
+                    row.set_report_pending(*node, *after);
                 }
             }
             Change::NodePool { id, after, .. } => put(&mut self.pools, *id, after),
@@ -466,8 +472,8 @@ impl LedgerView {
         }
         if let Some(after) = after {
             self.node_names.insert(after.name.clone(), id);
-            if after.name.small() != after.name {
-                self.small_names.insert(after.name.small(), id);
+            if after.name.to_lowercase() != after.name {
+                self.small_names.insert(after.name.to_lowercase(), id);
             }
             self.nodes.insert(id, Arc::clone(after));
         }

@@ -46,7 +46,7 @@ pub struct Grant {
     /// allocates them to a pod, adds them to its warm addresses, or returns them.
     pub sets: Vec<Vec<IpAddr>>,
     /// The reason why no addresses were granted, if `sets` is empty.
-    pub dry: Option<Failure>,
+    pub shortage: Option<Failure>,
 }
 
 /// Returns granted addresses that a node does not need to the `IpAllocator`.

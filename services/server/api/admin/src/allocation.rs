@@ -25,7 +25,7 @@ pub(super) struct Filter {
 /// The maximum number of ledger queries used to fill one page of results. With a narrow filter over
 /// many rows, the page may not be full after that. It is then returned as it is, and the caller
 /// continues with the next page.
-const TURNS_MAX: usize = 32;
+const QUERIES_PER_PAGE_MAX: usize = 32;
 
 pub(super) async fn list(
     service: &AdminService,
@@ -35,19 +35,19 @@ pub(super) async fn list(
     let size = decode::page_size(request.page_size)?;
     if request.only_with_warnings {
         let after = Generation(decode::page_number(&request.page_token)?);
-        return questionable(service, (after, size)).await;
+        return list_mismatched(service, (after, size)).await;
     }
     let mut next = cursor::read(&request.page_token)?;
     let filter = Arc::new(Filter {
-        node: optional_name("node", &request.node, NodeName::said)?,
+        node: optional_name("node", &request.node, NodeName::parse_lenient)?,
         vswitch: optional_name("vswitch", &request.vswitch, VSwitchName::new)?,
         namespace: optional_name("namespace", &request.namespace, Namespace::new)?,
         pod: optional_name("pod", &request.pod, PodName::new)?,
     });
     let mut page = v1::ListAllocationsResponse::default();
-    for _ in 0..TURNS_MAX {
+    for _ in 0..QUERIES_PER_PAGE_MAX {
         let (filter, left) = (Arc::clone(&filter), size - page.allocations.len());
-        let turn = service.look(request.stale, move |ledger| {
+        let turn = service.read_ledger(request.stale, move |ledger| {
             let found = view::allocations(ledger, &filter, next, left);
             found.map(|(rows, next)| (rows, next, ledger.revision()))
         });
@@ -64,24 +64,24 @@ pub(super) async fn list(
 }
 
 /// Returns one page of the allocations that do not match what their pods ask for in Kubernetes.
-async fn questionable(
+async fn list_mismatched(
     service: &AdminService,
     (after, size): (Generation, usize),
 ) -> Result<v1::ListAllocationsResponse, Failure> {
-    let found = mismatches::of(&service.backend, None).await?;
-    let mut left =
-        { found.into_iter() }.filter(|one| one.fails_check() && one.allocation.generation > after);
+    let found = mismatches::find(&service.backend, None).await?;
+    let mut left = { found.into_iter() }
+        .filter(|mismatch| mismatch.fails_check() && mismatch.allocation.generation > after);
     let page: Vec<Mismatch> = left.by_ref().take(size).collect();
     let more = left.next().is_some();
-    let last = page.last().map(|one| one.allocation.generation);
-    let look = service.look(false, move |ledger| {
-        let shown = page.into_iter().map(|one| v1::Allocation {
-            warnings: one.warnings,
-            ..view::allocation(ledger, &one.allocation)
+    let last = page.last().map(|mismatch| mismatch.allocation.generation);
+    let query = service.read_ledger(false, move |ledger| {
+        let shown = page.into_iter().map(|mismatch| v1::Allocation {
+            warnings: mismatch.warnings,
+            ..view::allocation(ledger, &mismatch.allocation)
         });
         (shown.collect(), ledger.revision().0)
     });
-    let (allocations, revision) = look.await?;
+    let (allocations, revision) = query.await?;
     let next = last.filter(|_| more).map(|last| last.to_string());
     Ok(v1::ListAllocationsResponse {
         allocations,

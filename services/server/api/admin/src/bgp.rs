@@ -27,7 +27,7 @@ pub(super) async fn set(
     request: v1::SetBgpPeerRequest,
 ) -> Result<v1::BgpPeer, Failure> {
     let change = decode::change(request.change)?;
-    let peer = decoded(&request.peer.ok_or_else(|| invalid("peer", "is missing"))?)?;
+    let peer = decode_peer(&request.peer.ok_or_else(|| invalid("peer", "is missing"))?)?;
     let (name, keep_password) = (peer.name.clone(), request.keep_password);
     if keep_password && peer.password.is_some() {
         return Err(invalid(
@@ -49,7 +49,7 @@ pub(super) async fn set(
         .await?;
     find(service, name)
         .await
-        .map_err(Failure::after_it_was_done)
+        .map_err(Failure::into_unknown_outcome)
 }
 
 pub(super) async fn delete(
@@ -60,7 +60,7 @@ pub(super) async fn delete(
     let name = name("name", request.name.trim(), BgpPeerName::new)?;
     let command = Command::DeleteBgpPeer(DeleteBgpPeer { name });
     service
-        .propose_end(caller, decode::change(request.change)?, command)
+        .propose_for_revision(caller, decode::change(request.change)?, command)
         .await
 }
 
@@ -69,7 +69,7 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListBgpPeersRequest,
 ) -> Result<v1::ListBgpPeersResponse, Failure> {
-    let ledger = service.look(request.stale, Ledger::clone).await?;
+    let ledger = service.read_ledger(request.stale, Ledger::clone).await?;
     let backend = service.backend.clone();
     blocking(move || {
         let sessions = request
@@ -77,16 +77,19 @@ pub(super) async fn list(
             .then(|| OutsideView::new(&ledger, &backend.sessions.sessions).bgp_sessions());
         Ok(v1::ListBgpPeersResponse {
             peers: ledger.bgp_peers().map(|row| bgp_peer(row)).collect(),
-            sessions: sessions.map(shortened).unwrap_or_default(),
+            sessions: sessions.map(limit_error_texts).unwrap_or_default(),
             revision: ledger.revision().0,
         })
     })
     .await
 }
 
-fn shortened(mut sessions: Vec<v1::BgpSession>) -> Vec<v1::BgpSession> {
+fn limit_error_texts(mut sessions: Vec<v1::BgpSession>) -> Vec<v1::BgpSession> {
     let mut bytes = 0;
-    for session in sessions.iter_mut().filter(|one| !one.error.is_empty()) {
+    for session in sessions
+        .iter_mut()
+        .filter(|session| !session.error.is_empty())
+    {
         bytes += session.error.len();
         if bytes > ERRORS_BYTES_MAX {
             session.error = "see the agent's log".into();
@@ -100,7 +103,7 @@ async fn find(service: &AdminService, name: BgpPeerName) -> Result<v1::BgpPeer, 
         what: "BGP peer",
         name: name.to_string(),
     };
-    let found = service.look(false, move |ledger| {
+    let found = service.read_ledger(false, move |ledger| {
         ledger.bgp_peer(&name).map(|row| bgp_peer(row))
     });
     Ok(found.await?.ok_or(missing)?)
@@ -108,35 +111,36 @@ async fn find(service: &AdminService, name: BgpPeerName) -> Result<v1::BgpPeer, 
 
 /// Decodes a BGP peer from a request. The ledger later fills in the defaults, and checks that the
 /// fields are consistent.
-fn decoded(said: &v1::BgpPeer) -> Decoded<BgpPeer> {
+fn decode_peer(message: &v1::BgpPeer) -> Decoded<BgpPeer> {
     let vswitches =
-        decode::items(&said.vswitches).map(|text| name("vswitches", text, VSwitchName::new));
-    let name = name("name", said.name.trim(), BgpPeerName::new)?;
-    let router = address("peer_address", &said.peer_address)?;
+        decode::items(&message.vswitches).map(|text| name("vswitches", text, VSwitchName::new));
+    let name = name("name", message.name.trim(), BgpPeerName::new)?;
+    let router = address("peer_address", &message.peer_address)?;
     let router = router
         .ok_or_else(|| invalid("peer_address", "is missing; give the router's IP address"))?;
-    let password = Some(said.password.as_str()).filter(|text| !text.is_empty());
+    let password = Some(message.password.as_str()).filter(|text| !text.is_empty());
     Ok(BgpPeer {
-        peer_port: short("peer_port", said.peer_port)?,
-        source_address: address("source_address", &said.source_address)?,
-        hold_time_s: short("hold_time_s", said.hold_time_s)?,
-        keepalive_time_s: short("keepalive_time_s", said.keepalive_time_s)?,
+        peer_port: decode_u16("peer_port", message.peer_port)?,
+        source_address: address("source_address", &message.source_address)?,
+        hold_time_s: decode_u16("hold_time_s", message.hold_time_s)?,
+        keepalive_time_s: decode_u16("keepalive_time_s", message.keepalive_time_s)?,
         password: password.map(Password::new).transpose()?,
-        ebgp_multi_hop: said.ebgp_multi_hop,
-        nodes: said.nodes.as_ref().map(nodes).transpose()?,
-        communities: decode::items(&said.communities)
+        ebgp_multi_hop: message.ebgp_multi_hop,
+        nodes: message.nodes.as_ref().map(nodes).transpose()?,
+        communities: decode::items(&message.communities)
             .map(str::parse)
             .collect::<Decoded<_>>()?,
-        local_pref: said.local_pref,
-        router_id: address("router_id", &said.router_id)?,
-        graceful_restart: said.graceful_restart.unwrap_or(true),
+        local_pref: message.local_pref,
+        router_id: address("router_id", &message.router_id)?,
+        graceful_restart: message.graceful_restart.unwrap_or(true),
         vswitches: vswitches.collect::<Decoded<_>>()?,
-        ..BgpPeer::new(name, said.my_asn, said.peer_asn, router)
+        ..BgpPeer::new(name, message.my_asn, message.peer_asn, router)
     })
 }
 
-fn nodes(said: &v1::NodeNames) -> Decoded<NodeNames> {
-    let names = decode::items(&said.names).map(|text| name("nodes", text, NodeName::said));
+fn nodes(message: &v1::NodeNames) -> Decoded<NodeNames> {
+    let names =
+        decode::items(&message.names).map(|text| name("nodes", text, NodeName::parse_lenient));
     Ok(NodeNames {
         names: names.collect::<Decoded<_>>()?,
     })
@@ -149,7 +153,7 @@ fn address(field: &'static str, text: &str) -> Decoded<Option<IpAddr>> {
     }
 }
 
-fn short(field: &'static str, number: u32) -> Decoded<u16> {
+fn decode_u16(field: &'static str, number: u32) -> Decoded<u16> {
     u16::try_from(number).map_err(|_| {
         invalid(
             field,

@@ -23,7 +23,7 @@ const TRIES: u32 = 3;
 
 /// The addresses that a request allows the server to choose from.
 #[derive(Clone, Debug)]
-pub(super) struct Named {
+pub(super) struct RequestedAddresses {
     /// The requested address ranges. If this is empty, the server may choose any address.
     pub ranges: Vec<AddressRange>,
     /// Recently released addresses that may be chosen although their cooling period (the delay
@@ -35,17 +35,17 @@ pub(super) struct Named {
 // === impl AdminService ===
 
 impl AdminService {
-    pub(super) async fn named_by(
+    pub(super) async fn requested_addresses(
         &self,
         requester: Requester,
         ranges: Vec<AddressRange>,
-    ) -> Result<Named, Failure> {
+    ) -> Result<RequestedAddresses, Failure> {
         let own_cooling = self
             .backend
             .admission
             .own_cooling(&requester, &ranges)
             .await?;
-        Ok(Named {
+        Ok(RequestedAddresses {
             ranges,
             own_cooling,
         })
@@ -61,11 +61,11 @@ impl AdminService {
     ) -> Result<(), Failure> {
         let choose = Arc::new(choose);
         for tried in 1.. {
-            let look = Arc::clone(&choose);
+            let query = Arc::clone(&choose);
             let command = self
                 .backend
                 .reads
-                .read(move |ledger| look(ledger))
+                .read(move |ledger| query(ledger))
                 .await??;
             let proposal = change.clone().proposal(caller, command);
             match self.backend.admission.propose(proposal).await?.result {
@@ -85,7 +85,11 @@ impl AdminService {
 /// An empty result means that any address may be chosen.
 pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
     let networks = vswitch.networks().iter().filter(|_| vswitch.is_managed());
-    merge(networks.flat_map(|one| one.ranges.clone()).collect())
+    merge(
+        networks
+            .flat_map(|network| network.ranges.clone())
+            .collect(),
+    )
 }
 
 /// Chooses the addresses for one claim, one for each IP family of the vSwitch.
@@ -93,7 +97,7 @@ pub(super) fn set(
     ledger: &Ledger,
     vswitch: &VSwitch,
     field: &'static str,
-    named: &Named,
+    named: &RequestedAddresses,
 ) -> Result<Vec<IpAddr>, Refusal> {
     sets(ledger, vswitch, field, named, vec![Vec::new()])
 }
@@ -105,7 +109,7 @@ pub(super) fn sets(
     ledger: &Ledger,
     vswitch: &VSwitch,
     field: &'static str,
-    named: &Named,
+    named: &RequestedAddresses,
     partial: Vec<Vec<IpAddr>>,
 ) -> Result<Vec<IpAddr>, Refusal> {
     let defined = defined_ranges(vswitch);

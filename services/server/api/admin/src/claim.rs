@@ -6,12 +6,12 @@ mod orphans;
 
 pub(super) use change::{extend, relocate, transfer};
 
-use super::chosen::Named;
+use super::chosen::RequestedAddresses;
 use super::pool::{self, groups};
 use super::{AdminService, chosen, give_way, pod_networking, view};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
-use berth_domain::apply::taken_over;
+use berth_domain::apply::find_adoptable_allocation;
 use berth_domain::command::{
     Command, CreateClaim, DeleteClaim, FenceChange, Proof, Release, SetFence,
 };
@@ -21,7 +21,7 @@ use berth_domain::id::{
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::Allocation;
 use berth_domain::row::{ClaimState, VSwitch};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berth_proto::v1;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::out_of_range;
@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 /// The maximum number of times that we choose another address for a new claim, because a
 /// concurrently created claim took the chosen one first.
-const OVERTAKEN_MAX: u32 = 32;
+const RETRIES_MAX: u32 = 32;
 
 pub(super) async fn create(
     service: &AdminService,
@@ -43,13 +43,13 @@ pub(super) async fn create(
     request: v1::CreateClaimRequest,
 ) -> Result<v1::Claim, Failure> {
     let change = decode::change(request.change.clone())?;
-    let claim = named(&request)?;
+    let claim = claim_name_from_request(&request)?;
     let ranges = decode::ranges("addresses", &request.addresses)?;
     let policy = decode::policy(&request.policy)?;
     let security_groups = groups(&request.security_groups)?;
     let vswitches = vswitches(&request)?;
     pod_networking::check_claim(service, &claim).await?;
-    let repeated = earlier(service, (caller, &change)).await?;
+    let repeated = addresses_of_first_attempt(service, (caller, &change)).await?;
     if request.declared_wall_ms != 0 && repeated.is_none() {
         let declared = give_way::Declaration {
             name: claim.clone(),
@@ -57,7 +57,7 @@ pub(super) async fn create(
             ranges: ranges.clone(),
             created_wall_ms: request.declared_wall_ms,
         };
-        give_way::to_declared(service, caller, &change, declared).await?;
+        give_way::make_way_for_ip_claim(service, caller, &change, declared).await?;
     }
     let ranges = repeated.unwrap_or(ranges);
     // If the claim's pod is already running, the claim can take over the pod's current address.
@@ -74,11 +74,11 @@ pub(super) async fn create(
         })
     };
     let named = service
-        .named_by(Requester::Claim(claim.clone()), ranges)
+        .requested_addresses(Requester::Claim(claim.clone()), ranges)
         .await?;
     propose_somewhere(service, caller, change, running, vswitches, &named, make).await?;
     let made = find(service, claim, false).await;
-    made.map_err(Failure::after_it_was_done)
+    made.map_err(Failure::into_unknown_outcome)
 }
 
 /// Creates the claim in the first of `vswitches` that has a suitable address. Retries with another
@@ -89,7 +89,7 @@ async fn propose_somewhere(
     change: decode::Change,
     running: Option<ClaimName>,
     mut vswitches: Vec<VSwitchName>,
-    named: &Named,
+    named: &RequestedAddresses,
     make: impl Fn((VSwitchId, Vec<IpAddr>)) -> Command,
 ) -> Result<(), Failure> {
     let ranges = &named.ranges;
@@ -98,15 +98,16 @@ async fn propose_somewhere(
         let names = vswitches.clone();
         let wanted = named.clone();
         let running = running.clone();
-        let look = move |ledger: &Ledger| match running {
+        let query = move |ledger: &Ledger| match running {
             Some(claim)
-                if let Some(kept) = of_running(ledger, &claim, (&names, &wanted.ranges)) =>
+                if let Some(kept) =
+                    addresses_of_running_pod(ledger, &claim, (&names, &wanted.ranges)) =>
             {
                 kept
             }
             _ => place_with_addresses(ledger, &names, &wanted),
         };
-        let (vswitch, addresses) = service.backend.reads.read(look).await??;
+        let (vswitch, addresses) = service.backend.reads.read(query).await??;
         out_of_range::check("addresses", &addresses, [&vswitch].into_iter())?;
         let is_chosen = { addresses.iter() }.any(|at| !is_named(ranges, *at));
         let command = make((vswitch.id, addresses));
@@ -119,7 +120,7 @@ async fn propose_somewhere(
             // A concurrent request has taken the address that we chose, so choose again. This makes
             // progress, because in each round one of the competing requests succeeds.
             Err(Failure::Refused(Refusal::Taken { .. } | Refusal::AddressInUse { .. }))
-                if is_chosen && overtaken < OVERTAKEN_MAX =>
+                if is_chosen && overtaken < RETRIES_MAX =>
             {
                 overtaken += 1;
             }
@@ -151,7 +152,7 @@ fn has_none_left(failure: &Failure) -> bool {
 
 /// Builds the name of the claim that the request describes. A claim is for a pod, for one interface
 /// of a pod, or for a key.
-fn named(request: &v1::CreateClaimRequest) -> decode::Decoded<ClaimName> {
+fn claim_name_from_request(request: &v1::CreateClaimRequest) -> decode::Decoded<ClaimName> {
     let v1::CreateClaimRequest {
         cluster,
         namespace,
@@ -184,14 +185,14 @@ fn vswitches(request: &v1::CreateClaimRequest) -> decode::Decoded<Vec<VSwitchNam
 }
 
 /// If this request is a retry, returns the addresses that its first attempt got.
-async fn earlier(
+async fn addresses_of_first_attempt(
     service: &AdminService,
     (caller, change): (&Caller, &decode::Change),
 ) -> Result<Option<Vec<AddressRange>>, Failure> {
     let before = service
         .backend
         .admission
-        .answered_before(&caller.principal, &change.request_id);
+        .earlier_outcome(&caller.principal, &change.request_id);
     let Some((Outcome::Claim { addresses, .. }, _)) = before.await? else {
         return Ok(None);
     };
@@ -204,12 +205,12 @@ async fn earlier(
 
 /// If the claim's pod is already running and its addresses match the requested vSwitches and
 /// ranges, returns those addresses so that the pod keeps them.
-fn of_running(
+fn addresses_of_running_pod(
     ledger: &Ledger,
     claim: &ClaimName,
     (names, ranges): (&[VSwitchName], &[AddressRange]),
 ) -> Option<Placed> {
-    let row = taken_over(ledger, claim)?;
+    let row = find_adoptable_allocation(ledger, claim)?;
     let vswitch = ledger.vswitch(row.vswitch).cloned()?;
     let is_in = |range: &AddressRange| { row.addresses.iter() }.any(|at| range.contains(*at));
     let is_meant = names.contains(&vswitch.name) && ranges.iter().all(is_in);
@@ -224,7 +225,11 @@ type Placed = Result<(Arc<VSwitch>, Vec<IpAddr>), Refusal>;
 /// Addresses that the request names are used as they are. If the vSwitch has another IP family, an
 /// address of that family is chosen here. If the request names no address, the returned list is
 /// usually empty, and the vSwitch's allocator chooses later.
-fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Placed {
+fn place_with_addresses(
+    ledger: &Ledger,
+    names: &[VSwitchName],
+    named: &RequestedAddresses,
+) -> Placed {
     let ranges = &named.ranges;
     let vswitch = place(ledger, names, named)?;
     let is_whole = !leaves_a_choice(ranges) && ranges.len() >= vswitch.families().count();
@@ -243,15 +248,21 @@ fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -
 ///
 /// If there is none, the request will fail, so returns the vSwitch that gives the most useful
 /// error. That is the first one that contains a requested address, or else simply the first one.
-fn place(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Result<Arc<VSwitch>, Refusal> {
+fn place(
+    ledger: &Ledger,
+    names: &[VSwitchName],
+    named: &RequestedAddresses,
+) -> Result<Arc<VSwitch>, Refusal> {
     let ids = pool::ids(ledger, names)?;
     let rows = || ids.iter().filter_map(|id| ledger.vswitch(*id));
-    let has = |row: &&Arc<VSwitch>| {
+    let has_addresses = |row: &&Arc<VSwitch>| {
         ids.len() == 1 || chosen::set(ledger, row, "addresses", named).is_ok()
     };
-    let is_theirs =
+    let contains_requested =
         |row: &&Arc<VSwitch>| named.ranges.iter().any(|range| row.contains(range.first));
-    let found = rows().find(has).or_else(|| rows().find(is_theirs));
+    let found = rows()
+        .find(has_addresses)
+        .or_else(|| rows().find(contains_requested));
     let found = found.or_else(|| rows().next()).cloned();
     found.ok_or_else(|| decode::invalid("vswitch", "is missing"))
 }
@@ -264,11 +275,18 @@ pub(super) async fn delete(
     let change = decode::change(request.change)?;
     let claim = decode::claim_name("name", &request.name)?;
     if request.claim_id != 0 {
-        return give_way::once_unused(service, caller, change, &claim, ClaimId(request.claim_id))
-            .await;
+        return give_way::delete_if_unused(
+            service,
+            caller,
+            change,
+            &claim,
+            ClaimId(request.claim_id),
+        )
+        .await;
     }
     if !request.override_holder
-        && let Some(ended) = give_way::to_deleted_claim(service, caller, &change, &claim).await?
+        && let Some(ended) =
+            give_way::end_deleted_ip_claim(service, caller, &change, &claim).await?
     {
         return Ok(ended);
     }
@@ -280,14 +298,18 @@ pub(super) async fn delete(
         .read(move |ledger| view::claim_id(ledger, &claim))
         .await?;
     let Some(claim) = claim else {
-        return service.ended_before(caller, &change, missing).await;
+        return service
+            .succeed_if_already_deleted(caller, &change, missing)
+            .await;
     };
     let command = Command::DeleteClaim(DeleteClaim {
         claim,
         override_holder: request.override_holder,
         policy_fired: false,
     });
-    let answer = service.propose_end(caller, change, command).await?;
+    let answer = service
+        .propose_for_revision(caller, change, command)
+        .await?;
     if name.is_egress() {
         egress::wait_for_end(service, &name).await?;
     }
@@ -333,7 +355,7 @@ pub(super) async fn release(
         service.propose(caller, change, command).await?;
     }
     let left = find(service, name, false).await;
-    left.map_err(Failure::after_it_was_done)
+    left.map_err(Failure::into_unknown_outcome)
 }
 
 /// If the agent on the pod's node has stopped renewing its session, records in the ledger that the
@@ -350,7 +372,7 @@ async fn fence_if_silent(
     let backend = service.backend.clone();
     let node = holder.node;
     let is_silent = service.backend.reads.read(move |ledger| {
-        ledger.version() >= OWNERS
+        ledger.version() >= V9
             && !ledger.is_recovering()
             && backend.sessions.is_agent_silent(ledger, node)
     });
@@ -395,7 +417,7 @@ pub(super) async fn list(
     if request.orphaned {
         return orphans::list(service, namespace, after, size).await;
     }
-    let page = service.look(request.stale, move |ledger| {
+    let page = service.read_ledger(request.stale, move |ledger| {
         let asked = (namespace.as_ref(), request.ending_within_ms);
         let (claims, next_page_token, revision) = view::claims(ledger, asked, after, size);
         v1::ListClaimsResponse {
@@ -412,7 +434,7 @@ async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v
     let missing = missing(&claim);
     let status = egress::status(service, &claim).await?;
     let backend = service.backend.clone();
-    let found = service.look(stale, move |ledger| {
+    let found = service.read_ledger(stale, move |ledger| {
         let mut shown = view::claim_named(ledger, &claim)?;
         let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
         shown.failover = judge.failover(ledger, &claim);
@@ -429,7 +451,7 @@ async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v
     // Show when the session expires only if more than half of its lifetime has passed since the
     // last renewal. An agent that renewed more recently is probably alive, so its session is not
     // expected to expire.
-    if let Some(left) = left.filter(|left| left.heard_ms_ago > left.expires_in_ms) {
+    if let Some(left) = left.filter(|left| left.renewed_ms_ago > left.expires_in_ms) {
         shown.awaits_ms = Some(left.expires_in_ms);
     }
     Ok(shown)

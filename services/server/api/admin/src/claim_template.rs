@@ -32,18 +32,18 @@ pub(super) async fn set(
     let change = decode::change(request.change.clone())?;
     request.cluster = decode::cluster_or_default(&request.cluster).to_owned();
     let known = format!("{}/{}/{}", request.cluster, request.namespace, request.name);
-    let _alone = service.alone(&known).await;
+    let _alone = service.lock_for_update(&known).await;
     let is_masked = request.update_mask.is_some();
     if is_masked {
         let known = decode::claim_template_name("name", &known)?;
-        let look = move |ledger: &Ledger| {
+        let query = move |ledger: &Ledger| {
             let row = ledger.claim_template(&known)?;
-            Some(as_said(view::claim_template(ledger, row)))
+            Some(to_request(view::claim_template(ledger, row)))
         };
-        let there = service.backend.reads.read(look).await?;
+        let current = service.backend.reads.read(query).await?;
         fill_up!(
             request,
-            there,
+            current,
             [
                 workload,
                 pod_labels,
@@ -60,25 +60,25 @@ pub(super) async fn set(
     let template = template(&request)?;
     pod_networking::check_claim(service, &template.name.slot(0)).await?;
     let name = template.name.clone();
-    let wanted = slots::Wanted::new(service, template, vswitch, is_masked).await?;
+    let wanted = slots::TemplateRequest::new(service, template, vswitch, is_masked).await?;
     let choose = move |ledger: &Ledger| wanted.command(ledger);
     service.propose_chosen(caller, change, choose).await?;
     let made = find(service, name, false).await;
-    made.map_err(Failure::after_it_was_done)
+    made.map_err(Failure::into_unknown_outcome)
 }
 
 /// Converts an existing claim template into the request that would create it, for use in a partial
 /// update.
-fn as_said(there: v1::ClaimTemplate) -> v1::SetClaimTemplateRequest {
+fn to_request(existing: v1::ClaimTemplate) -> v1::SetClaimTemplateRequest {
     v1::SetClaimTemplateRequest {
-        workload: there.workload,
-        pod_labels: there.pod_labels,
-        vswitch: there.vswitch,
-        slots: there.slot_count,
-        overflow: there.overflow,
-        policy: there.policy,
-        addresses: there.addresses,
-        security_groups: there.security_groups,
+        workload: existing.workload,
+        pod_labels: existing.pod_labels,
+        vswitch: existing.vswitch,
+        slots: existing.slot_count,
+        overflow: existing.overflow,
+        policy: existing.policy,
+        addresses: existing.addresses,
+        security_groups: existing.security_groups,
         ..v1::SetClaimTemplateRequest::default()
     }
 }
@@ -92,7 +92,7 @@ fn template(request: &v1::SetClaimTemplateRequest) -> Decoded<ClaimTemplate> {
     let full = format!("{cluster}/{namespace}/{}", request.name);
     let selector = LabelSelector::parse(&request.pod_labels)
         .map_err(|reason| invalid("pod_labels", reason))?;
-    let selector = Some(selector).filter(|one| !one.requirements.is_empty());
+    let selector = Some(selector).filter(|parsed| !parsed.requirements.is_empty());
     let workload = workload_name(&request.workload, selector.is_some())?;
     Ok(ClaimTemplate {
         name: decode::claim_template_name("name", &full)?,
@@ -141,7 +141,9 @@ fn overflow(text: &str) -> Decoded<Overflow> {
     if text.is_empty() {
         return Ok(Overflow::default());
     }
-    let known = Overflow::ALL.into_iter().find(|one| one.name() == text);
+    let known = Overflow::ALL
+        .into_iter()
+        .find(|overflow| overflow.name() == text);
     known.ok_or_else(|| {
         let names = Overflow::ALL.map(Overflow::name).join(" nor ");
         invalid("overflow", format_args!("{text:?} is neither {names}"))
@@ -155,9 +157,9 @@ pub(super) async fn delete(
 ) -> Result<v1::DeleteResponse, Failure> {
     let change = decode::change(request.change)?;
     let name = decode::claim_template_name("name", &request.name)?;
-    super::give_way::to_deleted_template(service, caller, &change, &name).await?;
+    super::give_way::end_deleted_template(service, caller, &change, &name).await?;
     let command = Command::DeleteClaimTemplate(DeleteClaimTemplate { name });
-    service.propose_end(caller, change, command).await
+    service.propose_for_revision(caller, change, command).await
 }
 
 pub(super) async fn get(
@@ -175,7 +177,7 @@ pub(super) async fn list(
     request: v1::ListClaimTemplatesRequest,
 ) -> Result<v1::ListClaimTemplatesResponse, Failure> {
     let namespace = optional_name("namespace", &request.namespace, Namespace::new)?;
-    let look = service.look(request.stale, move |ledger| {
+    let query = service.read_ledger(request.stale, move |ledger| {
         let fits = |row: &&Arc<ClaimTemplate>| {
             namespace
                 .as_ref()
@@ -185,11 +187,11 @@ pub(super) async fn list(
         let rows = rows.map(|row| (Arc::clone(row), view::claim_template(ledger, row)));
         (rows.collect::<Vec<_>>(), ledger.revision())
     });
-    let (rows, revision) = look.await?;
+    let (rows, revision) = query.await?;
     let facts = service.backend.reads.facts();
     Ok(v1::ListClaimTemplatesResponse {
         templates: { rows.into_iter() }
-            .map(|(row, shown)| warned(facts, &row, shown))
+            .map(|(row, shown)| with_warnings(facts, &row, shown))
             .collect(),
         revision: revision.0,
     })
@@ -204,17 +206,21 @@ async fn find(
         what: "claim template",
         name: name.to_string(),
     };
-    let look = service.look(stale, move |ledger| {
+    let query = service.read_ledger(stale, move |ledger| {
         let row = ledger.claim_template(&name)?;
         Some((Arc::clone(row), view::claim_template(ledger, row)))
     });
-    let (row, shown) = look.await?.ok_or(missing)?;
-    Ok(warned(service.backend.reads.facts(), &row, shown))
+    let (row, shown) = query.await?.ok_or(missing)?;
+    Ok(with_warnings(service.backend.reads.facts(), &row, shown))
 }
 
 /// Adds a warning to the template if it has too few slots for its workload. Only the leader has the
 /// workload's replica count, so other replicas add no warning.
-fn warned(facts: &Facts, row: &ClaimTemplate, shown: v1::ClaimTemplate) -> v1::ClaimTemplate {
+fn with_warnings(
+    facts: &Facts,
+    row: &ClaimTemplate,
+    shown: v1::ClaimTemplate,
+) -> v1::ClaimTemplate {
     let name = &row.name;
     let replicas = facts.replicas(&name.cluster, &name.namespace, row.workload.as_str());
     let warning = replicas.and_then(|(replicas, _)| warning(row, replicas));

@@ -29,15 +29,15 @@ pub(super) async fn status(
     let troubles = std::mem::take(&mut observed.troubles);
     let listed = service.backend.reads.read_stale(move |ledger, _| {
         let troubles = troubles.into_iter();
-        let named = troubles.filter_map(|trouble| named(ledger, trouble));
+        let named = troubles.filter_map(|trouble| encode_trouble(ledger, trouble));
         named.collect::<Vec<_>>()
     });
-    Ok(shown(&observed, listed.await?))
+    Ok(encode_status(&observed, listed.await?))
 }
 
 /// Converts a cloud problem to its API form, with names instead of IDs. Returns `None` if its node
 /// or vSwitch no longer exists.
-fn named(ledger: &Ledger, trouble: Trouble) -> Option<v1::CloudTrouble> {
+fn encode_trouble(ledger: &Ledger, trouble: Trouble) -> Option<v1::CloudTrouble> {
     let node = match trouble.node {
         Some(berth_domain::row::NO_NODE) => "(detached ENIs)".to_owned(),
         Some(id) => ledger.node(id)?.name.to_string(),
@@ -68,7 +68,7 @@ pub(super) async fn compare(
         (compare::compare(ledger, &audit), enis, ledger.revision().0)
     });
     let (differences, enis, revision) = read.await?;
-    let one = |found: Difference| v1::CloudDifference {
+    let encode_difference = |found: Difference| v1::CloudDifference {
         kind: found.kind.name().into(),
         eni: found.eni,
         address: found.address.map_or_else(String::new, |at| at.to_string()),
@@ -79,7 +79,7 @@ pub(super) async fn compare(
         looked: true,
         age_ms,
         enis,
-        differences: differences.into_iter().map(one).collect(),
+        differences: differences.into_iter().map(encode_difference).collect(),
         revision,
     })
 }
@@ -123,7 +123,10 @@ fn none() -> v1::CloudStatusResponse {
     }
 }
 
-fn shown(observed: &Observation, mut troubles: Vec<v1::CloudTrouble>) -> v1::CloudStatusResponse {
+fn encode_status(
+    observed: &Observation,
+    mut troubles: Vec<v1::CloudTrouble>,
+) -> v1::CloudStatusResponse {
     let omitted_troubles = troubles.len().saturating_sub(TROUBLES_MAX) as u64;
     troubles.truncate(TROUBLES_MAX);
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

@@ -4,7 +4,7 @@
 use super::{AdminService, view};
 use berth_domain::id::{MemberId, Reason};
 use berth_domain::invariant;
-use berth_domain::version::applies;
+use berth_domain::version::supported_versions;
 use berth_proto::v1;
 use berthd_api::grpc::decode;
 use berthd_api::grpc::principal::Caller;
@@ -23,20 +23,20 @@ pub(super) async fn status(
     status.history_through_revision = service.backend.reads.history().through().0;
     status.version = service.version.into();
     let versions = service.backend.reads.versions();
-    status.version_waits_for = versions.waits_for();
+    status.version_waits_for = versions.wait_reason();
     status.member_versions = status
         .members
         .iter()
         .map(|member| {
             let is_me = member.id == status.member_id;
-            let said = match is_me {
-                true => Some(applies()),
-                false => versions.of(MemberId(member.id)),
+            let supported = match is_me {
+                true => Some(supported_versions()),
+                false => versions.supported_by(MemberId(member.id)),
             };
             v1::MemberVersions {
                 member_id: member.id,
-                lowest: said.map_or(0, |range| range.lowest.0),
-                highest: said.map_or(0, |range| range.highest.0),
+                lowest: supported.map_or(0, |range| range.lowest.0),
+                highest: supported.map_or(0, |range| range.highest.0),
             }
         })
         .collect();
@@ -51,7 +51,7 @@ pub(super) async fn transfer(
     let reason = decode::name("reason", &request.reason, Reason::new)?;
     let to = (request.to_member_id > 0).then_some(MemberId(request.to_member_id));
     if let Some(to) = to {
-        refuse_stranger(service, to).await?;
+        require_voter(service, to).await?;
     }
     // Log who requested the transfer, because it does not change the ledger and so leaves no entry
     // in the history.
@@ -64,7 +64,7 @@ pub(super) async fn transfer(
 
 /// Refuses a leadership transfer to a learner or an unknown member. Retrying would not help in
 /// these cases, so the caller gets a final error immediately.
-async fn refuse_stranger(service: &AdminService, to: MemberId) -> Result<(), Failure> {
+async fn require_voter(service: &AdminService, to: MemberId) -> Result<(), Failure> {
     let voters = service
         .backend
         .reads

@@ -13,7 +13,7 @@ pub(super) async fn set(
     caller: &Caller,
     request: v1::SetDescriptionRequest,
 ) -> Result<v1::SetDescriptionResponse, Failure> {
-    let description = decoded(&request.description)?;
+    let description = decode_description(&request.description)?;
     let command = match (request.vswitch.as_str(), request.claim.as_str()) {
         (vswitch, "") => Command::NoteVSwitch(NoteVSwitch {
             name: name("vswitch", vswitch, VSwitchName::new)?,
@@ -39,7 +39,7 @@ pub(super) async fn set(
 }
 
 /// Validates a description from a request. Returns `None` if the text is empty.
-pub(super) fn decoded(text: &str) -> Decoded<Option<Description>> {
+pub(super) fn decode_description(text: &str) -> Decoded<Option<Description>> {
     optional_name("description", text.trim(), Description::new)
 }
 
@@ -49,7 +49,7 @@ pub(super) async fn of_claim(service: &AdminService, claim: &str) -> Result<Stri
     let Ok(claim) = decode::claim_name("claim", claim) else {
         return Ok(String::new());
     };
-    let found = service.look(true, move |ledger| {
+    let found = service.read_ledger(true, move |ledger| {
         ledger.claim_named(&claim)?.description.clone()
     });
     Ok(found

@@ -66,14 +66,15 @@ pub(crate) fn group(group: &EventGroup, names: &Names) -> v1::EventGroup {
 /// reservation.
 pub(crate) fn reservation(group: &EventGroup, address: IpAddr) -> Option<v1::RowChange> {
     let side = |side: Option<&Reservation>| {
-        let Some(one) = side else {
+        let Some(reservation) = side else {
             return ("not reserved".to_owned(), v1::AddressState::Free);
         };
-        let range = (one.range.size() > 1).then(|| format!("as part of {}", one.range));
-        let until = one
+        let range =
+            (reservation.range.size() > 1).then(|| format!("as part of {}", reservation.range));
+        let until = reservation
             .until_wall_ms
             .map(|until| format!("until {}", berthd_leader::wall_clock::date(until)));
-        let parts: Vec<String> = [Some(one.purpose()), range, until]
+        let parts: Vec<String> = [Some(reservation.purpose()), range, until]
             .into_iter()
             .flatten()
             .collect();
@@ -116,7 +117,7 @@ pub(crate) fn state(state: &AddressState) -> v1::AddressState {
 impl Names {
     /// Returns the IDs of the nodes that an event group refers to, whose names are needed to format
     /// it.
-    pub fn asked(group: &EventGroup) -> BTreeSet<NodeId> {
+    pub fn nodes_in(group: &EventGroup) -> BTreeSet<NodeId> {
         let mut ids = BTreeSet::new();
         for change in &group.changes {
             match change {
@@ -224,17 +225,19 @@ impl Writer<'_> {
             Change::Node { id, before, after } => {
                 let name = either(before, after).map(|row| row.name.to_string());
                 let name = name.unwrap_or_else(|| format!("node {id}"));
-                let [before, after] = self.set(before, after, rows::node, settings::node);
+                let [before, after] =
+                    self.describe_with_settings(before, after, rows::node, settings::node);
                 sides("node", name, before, after)
             }
             Change::VSwitch { id, before, after } => {
                 let name = either(before, after).map(|row| row.name.to_string());
                 let name = name.unwrap_or_else(|| format!("vSwitch {id}"));
-                let [before, after] = self.set(before, after, rows::vswitch, settings::vswitch);
+                let [before, after] =
+                    self.describe_with_settings(before, after, rows::vswitch, settings::vswitch);
                 sides("vswitch", name, before, after)
             }
             Change::Tombstone { key, before, after } => {
-                let expires = |at_ms: u64| format!("kept for {}", self.left(at_ms));
+                let expires = |at_ms: u64| format!("kept for {}", self.time_until(at_ms));
                 let before = before.as_ref().map(|row| expires(row.expires_at_ms));
                 let after = after.as_ref().map(|row| expires(row.expires_at_ms));
                 sides("tombstone", key.to_string(), before, after)
@@ -272,7 +275,8 @@ impl Writer<'_> {
                 after: Some(after.version.to_string()),
             },
             Change::Member { id, before, after } => {
-                let [before, after] = self.set(before, after, rows::member, settings::member);
+                let [before, after] =
+                    self.describe_with_settings(before, after, rows::member, settings::member);
                 sides("member", id.to_string(), before, after)
             }
             Change::Recovery { before, after } => sides(
@@ -307,13 +311,14 @@ impl Writer<'_> {
             ),
             Change::NodePool { before, after, .. } => {
                 let name = either(before, after).map(|row| row.name.to_string());
-                let [before, after] = self.set(before, after, rows::pool, settings::pool);
+                let [before, after] =
+                    self.describe_with_settings(before, after, rows::pool, settings::pool);
                 sides("node pool", name.unwrap_or_default(), before, after)
             }
             Change::PodNetworking { before, after, .. } => {
                 let name = either(before, after).map(|row| row.name.to_string());
                 let (row, settings) = (rows::pod_networking, settings::pod_networking);
-                let [before, after] = self.set(before, after, row, settings);
+                let [before, after] = self.describe_with_settings(before, after, row, settings);
                 sides("pod networking", name.unwrap_or_default(), before, after)
             }
             Change::BgpPeer {
@@ -321,7 +326,8 @@ impl Writer<'_> {
                 before,
                 after,
             } => {
-                let [before, after] = self.set(before, after, rows::bgp_peer, settings::bgp_peer);
+                let [before, after] =
+                    self.describe_with_settings(before, after, rows::bgp_peer, settings::bgp_peer);
                 sides("bgp peer", name.to_string(), before, after)
             }
             Change::ClaimTemplate {
@@ -388,20 +394,23 @@ impl Writer<'_> {
 
     /// Describes a row before and after a change. Each of the two texts starts with the summary
     /// that `row` returns, followed by the `settings` that the change affected.
-    fn set<T>(
+    fn describe_with_settings<T>(
         &self,
         before: &Option<Arc<T>>,
         after: &Option<Arc<T>>,
         row: fn(&T) -> String,
         settings: fn(&T, &Names) -> Settings,
     ) -> [Option<String>; 2] {
-        let of = |side: &Option<Arc<T>>| side.as_deref().map(|side| settings(side, self.names));
-        let own = [of(before), of(after)];
+        let settings_of =
+            |side: &Option<Arc<T>>| side.as_deref().map(|side| settings(side, self.names));
+        let own = [settings_of(before), settings_of(after)];
         let others = [&own[1], &own[0]];
         let sides = [(before, &own[0], others[0]), (after, &own[1], others[1])];
         sides.map(|(side, own, other)| {
             let text = row(side.as_deref()?);
-            let settings = own.iter().flat_map(|own| own.beside(other.as_ref()));
+            let settings = own
+                .iter()
+                .flat_map(|own| own.differences_from(other.as_ref()));
             Some(
                 { std::iter::once(text) }
                     .chain(settings)
@@ -412,7 +421,7 @@ impl Writer<'_> {
     }
 
     /// Formats the time from this event until the ledger time `until_ms`.
-    fn left(&self, until_ms: u64) -> String {
+    fn time_until(&self, until_ms: u64) -> String {
         settings::duration(until_ms.saturating_sub(self.group.ledger_time_ms))
     }
 
@@ -449,7 +458,7 @@ impl Writer<'_> {
                 format!("bound {} on {}", self.holder(key), self.node_name(*node))
             }
             Some(AddressState::Cooling { until_ms, .. }) => {
-                format!("cooling for {}", self.left(*until_ms))
+                format!("cooling for {}", self.time_until(*until_ms))
             }
             Some(AddressState::Releasing { node, job }) => match node {
                 Some(node) => format!(
@@ -478,7 +487,7 @@ impl Writer<'_> {
             Some(AddressState::Answered { by, until_ms }) => {
                 format!(
                     "foreign (the host with MAC {by} uses this address, so no pod gets it for {})",
-                    self.left(*until_ms)
+                    self.time_until(*until_ms)
                 )
             }
             Some(AddressState::Excluded) => "excluded".into(),

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// A pod counts as waiting for an address for this long after a refused ADD. If the pod still needs
 /// an address, the kubelet retries within this time.
-const WAITED_LATELY_MS: u64 = 300_000;
+const WAITING_FOR_MS: u64 = 300_000;
 /// How long to wait for the pod's history. A history that is slow or still being fetched must not
 /// block the explanation of the pod's current state.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,13 +43,13 @@ pub(super) async fn pod(
     );
     let backend = &service.backend;
     let facts = { backend.reads.role().leads() }
-        .then(|| backend.reads.facts().of_claim(&pod))
+        .then(|| backend.reads.facts().pod_of_claim(&pod))
         .flatten();
     let asked = pod.clone();
-    let look = service.look(request.stale, move |ledger| {
+    let query = service.read_ledger(request.stale, move |ledger| {
         (view::pod(ledger, &asked), ledger.clone())
     });
-    let (mut explained, ledger) = look.await?;
+    let (mut explained, ledger) = query.await?;
     let reported = match &facts {
         Some(Lookup::Known(fact, _)) => Some(Pod::with_fact(
             &pod.cluster,
@@ -66,7 +66,9 @@ pub(super) async fn pod(
         explained.findings = egress::explain(&ledger, backend, &pod);
         return Ok(explained);
     }
-    let wanted = reported.as_ref().map(|pod| wanted(service, &ledger, pod));
+    let wanted = reported
+        .as_ref()
+        .map(|pod| describe_request(service, &ledger, pod));
     let elsewhere = reported
         .as_ref()
         .and_then(|pod| moving::explain(&ledger, backend, &pod.named));
@@ -103,20 +105,24 @@ pub(super) async fn pod(
             .extend(past.await.ok().and_then(Result::ok).unwrap_or_else(unread));
     }
     explained.findings.push(match &facts {
-        Some(known) => said(known),
+        Some(known) => describe_pod_report(known),
         None => "This server is not the leader, so what berth-operator reports about the pod is not shown. To see it, ask the leader, \
                  which `berthctl raft status` names.".into(),
     });
     explained.findings.extend(wanted.unwrap_or_default());
-    explained.findings.extend(heard(service, &explained));
-    explained.findings.extend(waits(service, &pod, &explained));
+    explained
+        .findings
+        .extend(describe_holder_session(service, &explained));
+    explained
+        .findings
+        .extend(describe_recent_wait(service, &pod, &explained));
     explained.waits_for = waits_for(service, &pod, &explained);
     if let Some(waiting) = reported.filter(|_| is_waiting && !request.stale) {
-        for one in scheduling::unserved(backend, vec![waiting.named]).await? {
+        for unserved in scheduling::unserved(backend, vec![waiting.named]).await? {
             explained
                 .findings
-                .push(format!("At present {}.", one.message));
-            explained.waits_for.get_or_insert(one.message);
+                .push(format!("At present {}.", unserved.message));
+            explained.waits_for.get_or_insert(unserved.message);
         }
     }
     explained.findings.extend(refusals(service, &pod, &named));
@@ -125,8 +131,10 @@ pub(super) async fn pod(
         .network_policies
         .explain(&pod.cluster, key, &mut explained)
         .await?;
-    let mismatches = mismatches::of(backend, Some(&pod)).await?;
-    let warnings = mismatches.into_iter().flat_map(|one| one.warnings);
+    let mismatches = mismatches::find(backend, Some(&pod)).await?;
+    let warnings = mismatches
+        .into_iter()
+        .flat_map(|mismatch| mismatch.warnings);
     explained
         .findings
         .extend(warnings.map(|text| format!("{text}.")));
@@ -135,7 +143,7 @@ pub(super) async fn pod(
 
 /// Returns sentences that describe which PodNetworking rule applies to the pod, and which address
 /// it should have.
-fn wanted(service: &AdminService, ledger: &Ledger, pod: &Pod) -> Vec<String> {
+fn describe_request(service: &AdminService, ledger: &Ledger, pod: &Pod) -> Vec<String> {
     let request = mismatches::first_request(&service.backend, ledger, pod);
     let mut sentences = Vec::new();
     if let Some(rule) = &request.rule {
@@ -173,29 +181,33 @@ async fn last_addresses(
         ended.extend(
             page.holdings
                 .into_iter()
-                .filter(|one| one.kind == "pod" && one.end_revision > 0),
+                .filter(|holding| holding.kind == "pod" && holding.end_revision > 0),
         );
         asked.page_token = page.next_page_token;
         if asked.page_token.is_empty() {
             break;
         }
     }
-    let last = ended.iter().max_by_key(|one| one.end_revision);
-    let is_of_last = |one: &&v1::Holding| {
+    let last = ended.iter().max_by_key(|holding| holding.end_revision);
+    let is_of_last = |holding: &&v1::Holding| {
         last.is_some_and(|last| {
-            last.container_id == one.container_id && last.from_wall_ms <= one.until_wall_ms
+            last.container_id == holding.container_id && last.from_wall_ms <= holding.until_wall_ms
         })
     };
-    let sentence = |one: &v1::Holding| {
-        let colon = if one.end_reason.is_empty() { "" } else { ": " };
+    let sentence = |holding: &v1::Holding| {
+        let colon = if holding.end_reason.is_empty() {
+            ""
+        } else {
+            ": "
+        };
         format!(
             "The pod last had {} on {}, from {} to {} (ended by {}{colon}{}).",
-            one.address,
-            one.node,
-            date(one.from_wall_ms),
-            date(one.until_wall_ms),
-            one.end_cause,
-            one.end_reason
+            holding.address,
+            holding.node,
+            date(holding.from_wall_ms),
+            date(holding.until_wall_ms),
+            holding.end_cause,
+            holding.end_reason
         )
     };
     Ok(ended.iter().filter(is_of_last).map(sentence).collect())
@@ -209,16 +221,16 @@ fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<Stri
         ..Default::default()
     };
     let refused = service.backend.refusals.list(&asked).pods.into_iter();
-    let own = refused.filter(|one| one.cluster == pod.cluster.as_str());
-    let sentence = |one: v1::RefusedPod| {
-        let times = match one.count {
+    let own = refused.filter(|refusal| refusal.cluster == pod.cluster.as_str());
+    let sentence = |refusal: v1::RefusedPod| {
+        let times = match refusal.count {
             1 => "once".to_owned(),
             count => format!("{count} times"),
         };
-        let last = date(one.last_wall_ms);
+        let last = date(refusal.last_wall_ms);
         format!(
             "The pod was refused an address {times} on {} ({}), most recently at {last}: {}.",
-            one.node, one.reason, one.message
+            refusal.node, refusal.reason, refusal.message
         )
     };
     own.map(sentence).collect()
@@ -227,7 +239,10 @@ fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<Stri
 /// Describes the agent session on the node of the claim's previous pod, if the claim is still
 /// waiting for that pod to end. The sentence says when the session was last renewed and when it
 /// expires. Only the leader knows this.
-fn heard(service: &AdminService, explained: &v1::ExplainPodResponse) -> Option<String> {
+fn describe_holder_session(
+    service: &AdminService,
+    explained: &v1::ExplainPodResponse,
+) -> Option<String> {
     let node = &explained
         .claim
         .as_ref()
@@ -239,14 +254,14 @@ fn heard(service: &AdminService, explained: &v1::ExplainPodResponse) -> Option<S
         .time_left(SessionEpoch(explained.holder_session))?;
     Some(format!(
         "The agent on {node} last renewed its session {} s ago; the session expires in {} s unless it is renewed.",
-        left.heard_ms_ago / 1_000,
+        left.renewed_ms_ago / 1_000,
         left.expires_in_ms.div_ceil(1_000)
     ))
 }
 
 /// Returns a sentence that explains why the pod's recent ADD had to wait. Returns `None` for a pod
 /// with a claim, because the claim's description already covers that.
-fn waits(
+fn describe_recent_wait(
     service: &AdminService,
     pod: &ClaimName,
     explained: &v1::ExplainPodResponse,
@@ -254,9 +269,9 @@ fn waits(
     if !explained.allocations.is_empty() || explained.claim.is_some() {
         return None;
     }
-    let (why, ago_ms) = service.backend.reads.facts().waits(pod)?;
+    let (why, ago_ms) = service.backend.reads.facts().wait_reason(pod)?;
     let ago_s = ago_ms / 1_000;
-    (ago_ms <= WAITED_LATELY_MS)
+    (ago_ms <= WAITING_FOR_MS)
         .then(|| format!("The pod asked for an address {ago_s} s ago and had to wait: {why}."))
 }
 
@@ -272,18 +287,18 @@ fn waits_for(
     /// A margin for rounding errors when the time of the last refusal is compared with the time of
     /// an allocation.
     const ROUNDING_MS: u64 = 10;
-    let (why, ago_ms) = service.backend.reads.facts().waits(pod)?;
+    let (why, ago_ms) = service.backend.reads.facts().wait_reason(pod)?;
     let waited_wall_ms =
         berthd_leader::wall_clock::now_wall_ms().saturating_sub(ago_ms + ROUNDING_MS);
     let is_over = explained
         .allocations
         .iter()
         .any(|row| row.bound_wall_ms >= waited_wall_ms);
-    (ago_ms <= WAITED_LATELY_MS && !is_over).then_some(why)
+    (ago_ms <= WAITING_FOR_MS && !is_over).then_some(why)
 }
 
 /// Returns a sentence that describes what the operator reports about the pod.
-fn said(known: &Lookup) -> String {
+fn describe_pod_report(known: &Lookup) -> String {
     match known {
         Lookup::NoSource => {
             "berth-operator is not reporting on this cluster, so no PodNetworking applies, and the pod's annotations count only if the \

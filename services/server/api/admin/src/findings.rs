@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// How long to wait for the forecasts of subnet usage. It must stay below the 2.5 s that the
 /// console waits for the list of warnings.
-const FORECAST_PATIENCE: Duration = Duration::from_millis(1_500);
+const FORECAST_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest time for which a finding can be acknowledged, in days.
 const ACKNOWLEDGED_DAYS_MAX: u64 = 366;
 const NO_FORECASTS: &str = "subnets that will soon be full are not listed yet, because the server is still reading its history; ask again in a minute";
@@ -40,12 +40,16 @@ pub(super) async fn list(
     request: v1::ListWarningsRequest,
 ) -> Result<v1::ListWarningsResponse, Failure> {
     let found = find(service, request.stale).await?;
-    let ledger = service.look(true, Ledger::clone).await?;
+    let ledger = service.read_ledger(true, Ledger::clone).await?;
     let facts = service.backend.reads.facts().clone();
     blocking(move || {
         let mut unused = ledger.acknowledgements().clone();
         unused.retain(|_, row| row.is_in_force(now_wall_ms()));
-        for row in found.findings.iter().flat_map(|one| &one.acknowledgement) {
+        for row in found
+            .findings
+            .iter()
+            .flat_map(|finding| &finding.acknowledgement)
+        {
             unused.remove(&row.finding);
         }
         let mut report = v1::ListWarningsResponse {
@@ -88,7 +92,7 @@ pub(super) async fn acknowledge(
     }
     check_end(request.until_wall_ms)?;
     let typed = decode::name("finding", request.finding.trim(), FindingId::new)?;
-    let mut known = acknowledged(service).await?;
+    let mut known = acknowledged_ids(service).await?;
     known.extend(find(service, false).await?.findings.iter().map(Finding::id));
     let unknown = || {
         invalid(
@@ -116,15 +120,17 @@ pub(super) async fn unacknowledge(
 ) -> Result<v1::DeleteResponse, Failure> {
     let change = decode::change(request.change)?;
     let typed = decode::name("finding", request.finding.trim(), FindingId::new)?;
-    let Some(finding) = resolve(&typed, &acknowledged(service).await?) else {
+    let Some(finding) = resolve(&typed, &acknowledged_ids(service).await?) else {
         let missing = invalid(
             "finding",
             "it is not acknowledged; see `berthctl finding list`",
         );
-        return service.ended_before(caller, &change, missing).await;
+        return service
+            .succeed_if_already_deleted(caller, &change, missing)
+            .await;
     };
     service
-        .propose_end(
+        .propose_for_revision(
             caller,
             change,
             Command::Unacknowledge(Unacknowledge { finding }),
@@ -140,7 +146,7 @@ async fn find(service: &AdminService, stale: bool) -> Result<Found, Failure> {
     };
     let is_from_leader = of_leader.is_some();
     let of_leader = of_leader.unwrap_or_default();
-    let forecasts = service.forecaster.recent(FORECAST_PATIENCE).await;
+    let forecasts = service.forecaster.recent(FORECAST_TIMEOUT).await;
     let has_forecasts = forecasts.is_some();
     let forecasts = forecasts.unwrap_or_default();
     let mut findings = warnings::list(&service.backend, &service.certificates, forecasts).await?;
@@ -155,11 +161,11 @@ async fn find(service: &AdminService, stale: bool) -> Result<Found, Failure> {
     })
 }
 
-async fn acknowledged(service: &AdminService) -> Result<Vec<String>, Failure> {
+async fn acknowledged_ids(service: &AdminService) -> Result<Vec<String>, Failure> {
     let ids = |ledger: &Ledger| {
         Vec::from_iter(ledger.acknowledgements().keys().map(FindingId::to_string))
     };
-    service.look(false, ids).await
+    service.read_ledger(false, ids).await
 }
 
 /// Finds the known finding ID that the user meant. An exact match is preferred; otherwise case is

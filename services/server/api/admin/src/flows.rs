@@ -10,11 +10,11 @@ mod port_blocks;
 use super::{AdminService, holdings, other_network};
 use berth_domain::id::NodeName;
 use berth_proto::v1::{self, flows_server};
-use berthd_api::grpc::allocator::own_node;
+use berthd_api::grpc::allocator::require_own_node;
 use berthd_api::grpc::decode::name;
 use berthd_api::grpc::network::Closing;
 use berthd_api::grpc::principal::Caller;
-use berthd_api::grpc::taken;
+use berthd_api::grpc::split_request;
 use berthd_replica::failure::Failure;
 use berthd_watch::flows::holders::Holders;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -38,7 +38,7 @@ impl flows_server::Flows for AdminService {
         &self,
         request: Request<v1::ListFlowsRequest>,
     ) -> Result<Response<v1::ListFlowsResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         Ok(Response::new(listing::list(self, &caller, request).await?))
     }
 
@@ -46,7 +46,7 @@ impl flows_server::Flows for AdminService {
         &self,
         request: Request<v1::ListCallersRequest>,
     ) -> Result<Response<v1::ListCallersResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         Ok(Response::new(callers::list(self, &caller, request).await?))
     }
 
@@ -54,7 +54,7 @@ impl flows_server::Flows for AdminService {
         &self,
         request: Request<v1::ExportFlowsRequest>,
     ) -> Result<Response<v1::ExportFlowsResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         Ok(Response::new(export::list(self, &caller, request).await?))
     }
 
@@ -63,7 +63,7 @@ impl flows_server::Flows for AdminService {
         mut request: Request<v1::WatchFlowQueriesRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let closing = Closing::of(&mut request)?;
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         let watcher = self
             .flow_agents
             .watch(calling_node(&caller, &request.node)?.as_str())?;
@@ -81,16 +81,16 @@ impl flows_server::Flows for AdminService {
         &self,
         request: Request<v1::FlowAnswer>,
     ) -> Result<Response<v1::FlowAnswerResponse>, Status> {
-        let (caller, answer) = taken(request)?;
+        let (caller, answer) = split_request(request)?;
         let node = calling_node(&caller, &answer.node)?;
-        self.flow_agents.answered(node.as_str(), answer).await;
+        self.flow_agents.deliver_answer(node.as_str(), answer).await;
         Ok(Response::new(v1::FlowAnswerResponse {}))
     }
 }
 
-fn calling_node(caller: &Caller, said: &str) -> Result<NodeName, Failure> {
-    let node = name("node", said, NodeName::said)?;
-    own_node(caller, &node)?;
+fn calling_node(caller: &Caller, node_name: &str) -> Result<NodeName, Failure> {
+    let node = name("node", node_name, NodeName::parse_lenient)?;
+    require_own_node(caller, &node)?;
     Ok(node)
 }
 

@@ -4,20 +4,20 @@
 use super::{AdminService, claim, pool};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
-use berth_domain::apply::in_use;
+use berth_domain::apply::in_use_error;
 use berth_domain::command::{ClaimNote, Command, DeleteClaim, NoteClaim};
 use berth_domain::id::{
     ClaimId, ClaimIdentity, ClaimName, ClaimTemplateName, PodIdentity, VSwitchName,
 };
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, Claim, ClaimState};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berth_proto::v1::{DeclaredState, DeleteResponse};
 use berthd_allocator::out_of_range;
 use berthd_api::grpc::decode::Change;
 use berthd_api::grpc::principal::Caller;
 use berthd_facts::Lookup;
-use berthd_facts::declared::{TEMPLATE, is_young};
+use berthd_facts::declared::{TEMPLATE, is_created_with_resource};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub(super) struct Declaration {
 /// Makes room for a new IPClaim object. If the pod started before its IPClaim was applied, Berth
 /// has already created a claim for the pod. This deletes that claim, so that the IPClaim can
 /// reserve the address.
-pub(super) async fn to_declared(
+pub(super) async fn make_way_for_ip_claim(
     service: &AdminService,
     caller: &Caller,
     change: &Change,
@@ -53,7 +53,7 @@ pub(super) async fn to_declared(
 /// Deletes the claim of an IPClaim object that is being deleted, even though a terminating pod
 /// still uses the claim. Returns `None` if no IPClaim of this name is being deleted, or if no pod
 /// uses the claim.
-pub(super) async fn to_deleted_claim(
+pub(super) async fn end_deleted_ip_claim(
     service: &AdminService,
     caller: &Caller,
     change: &Change,
@@ -64,14 +64,14 @@ pub(super) async fn to_deleted_claim(
         .reads
         .facts()
         .unsettled_in(&name.cluster, &name.namespace);
-    if !objects.iter().any(|one| {
-        one.fact.state() == DeclaredState::Terminating
-            && one.claim(&name.cluster).as_ref() == Some(name)
+    if !objects.iter().any(|object| {
+        object.fact.state() == DeclaredState::Terminating
+            && object.claim(&name.cluster).as_ref() == Some(name)
     }) {
         return Ok(None);
     }
     let name = name.clone();
-    let claims = terminating(service, move |_| vec![name]).await?;
+    let claims = claims_of_terminating_pods(service, move |_| vec![name]).await?;
     end(service, caller, change, claims).await
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn to_deleted_claim(
 ///
 /// Refuses while the claim's pod exists and is not terminating, even if that pod currently has no
 /// sandbox.
-pub(super) async fn once_unused(
+pub(super) async fn delete_if_unused(
     service: &AdminService,
     caller: &Caller,
     change: Change,
@@ -88,12 +88,17 @@ pub(super) async fn once_unused(
     id: ClaimId,
 ) -> Result<DeleteResponse, Failure> {
     let reads = &service.backend.reads;
-    let own = name.clone();
-    let claim = reads.read(move |ledger| ledger.claim(id).filter(|row| row.name == own).cloned());
+    let wanted_name = name.clone();
+    let claim = reads.read(move |ledger| {
+        ledger
+            .claim(id)
+            .filter(|row| row.name == wanted_name)
+            .cloned()
+    });
     let claim = claim.await?.ok_or_else(|| claim::missing(name))?;
     if name.template().is_none() && matches!(claim.state, ClaimState::Bound { .. }) {
-        let own = name.clone();
-        let mut claims = terminating(service, move |_| vec![own]).await?;
+        let wanted_name = name.clone();
+        let mut claims = claims_of_terminating_pods(service, move |_| vec![wanted_name]).await?;
         claims.retain(|row| row.id == id);
         if let Some(ended) = end(service, caller, &change, claims).await? {
             return Ok(ended);
@@ -134,12 +139,12 @@ pub(super) async fn once_unused(
         override_holder: false,
         policy_fired: false,
     });
-    service.propose_end(caller, change, command).await
+    service.propose_for_revision(caller, change, command).await
 }
 
 /// Deletes the claims of an IPClaimTemplate object that is being deleted, even though pods still
 /// use them. Fails unless all these pods are terminating.
-pub(super) async fn to_deleted_template(
+pub(super) async fn end_deleted_template(
     service: &AdminService,
     caller: &Caller,
     change: &Change,
@@ -150,10 +155,10 @@ pub(super) async fn to_deleted_template(
         .reads
         .facts()
         .unsettled_in(&name.cluster, &name.namespace);
-    if !objects.iter().any(|one| {
-        one.fact.state() == DeclaredState::Terminating
-            && one.kind == TEMPLATE
-            && one.name == name.name.as_str()
+    if !objects.iter().any(|object| {
+        object.fact.state() == DeclaredState::Terminating
+            && object.kind == TEMPLATE
+            && object.name == name.name.as_str()
     }) {
         return Ok(None);
     }
@@ -162,7 +167,13 @@ pub(super) async fn to_deleted_template(
         let count = ledger.claim_template(&name).map_or(0, |row| row.slots);
         (0..count).map(|number| name.slot(number)).collect()
     };
-    end(service, caller, change, terminating(service, slots).await?).await
+    end(
+        service,
+        caller,
+        change,
+        claims_of_terminating_pods(service, slots).await?,
+    )
+    .await
 }
 
 /// Returns the named claims that are in use by a pod. Fails unless all these pods are terminating.
@@ -170,13 +181,13 @@ pub(super) async fn to_deleted_template(
 /// The caller deletes the claims without waiting for the pods to end, so that the Kubernetes object
 /// disappears quickly. If it lingered, a `helm install` could apply the object again in the
 /// meantime, and then lose it when the deletion completes.
-async fn terminating(
+async fn claims_of_terminating_pods(
     service: &AdminService,
     names: impl FnOnce(&Ledger) -> Vec<ClaimName> + Send + 'static,
 ) -> Result<Vec<Arc<Claim>>, Failure> {
     let reads = &service.backend.reads;
     let ledger = reads.read(|ledger| ledger.clone()).await?;
-    let may_end = ledger.version() >= OWNERS && !ledger.is_recovering();
+    let may_end = ledger.version() >= V9 && !ledger.is_recovering();
     let mut claims = Vec::new();
     for claim in names(&ledger)
         .iter()
@@ -185,7 +196,7 @@ async fn terminating(
         let Some(row) = holder(&ledger, claim) else {
             continue;
         };
-        let fact = reads.facts().last_of(&row.key.cluster, &row.pod);
+        let fact = reads.facts().last_known_pod(&row.key.cluster, &row.pod);
         // A terminating pod on an unreachable node may not end soon, so keep its claim. Berth can
         // only recover an address from a dead node while the address has a claim.
         let ends_soon = fact
@@ -220,7 +231,11 @@ async fn end(
             name: claim.name.clone(),
             note: ClaimNote::GivesWay(claim.generation),
         });
-        last = Some(service.propose_end(caller, change.clone(), command).await?);
+        last = Some(
+            service
+                .propose_for_revision(caller, change.clone(), command)
+                .await?,
+        );
     }
     Ok(last)
 }
@@ -264,15 +279,15 @@ impl Declaration {
     /// - A claim that Berth created because a pod's annotation requested the same address.
     fn replaces(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
         let Some(claim) = ledger.claim_named(&self.name) else {
-            return self.annotated(ledger);
+            return self.claim_from_annotation(ledger);
         };
-        if !is_young(claim, self.created_wall_ms) {
+        if !is_created_with_resource(claim, self.created_wall_ms) {
             return Err(Failure::Refused(Refusal::AlreadyExists {
                 what: "claim",
                 name: self.name.to_string(),
             }));
         }
-        self.checked(ledger, claim).map(Some)
+        self.check_replaceable(ledger, claim).map(Some)
     }
 
     /// Looks for a claim that Berth created because a pod's annotation requested one of this
@@ -280,7 +295,7 @@ impl Declaration {
     ///
     /// If this IPClaim is for that same pod, it can take over the address while the pod runs. If it
     /// is for a key instead of a pod, it has to wait until the pod's sandbox has ended.
-    fn annotated(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
+    fn claim_from_annotation(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
         let singles = self.ranges.iter().filter(|range| range.first == range.last);
         let found = singles
             .filter_map(|range| ledger.claim_with(range.first))
@@ -288,25 +303,30 @@ impl Declaration {
                 matches!(&claim.name.identity, ClaimIdentity::Key(key) if key.address().is_some())
                     && claim.name.cluster == self.name.cluster
                     && claim.name.namespace == self.name.namespace
-                    && (self.name.pod().is_none() || is_young(claim, self.created_wall_ms))
+                    && (self.name.pod().is_none()
+                        || is_created_with_resource(claim, self.created_wall_ms))
             });
         let Some(claim) = found else {
             return Ok(None);
         };
         match (holder(ledger, claim).map(|row| &row.pod), self.name.pod()) {
-            (Some(pod), None) if is_young(claim, self.created_wall_ms) => {
+            (Some(pod), None) if is_created_with_resource(claim, self.created_wall_ms) => {
                 Err(needs_restart(claim, pod))
             }
             (Some(pod), None) => Err(needs_stop(claim, pod)),
             (Some(pod), Some(own)) if pod.name != *own => Ok(None),
-            _ => self.checked(ledger, claim).map(Some),
+            _ => self.check_replaceable(ledger, claim).map(Some),
         }
     }
 
     /// Checks that this IPClaim can replace `claim`, before `claim` is deleted. Common mistakes,
     /// such as a wrong or taken address, are refused here. Otherwise the pod would lose its claim
     /// and get no new one.
-    fn checked(&self, ledger: &Ledger, claim: &Arc<Claim>) -> Result<Arc<Claim>, Failure> {
+    fn check_replaceable(
+        &self,
+        ledger: &Ledger,
+        claim: &Arc<Claim>,
+    ) -> Result<Arc<Claim>, Failure> {
         let ids = pool::ids(ledger, &self.vswitches)?;
         let vswitches = ids.iter().filter_map(|id| ledger.vswitch(*id));
         for range in self.ranges.iter().filter(|range| range.first == range.last) {
@@ -315,7 +335,7 @@ impl Declaration {
             let is_taken = ledger.holder(address).is_some() || ledger.claim_with(address).is_some();
             if is_taken
                 && !claim.addresses.contains(&address)
-                && let Some(refusal) = in_use(ledger, address)
+                && let Some(refusal) = in_use_error(ledger, address)
             {
                 return Err(refusal.into());
             }

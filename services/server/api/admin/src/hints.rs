@@ -39,13 +39,17 @@ pub(super) async fn list(
     let address = question.request.address.trim();
     let is_combined = names.len() + usize::from(!address.is_empty()) > 1;
     let mut ranges = parse::ranges(address).unwrap_or_default();
-    if let Ok(one) = parse::address(address) {
+    if let Ok(single) = parse::address(address) {
         ranges = vec![AddressRange {
-            first: one,
-            last: one,
+            first: single,
+            last: single,
         }];
-        let subject = Subject::Address(one.to_string());
-        hints.extend(question.events_outside(&subject, &one.to_string()).await?);
+        let subject = Subject::Address(single.to_string());
+        hints.extend(
+            question
+                .events_outside(&subject, &single.to_string())
+                .await?,
+        );
     }
     let mut unseen = Vec::new();
     for name in names {
@@ -67,11 +71,11 @@ pub(super) async fn list(
             let of_ranges = ranges
                 .iter()
                 .take(RANGES_MAX)
-                .filter_map(|range| unusable(ledger, range));
+                .filter_map(|range| unusable_range_hint(ledger, range));
             let of_names = unseen.iter().filter_map(|name| name.check(ledger));
             Ok(of_ranges.chain(of_names).collect::<Vec<_>>())
         };
-        hints.extend(usage::walk(service, question.request.stale, check).await?);
+        hints.extend(usage::scan_ledger(service, question.request.stale, check).await?);
     }
     if hints.is_empty() && is_combined {
         hints.push(
@@ -83,8 +87,8 @@ pub(super) async fn list(
 }
 
 fn impossible_period(request: &v1::ListHintsRequest) -> Result<Option<String>, Failure> {
-    let from_wall_ms = decode::moment("from_wall_ms", request.from_wall_ms)?.unwrap_or(0);
-    if decode::moment("until_wall_ms", request.until_wall_ms)?
+    let from_wall_ms = decode::optional_time("from_wall_ms", request.from_wall_ms)?.unwrap_or(0);
+    if decode::optional_time("until_wall_ms", request.until_wall_ms)?
         .is_some_and(|until| until < from_wall_ms)
     {
         return Ok(Some(
@@ -110,7 +114,7 @@ fn two_namespaces(request: &v1::ListHintsRequest) -> Option<String> {
 
 /// Returns a hint if no pod can currently get the addresses in this range: they belong to a node,
 /// are excluded, or lie outside all vSwitches.
-fn unusable(ledger: &Ledger, range: &AddressRange) -> Option<String> {
+fn unusable_range_hint(ledger: &Ledger, range: &AddressRange) -> Option<String> {
     if range.first == range.last {
         let address = range.first;
         let mut nodes = ledger.nodes();

@@ -16,7 +16,9 @@ use berthd_api::grpc::principal::Caller;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::holdings::Period;
-use berthd_replica::history::{Now, Page, Query, Subject, WhoHas, Words, blocking, vswitch_of};
+use berthd_replica::history::{
+    CurrentState, Page, Query, Subject, WhoHas, Words, blocking, vswitch_of,
+};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -38,7 +40,7 @@ pub(super) async fn list(
         _ => None,
     };
     let (revision, id) = service
-        .look(request.stale, move |ledger| {
+        .read_ledger(request.stale, move |ledger| {
             let node = name.and_then(|name| ledger.node_named(&name));
             (ledger.revision(), node.map(|node| node.id))
         })
@@ -62,7 +64,7 @@ pub(super) async fn list(
         || words.is_some()
         || !conditions.is_empty()
         || !request.namespace.is_empty();
-    let tagged = tagged(service, &query.subject, &selection, revision).await?;
+    let tagged = indexed_subject(service, &query.subject, &selection, revision).await?;
     // Read the largest possible page, because filters may drop most of its events. Field conditions
     // and name patterns can only be applied after the events are read and formatted.
     if !conditions.is_empty() || holders.is_some() && tagged.is_none() {
@@ -80,7 +82,7 @@ pub(super) async fn list(
         imports = history_imports::fold(history, query.clone(), &mut page, &mut last).await?;
     }
     let (mut groups, mut more) = (
-        written(service, page.groups, query.subject, holders).await?,
+        format_events(service, page.groups, query.subject, holders).await?,
         page.more,
     );
     for group in &mut groups {
@@ -134,7 +136,7 @@ pub(super) async fn list(
 /// Tries to speed up a query that covers all events but filters them by workload, namespace or
 /// vSwitch. Returns a subject that finds these events through the history's index, or `None` if the
 /// index cannot help.
-async fn tagged(
+async fn indexed_subject(
     service: &AdminService,
     subject: &Subject,
     selection: &Selection,
@@ -149,7 +151,7 @@ async fn tagged(
         let names = |ledger: &Ledger| {
             Vec::from_iter(ledger.vswitches().map(|row| (row.id, row.name.clone())))
         };
-        vswitches.extend(service.look(true, names).await?);
+        vswitches.extend(service.read_ledger(true, names).await?);
         let history = service.backend.reads.history();
         vswitches.extend(history.deleted_vswitches(at_least).await?);
     }
@@ -173,7 +175,7 @@ async fn read(
     }
     let (hide, hidden) = mpsc::channel();
     let is_wanted = move |group: &EventGroup| {
-        let is_selected = selection.has(group);
+        let is_selected = selection.matches(group);
         let is_hidden = is_selected && selection.hides_bookkeeping && is_bookkeeping(group);
         if is_hidden {
             // Ignore a failure to send, because the caller may have been cancelled.
@@ -192,8 +194,8 @@ fn query(request: &v1::ListHistoryRequest) -> Decoded<Query> {
             Subject::Address(at) if request.with_reservations => Subject::AddressAndReservation(at),
             subject => subject,
         },
-        from_wall_ms: decode::moment("from_wall_ms", request.from_wall_ms)?,
-        until_wall_ms: decode::moment("until_wall_ms", request.until_wall_ms)?,
+        from_wall_ms: decode::optional_time("from_wall_ms", request.from_wall_ms)?,
+        until_wall_ms: decode::optional_time("until_wall_ms", request.until_wall_ms)?,
         after: match decode::page_number(&request.page_token)? {
             0 => Revision(request.after_revision),
             last => Revision(last),
@@ -235,15 +237,15 @@ pub(super) async fn state(
     request: &v1::WhoHasRequest,
 ) -> Result<v1::WhoHasResponse, Failure> {
     let address = decode::address("address", &request.address)?;
-    let at = decode::moment("at_wall_ms", request.at_wall_ms)?;
+    let at = decode::optional_time("at_wall_ms", request.at_wall_ms)?;
     let (revision, now) = service
-        .look(request.stale, move |ledger| {
-            (ledger.revision(), now(ledger, address))
+        .read_ledger(request.stale, move |ledger| {
+            (ledger.revision(), current_state(ledger, address))
         })
         .await?;
     let reader = service.backend.reads.history();
     let place = (address, at.unwrap_or(u64::MAX));
-    let (vswitch, then) = reader.at(place, revision, now).await?;
+    let (vswitch, then) = reader.address_state_at(place, revision, now).await?;
     let Some(vswitch) = vswitch else {
         return Ok(v1::WhoHasResponse {
             address: address.to_string(),
@@ -319,7 +321,7 @@ pub(super) async fn state(
         last_holding,
         reservation: vswitch
             .reservation_of(address)
-            .map(|one| view::reservation(&vswitch, one)),
+            .map(|reservation| view::reservation(&vswitch, reservation)),
         ..v1::WhoHasResponse::default()
     })
 }
@@ -343,7 +345,7 @@ pub(super) async fn watch(
                 .after(after, WATCH_GROUPS)
                 .await?;
             let last = groups.last().map_or(after, |group| group.revision);
-            let groups = written(&service, groups, Subject::All, None).await?;
+            let groups = format_events(&service, groups, Subject::All, None).await?;
             Ok::<_, Status>(Some((stream::iter(groups.into_iter().map(Ok)), last)))
         }
     });
@@ -358,7 +360,7 @@ pub(super) async fn names(
     vswitches: BTreeSet<VSwitchId>,
 ) -> Result<event::Names, Failure> {
     let read = move |ledger: &Ledger| (view::names(ledger, &nodes), nodes, ledger.revision());
-    let (mut names, mut gone, revision) = service.look(true, read).await?;
+    let (mut names, mut gone, revision) = service.read_ledger(true, read).await?;
     let history = service.backend.reads.history();
     gone.retain(|id| !names.nodes.contains_key(id));
     for (id, name) in history.node_names(gone).await? {
@@ -372,13 +374,13 @@ pub(super) async fn names(
     Ok(names)
 }
 
-async fn written(
+async fn format_events(
     service: &AdminService,
     groups: Vec<EventGroup>,
     subject: Subject,
     holders: Option<Arc<Holders>>,
 ) -> Result<Vec<v1::EventGroup>, Failure> {
-    let nodes = groups.iter().flat_map(event::Names::asked).collect();
+    let nodes = groups.iter().flat_map(event::Names::nodes_in).collect();
     let changes = groups.iter().flat_map(|group| &group.changes);
     let vswitches = changes.filter_map(vswitch_of).collect();
     let names = names(service, nodes, vswitches).await?;
@@ -400,13 +402,13 @@ async fn written(
     .await
 }
 
-fn now(ledger: &Ledger, address: IpAddr) -> Now {
+fn current_state(ledger: &Ledger, address: IpAddr) -> CurrentState {
     let state = ledger.address_state(address);
     let allocation = match &state {
         Some(AddressState::Bound { key, .. }) => ledger.allocation(key).cloned(),
         _ => None,
     };
-    Now {
+    CurrentState {
         vswitch: ledger.vswitch_containing(address).cloned(),
         state,
         allocation,

@@ -92,7 +92,7 @@ impl Selection {
 
     /// Returns true if the event matches the filters for the namespace, the caller, and the pods or
     /// claims involved.
-    pub fn has(&self, group: &EventGroup) -> bool {
+    pub fn matches(&self, group: &EventGroup) -> bool {
         let touches = |namespace| {
             group
                 .changes
@@ -131,7 +131,7 @@ fn is_by(by: &str, principal: &str, reason: &str) -> bool {
     let user = reason.strip_prefix("berthctl by ").unwrap_or(principal);
     [principal, role, name, user]
         .iter()
-        .any(|one| one.eq_ignore_ascii_case(by))
+        .any(|candidate| candidate.eq_ignore_ascii_case(by))
 }
 
 /// The field conditions of a history query, such as `cause=release`. They are evaluated on the
@@ -154,20 +154,25 @@ struct Condition {
 impl Conditions {
     pub fn of(request: &v1::ListHistoryRequest) -> Decoded<Self> {
         let all = &request.conditions;
-        if all.len() > CONDITIONS_MAX || all.iter().any(|one| one.len() > TEXT_BYTES_MAX) {
+        if all.len() > CONDITIONS_MAX
+            || all.iter().any(|condition| condition.len() > TEXT_BYTES_MAX)
+        {
             let why = format!(
                 "there are too many history filters, or one is too long; use at most {CONDITIONS_MAX} filters of up to {TEXT_BYTES_MAX} bytes each"
             );
             return Err(invalid("conditions", why));
         }
-        let one = |text: &String| {
+        let parse_condition = |text: &String| {
             Condition::of(text).ok_or_else(|| {
                 let why = format!("cannot parse the filter {text:?}; use FIELD=TEXT (or !=, ~, !~), where FIELD is cause, reason, principal, request_id, \
                  trace_id, kind, key, before or after");
                 invalid("conditions", why)
             })
         };
-        all.iter().map(one).collect::<Decoded<_>>().map(Self)
+        all.iter()
+            .map(parse_condition)
+            .collect::<Decoded<_>>()
+            .map(Self)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -177,15 +182,22 @@ impl Conditions {
     /// Adds to `words` the texts that every matching event must contain. This speeds up the query,
     /// because a word search skips most events without decoding them.
     pub(crate) fn narrow(&self, words: Option<Words>) -> Option<Words> {
-        let implying = self.0.iter().filter(|one| one.has_words && !one.is_negated);
-        implying.fold(words, |words, one| {
-            Some(words.unwrap_or_default().and(&one.text))
+        let implying = self
+            .0
+            .iter()
+            .filter(|condition| condition.has_words && !condition.is_negated);
+        implying.fold(words, |words, condition| {
+            Some(words.unwrap_or_default().and(&condition.text))
         })
     }
 
     /// Returns true if at least one of the event's changes meets all conditions.
     pub(crate) fn are_met(&self, group: &v1::EventGroup) -> bool {
-        let meets = |change| self.0.iter().all(|one| one.is_met(group, change));
+        let meets = |change| {
+            self.0
+                .iter()
+                .all(|condition| condition.is_met(group, change))
+        };
         self.is_empty() || group.changes.iter().any(meets)
     }
 }

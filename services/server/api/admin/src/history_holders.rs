@@ -56,8 +56,8 @@ impl Holders {
     pub fn matches(&self, group: &EventGroup, written: &v1::EventGroup) -> bool {
         let mut rows = group.changes.iter().zip(&written.changes);
         rows.any(|(change, row)| {
-            self.query.node.admits(&row.node)
-                && self.query.vswitch.admits(&row.vswitch)
+            self.query.node.matches(&row.node)
+                && self.query.vswitch.matches(&row.vswitch)
                 && self.admits(group, change)
         })
     }
@@ -65,7 +65,7 @@ impl Holders {
     fn admits(&self, group: &EventGroup, change: &Change) -> bool {
         let holder = facts::holder(group, change);
         let has_names = match &holder {
-            Some(holder) => self.query.admits(holder),
+            Some(holder) => self.query.matches(holder),
             None => !self.needs_holder(),
         };
         if !has_names || self.asked.address.is_empty() {
@@ -97,9 +97,16 @@ impl Holders {
     /// Returns true if `row` has a reservation that covers a requested address, and `other` does
     /// not have the same reservation.
     fn reserves_more(&self, row: Option<&VSwitch>, other: Option<&VSwitch>) -> bool {
-        row.into_iter().flat_map(VSwitch::reservations).any(|one| {
-            self.query.addresses.periods_in(one.range).next().is_some()
-                && other.and_then(|other| other.reservation_of(one.range.first)) != Some(one)
-        })
+        row.into_iter()
+            .flat_map(VSwitch::reservations)
+            .any(|reservation| {
+                self.query
+                    .addresses
+                    .periods_in(reservation.range)
+                    .next()
+                    .is_some()
+                    && other.and_then(|other| other.reservation_of(reservation.range.first))
+                        != Some(reservation)
+            })
     }
 }

@@ -149,8 +149,8 @@ impl Summary {
 }
 
 fn new_reservations(before: Option<&VSwitch>, after: &VSwitch) -> usize {
-    let is_new = |one: &&Reservation| {
-        before.and_then(|row| row.reservation_of(one.range.first)) != Some(*one)
+    let is_new = |reservation: &&Reservation| {
+        before.and_then(|row| row.reservation_of(reservation.range.first)) != Some(*reservation)
     };
     after.reservations().iter().filter(is_new).count()
 }

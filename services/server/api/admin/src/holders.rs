@@ -34,22 +34,22 @@ pub(super) async fn list(
     request: v1::ListHoldersRequest,
 ) -> Result<v1::ListHoldersResponse, Failure> {
     let range = range(&request)?;
-    let at = decode::moment("at_wall_ms", request.at_wall_ms)?;
-    let look = |ledger: &Ledger| {
+    let at = decode::optional_time("at_wall_ms", request.at_wall_ms)?;
+    let query = |ledger: &Ledger| {
         let rows: Rows = ledger
             .vswitches()
             .map(|row| (row.id, Arc::clone(row)))
             .collect();
         (rows, ledger.phases(), ledger.revision())
     };
-    let (mut rows, phases, revision) = service.look(request.stale, look).await?;
+    let (mut rows, phases, revision) = service.read_ledger(request.stale, query).await?;
     let mut answer = v1::ListHoldersResponse {
         revision: revision.0,
         ..Default::default()
     };
     if let Some(at) = at {
         let then = rewind(service, rows.clone(), (at, revision)).await?;
-        answer.left_out = lost(&then, &rows, range);
+        answer.left_out = shrunk_subnet_warnings(&then, &rows, range);
         rows = then;
     }
     let entries = blocking(move || Ok(entries(&rows, &phases, range, at.is_some()))).await?;
@@ -58,7 +58,9 @@ pub(super) async fn list(
         answer.next_page_token = next.first.to_string();
     }
     let unused = [v1::AddressState::Free, v1::AddressState::Unspecified];
-    answer.holders.retain(|one| !unused.contains(&one.state()));
+    answer
+        .holders
+        .retain(|holder| !unused.contains(&holder.state()));
     Ok(answer)
 }
 
@@ -70,7 +72,7 @@ async fn look_up(
     at_wall_ms: u64,
 ) -> Result<Vec<v1::WhoHasResponse>, Failure> {
     let started = Instant::now();
-    let one = |entry: AddressRange| async move {
+    let look_up_entry = |entry: AddressRange| async move {
         let asked = v1::WhoHasRequest {
             address: entry.first.to_string(),
             at_wall_ms,
@@ -83,7 +85,9 @@ async fn look_up(
         Ok::<_, Failure>(holder)
     };
     let page = entries[..entries.len().min(PAGE_ENTRIES)].to_vec();
-    let mut lookups = stream::iter(page).map(one).buffered(CONCURRENT_LOOKUPS);
+    let mut lookups = stream::iter(page)
+        .map(look_up_entry)
+        .buffered(CONCURRENT_LOOKUPS);
     let mut holders = Vec::new();
     while let Some(holder) = lookups.try_next().await? {
         holders.push(holder);
@@ -164,14 +168,14 @@ pub(super) async fn rewind(
 /// Returns a warning for each subnet in the range that has been deleted or shrunk since the
 /// requested time. The ledger no longer records which of its addresses were in use, so the list may
 /// be incomplete.
-fn lost(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
+fn shrunk_subnet_warnings(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
     let mut sentences = Vec::new();
     for row in then.values() {
         for subnet in row.subnets() {
             let (first, last) = subnet.span();
             let mut successors = now.get(&row.id).into_iter().flat_map(|row| row.subnets());
-            let is_kept = successors.any(|one| one.cidr.contains(&subnet.cidr));
-            if !is_kept && AddressRange::of(first, last).overlaps(&range) {
+            let is_kept = successors.any(|successor| successor.cidr.contains(&subnet.cidr));
+            if !is_kept && AddressRange::from_numbers(first, last).overlaps(&range) {
                 sentences.push(format!(
                     "subnet {} of vSwitch {} has been deleted or shrunk since the requested time, so addresses may be missing from this \
                      list; look them up one at a time",
@@ -191,26 +195,34 @@ fn lost(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
 fn entries(rows: &Rows, phases: &Phases, range: AddressRange, is_past: bool) -> Vec<AddressRange> {
     let mut excluded = Vec::new();
     for row in rows.values() {
-        let mut reserved: Vec<_> = row.reservations().iter().map(|one| one.range).collect();
-        reserved.retain(|one| one.overlaps(&range));
+        let mut reserved: Vec<_> = row
+            .reservations()
+            .iter()
+            .map(|reservation| reservation.range)
+            .collect();
+        reserved.retain(|reserved_range| reserved_range.overlaps(&range));
         reserved.sort_unstable();
         // Later reservations cannot be part of this page.
         reserved.truncate(PAGE_ENTRIES + 1);
         excluded.extend(without(row.excluded.clone(), &reserved));
         excluded.extend(reserved);
     }
-    excluded.retain(|one| one.overlaps(&range));
+    excluded.retain(|exclusion| exclusion.overlaps(&range));
     let used = phases
         .span((number(range.first), number(range.last)))
         .filter(|(_, phase)| is_past || !matches!(phase, Phase::Free | Phase::NeverUsed))
-        .filter(|(at, _)| !excluded.iter().any(|one| one.contains(address(*at))))
-        .map(|(at, _)| AddressRange::of(at, at))
+        .filter(|(at, _)| {
+            !excluded
+                .iter()
+                .any(|exclusion| exclusion.contains(address(*at)))
+        })
+        .map(|(at, _)| AddressRange::from_numbers(at, at))
         // Filter by the range again. IPv4 and IPv6 addresses are mapped to the same numbers, so the
         // span of numbers can include addresses of the other family.
-        .filter(|one| one.overlaps(&range));
-    let clipped = excluded.iter().map(|one| AddressRange {
-        first: one.first.max(range.first),
-        last: one.last.min(range.last),
+        .filter(|entry| entry.overlaps(&range));
+    let clipped = excluded.iter().map(|exclusion| AddressRange {
+        first: exclusion.first.max(range.first),
+        last: exclusion.last.min(range.last),
     });
     let mut entries: Vec<_> = used.take(PAGE_ENTRIES + 1).chain(clipped).collect();
     entries.sort_unstable();

@@ -113,18 +113,18 @@ async fn read_page(
     let mut query = query(request)?;
     let cursor = cursor(&request.page_token)?;
     let reader = service.backend.reads.history();
-    let revision = service.look(true, Ledger::revision).await?;
+    let revision = service.read_ledger(true, Ledger::revision).await?;
     query.corrections = reader.corrections(revision).await?;
     let query = Arc::new(query);
     let read = {
         let query = Arc::clone(&query);
-        move |ledger: &Ledger| Present::of(ledger, &query, cursor)
+        move |ledger: &Ledger| Present::from_ledger(ledger, &query, cursor)
     };
     let mut present = if query.is_small() {
-        service.look(request.stale, read).await??
+        service.read_ledger(request.stale, read).await??
     } else {
-        let _turn = service.walking.lock().await;
-        let ledger = service.look(request.stale, Ledger::clone).await?;
+        let _turn = service.scan_lock.lock().await;
+        let ledger = service.read_ledger(request.stale, Ledger::clone).await?;
         blocking(move || Ok(read(&ledger)?)).await?
     };
     if request.with_nodes {
@@ -135,10 +135,12 @@ async fn read_page(
     let kept_since_wall_ms = reader.kept_since().await?.unwrap_or(0);
     let names = names(service, &page.holdings).await?;
     blocking(move || {
-        let holdings = page.holdings.iter().map(|one| holding(one, &names));
+        let holdings = page.holdings.iter().map(|row| holding(row, &names));
         Ok(v1::ListHoldingsResponse {
             holdings: holdings
-                .filter(|one| query.node.admits(&one.node) && query.vswitch.admits(&one.vswitch))
+                .filter(|shown| {
+                    query.node.matches(&shown.node) && query.vswitch.matches(&shown.vswitch)
+                })
                 .collect(),
             next_page_token: page.next.as_ref().map(Cursor::token).unwrap_or_default(),
             revision: page.revision.0,
@@ -159,17 +161,17 @@ pub(super) async fn ended_by(
     let reader = service.backend.reads.history();
     let ended = reader.holding_ended_by(revision, address).await?;
     let names = names(service, ended.as_slice()).await?;
-    Ok(ended.map(|one| holding(&one, &names)))
+    Ok(ended.map(|row| holding(&row, &names)))
 }
 
 async fn names(service: &AdminService, holdings: &[Holding]) -> Result<Names, Failure> {
     let nodes = holdings
         .iter()
-        .filter_map(|one| one.holder.node())
+        .filter_map(|row| row.holder.node())
         .collect();
     let vswitches = holdings
         .iter()
-        .filter_map(|one| one.holder.vswitch())
+        .filter_map(|row| row.holder.vswitch())
         .collect();
     history::names(service, nodes, vswitches).await
 }
@@ -178,7 +180,7 @@ fn holding(holding: &Holding, names: &Names) -> v1::Holding {
     let mut shown = facts::of_holder(&holding.holder, names);
     shown.address = holding.range.to_string();
     shown.from_wall_ms = holding.from_wall_ms;
-    shown.began_earlier = holding.began_earlier;
+    shown.began_earlier = holding.is_start_unknown;
     let possible = holding.possible;
     if possible.from_wall_ms != holding.from_wall_ms {
         shown.earliest_from_wall_ms = possible.from_wall_ms.max(1);
@@ -267,7 +269,11 @@ pub(super) fn query(request: &v1::ListHoldingsRequest) -> Decoded<Query> {
         &without_kind(&request.workload),
         "[NAMESPACE/][KIND/]NAME",
     )?;
-    let given = |all: Vec<Pattern>| all.into_iter().filter(|one| !one.is_empty()).collect();
+    let given = |all: Vec<Pattern>| {
+        all.into_iter()
+            .filter(|pattern| !pattern.is_empty())
+            .collect()
+    };
     Ok(Query {
         addresses: addresses(request)?,
         clusters: given(vec![cluster, claim_cluster]),
@@ -351,17 +357,17 @@ fn addresses(request: &v1::ListHoldingsRequest) -> Decoded<Addresses> {
         let why = "cannot be combined with address, from_wall_ms or until_wall_ms; give each entry its own period";
         return Err(invalid("addresses", why));
     }
-    let listed = request.addresses.iter().map(|one| {
-        let address = decode::address("addresses", &one.address)?;
-        Ok((address, period(one.from_wall_ms, one.until_wall_ms)?))
+    let listed = request.addresses.iter().map(|entry| {
+        let address = decode::address("addresses", &entry.address)?;
+        Ok((address, period(entry.from_wall_ms, entry.until_wall_ms)?))
     });
     listed.collect::<Decoded<_>>().map(Addresses::listed)
 }
 
 fn period(from_wall_ms: u64, until_wall_ms: u64) -> Decoded<Period> {
     let period = Period {
-        from_wall_ms: decode::moment("from_wall_ms", from_wall_ms)?.unwrap_or(0),
-        until_wall_ms: decode::moment("until_wall_ms", until_wall_ms)?.unwrap_or(u64::MAX),
+        from_wall_ms: decode::optional_time("from_wall_ms", from_wall_ms)?.unwrap_or(0),
+        until_wall_ms: decode::optional_time("until_wall_ms", until_wall_ms)?.unwrap_or(u64::MAX),
     };
     if period.until_wall_ms < period.from_wall_ms {
         let why = format!(

@@ -84,7 +84,7 @@ pub(super) async fn list(
 ) -> Result<v1::ListIdentitiesResponse, Failure> {
     let size = decode::page_size(request.page_size)?;
     let after = decode::optional_name("page_token", &request.page_token, Principal::new)?;
-    let page = service.look(request.stale, move |ledger| {
+    let page = service.read_ledger(request.stale, move |ledger| {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut rows = ledger.identities().range((from, Bound::Unbounded));
         let identities: Vec<_> = rows.by_ref().take(size).map(|(_, row)| view(row)).collect();
@@ -99,8 +99,15 @@ pub(super) async fn list(
 }
 
 fn view(row: &Identity) -> v1::CallerIdentity {
-    let moments = || row.revocations.iter().map(|one| one.valid_before_ms);
-    let serials = row.revocations.iter().map(|one| one.serial.to_string());
+    let moments = || {
+        row.revocations
+            .iter()
+            .map(|revocation| revocation.valid_before_ms)
+    };
+    let serials = row
+        .revocations
+        .iter()
+        .map(|revocation| revocation.serial.to_string());
     let in_use = row.certificate.as_ref();
     v1::CallerIdentity {
         name: row.name.to_string(),
@@ -110,8 +117,10 @@ fn view(row: &Identity) -> v1::CallerIdentity {
             .filter(|ms| *ms != Revocation::ALL)
             .max()
             .unwrap_or(0),
-        serial: in_use.map(|own| own.serial.to_string()).unwrap_or_default(),
-        expires_wall_ms: in_use.map_or(0, |own| own.not_after_ms),
+        serial: in_use
+            .map(|certificate| certificate.serial.to_string())
+            .unwrap_or_default(),
+        expires_wall_ms: in_use.map_or(0, |certificate| certificate.not_after_ms),
     }
 }
 

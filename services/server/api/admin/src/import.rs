@@ -17,7 +17,7 @@ pub(super) async fn adopt(
     let mut command = Adopt {
         boot: None,
         key: decode::attachment_or_default(request.attachment)?.into(),
-        node: name("node", &request.node, NodeName::said)?,
+        node: name("node", &request.node, NodeName::parse_lenient)?,
         pod: decode::pod(request.pod)?,
         addresses: decode::addresses("addresses", &request.addresses)?,
     };

@@ -15,9 +15,9 @@ pub(super) async fn list(
 ) -> Result<v1::ListJobsResponse, Failure> {
     let size = decode::page_size(request.page_size)?;
     let after = decode::page_number(&request.page_token)?;
-    let of = optional_name("node", &request.node, NodeName::said)?;
-    let page = service.look(request.stale, move |ledger| {
-        let node = node::of(ledger, of)?;
+    let node_name = optional_name("node", &request.node, NodeName::parse_lenient)?;
+    let page = service.read_ledger(request.stale, move |ledger| {
+        let node = node::resolve_filter(ledger, node_name)?;
         Ok::<_, Failure>(view::jobs(ledger, node, after, size))
     });
     let (jobs, next_page_token, revision) = page.await??;

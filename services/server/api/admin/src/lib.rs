@@ -87,12 +87,12 @@ pub struct AdminService {
     membership: Arc<Membership>,
     version: &'static str,
     /// Locks that keep two partial updates of the same object from running at once. A hash of the
-    /// object's name selects the lock. See [`AdminService::alone`].
-    setting: Arc<[Mutex<()>; SETTING]>,
+    /// object's name selects the lock. See [`AdminService::lock_for_update`].
+    update_locks: Arc<[Mutex<()>; UPDATE_LOCKS]>,
     forecaster: Forecaster,
     findings: LeaderFindings,
     /// Held while a query scans the whole ledger, so that only one such query runs at a time.
-    walking: Arc<Mutex<()>>,
+    scan_lock: Arc<Mutex<()>>,
     certificates: OwnCertificates,
     network_policies: NetworkPolicies,
     flow_agents: Agents,
@@ -101,7 +101,7 @@ pub struct AdminService {
 
 /// The number of locks for partial updates. Up to this many objects with different names can be
 /// updated at the same time.
-const SETTING: usize = 64;
+const UPDATE_LOCKS: usize = 64;
 
 // === impl AdminService ===
 
@@ -124,19 +124,21 @@ impl AdminService {
             version,
             forecaster,
             findings,
-            walking: Arc::default(),
+            scan_lock: Arc::default(),
             certificates,
             network_policies,
-            setting: Arc::new(std::array::from_fn(|_| Mutex::new(()))),
+            update_locks: Arc::new(std::array::from_fn(|_| Mutex::new(()))),
         }
     }
 
     /// Locks the object with this name for a partial update. Such an update reads the object before
     /// it writes it, so no other update of the object may run in between.
-    async fn alone(&self, name: &str) -> MutexGuard<'_, ()> {
+    async fn lock_for_update(&self, name: &str) -> MutexGuard<'_, ()> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
         // The remainder is less than the array's length, so the index is valid.
-        self.setting[(hash % SETTING as u64) as usize].lock().await
+        self.update_locks[(hash % UPDATE_LOCKS as u64) as usize]
+            .lock()
+            .await
     }
 
     /// Proposes a command with the caller's identity and reason, and returns its revision and
@@ -155,7 +157,7 @@ impl AdminService {
 
     /// Runs a query on the ledger. If `stale` is false, this is a linearizable read on the leader.
     /// If it is true, the query reads whatever this replica has applied so far.
-    async fn look<R: Send + 'static>(
+    async fn read_ledger<R: Send + 'static>(
         &self,
         stale: bool,
         query: impl FnOnce(&Ledger) -> R + Send + 'static,
@@ -173,7 +175,7 @@ impl AdminService {
 
     /// Handles a deletion whose object does not exist. Succeeds if an earlier attempt of the same
     /// request deleted it, and fails with `missing` otherwise.
-    async fn ended_before(
+    async fn succeed_if_already_deleted(
         &self,
         caller: &Caller,
         change: &decode::Change,
@@ -182,7 +184,7 @@ impl AdminService {
         let before = self
             .backend
             .admission
-            .answered_before(&caller.principal, &change.request_id);
+            .earlier_outcome(&caller.principal, &change.request_id);
         match before.await? {
             Some((Outcome::Done, revision)) => Ok(DeleteResponse {
                 revision: revision.0,
@@ -192,7 +194,7 @@ impl AdminService {
     }
 
     /// Proposes a command, such as a deletion, whose reply contains only the new revision.
-    async fn propose_end(
+    async fn propose_for_revision(
         &self,
         caller: &Caller,
         change: decode::Change,
@@ -209,7 +211,7 @@ impl AdminService {
 /// wrapping its result in a `Response`.
 macro_rules! answered {
     ($self:ident, $request:ident, $function:path) => {{
-        let (caller, request) = berthd_api::grpc::taken($request)?;
+        let (caller, request) = berthd_api::grpc::split_request($request)?;
         let answer = $function($self, &caller, request).await?;
         Ok(Response::new(answer))
     }};

@@ -25,7 +25,7 @@ impl Mask {
     }
 
     /// Returns true if the request changes this field.
-    pub fn names(&self, field: &str) -> bool {
+    pub fn contains(&self, field: &str) -> bool {
         self.0.iter().any(|path| path == field)
     }
 }
@@ -38,7 +38,7 @@ macro_rules! fill_up {
         if let Some(mask) = $request.update_mask.take() {
             let mask = $crate::mask::Mask::new(mask.paths, &[$(stringify!($field)),*])?;
             if let Some(there) = $there {
-                $(if !mask.names(stringify!($field)) {
+                $(if !mask.contains(stringify!($field)) {
                     $request.$field = there.$field;
                 })*
             }

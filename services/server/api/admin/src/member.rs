@@ -18,8 +18,8 @@ pub(super) async fn list(
     request: v1::ListMembersRequest,
 ) -> Result<v1::ListMembersResponse, Failure> {
     let roll = match request.stale {
-        true => service.membership.roll_stale().await?,
-        false => service.membership.roll().await?,
+        true => service.membership.list_members_stale().await?,
+        false => service.membership.list_members().await?,
     };
     let status = &roll.status;
     Ok(v1::ListMembersResponse {
@@ -43,7 +43,7 @@ pub(super) async fn promote(
         _ => Some(self::member("replaces", &request.replaces)?),
     };
     let done = service.membership.promote(member, replaces, audit).await?;
-    changed(service, done).await
+    change_response(service, done).await
 }
 
 pub(super) async fn remove(
@@ -54,15 +54,15 @@ pub(super) async fn remove(
     let audit = audit(caller, request.change)?;
     let member = member("member", &request.member)?;
     let done = service.membership.remove(member, request.force, audit);
-    changed(service, done.await?).await
+    change_response(service, done.await?).await
 }
 
-async fn changed(
+async fn change_response(
     service: &AdminService,
     done: Revision,
 ) -> Result<v1::ChangeMemberResponse, Failure> {
-    let roll = service.membership.roll().await;
-    let roll = roll.map_err(Failure::after_it_was_done)?;
+    let roll = service.membership.list_members().await;
+    let roll = roll.map_err(Failure::into_unknown_outcome)?;
     Ok(v1::ChangeMemberResponse {
         members: members(service, &roll),
         revision: done.0,
@@ -70,8 +70,8 @@ async fn changed(
 }
 
 fn members(service: &AdminService, roll: &MemberList) -> Vec<v1::Member> {
-    let of = |id| service.membership.vitals(&roll.status, id);
-    view::members(&roll.rows, &roll.status, of)
+    let vitals_of = |id| service.membership.vitals(&roll.status, id);
+    view::members(&roll.rows, &roll.status, vitals_of)
 }
 
 fn audit(caller: &Caller, change: Option<v1::Change>) -> Decoded<Audit> {

@@ -24,11 +24,11 @@ pub(super) async fn register(
     mut request: v1::RegisterNodeRequest,
 ) -> Result<v1::Node, Failure> {
     let change = decode::change(request.change.clone())?;
-    let _alone = service.alone(&request.name).await;
+    let _alone = service.lock_for_update(&request.name).await;
     if request.update_mask.is_some() {
         let known = name("name", &request.name, NodeName::new)?;
-        let look = move |ledger: &Ledger| view::node_named(ledger, &known);
-        let there = service.backend.reads.read(look).await?;
+        let query = move |ledger: &Ledger| view::node_named(ledger, &known);
+        let there = service.backend.reads.read(query).await?;
         fill_up!(
             request,
             there,
@@ -47,7 +47,7 @@ pub(super) async fn register(
     let there = service
         .backend
         .reads
-        .read(move |ledger| joined(ledger, &again));
+        .read(move |ledger| registered_capacity(ledger, &again));
     let room = match there.await? {
         Some(room) => room,
         None => {
@@ -67,7 +67,7 @@ pub(super) async fn register(
     let command = Command::RegisterNode(command);
     service.propose(caller, change, command).await?;
     let made = find(service, name, false).await;
-    made.map_err(Failure::after_it_was_done)
+    made.map_err(Failure::into_unknown_outcome)
 }
 
 /// Returns the identity to register the node with. This is normally the one in the request.
@@ -78,11 +78,11 @@ async fn identity(
     service: &AdminService,
     request: &v1::RegisterNodeRequest,
 ) -> Result<NodeIdentity, Failure> {
-    let node = name("name", &request.name, NodeName::said)?;
+    let node = name("name", &request.name, NodeName::parse_lenient)?;
     // A node in a pool cannot omit its identity, because that is the ID of the instance to which
     // the cloud attaches ENIs.
     let is_left_out = request.identity.is_empty() && request.pool.is_empty();
-    if !is_left_out && !node.is_said(&request.identity) {
+    if !is_left_out && !node.matches_lenient(&request.identity) {
         return Ok(name("identity", &request.identity, NodeIdentity::new)?);
     }
     let by_name = name("identity", node.as_str(), NodeIdentity::new)?;
@@ -99,7 +99,7 @@ pub(super) async fn remove(
     request: v1::RemoveNodeRequest,
 ) -> Result<v1::DeleteResponse, Failure> {
     let change = decode::change(request.change)?;
-    let name = name("name", &request.name, NodeName::said)?;
+    let name = name("name", &request.name, NodeName::parse_lenient)?;
     let missing = missing(&name);
     let node = service
         .backend
@@ -107,7 +107,9 @@ pub(super) async fn remove(
         .read(move |ledger| view::node_id(ledger, &name))
         .await?;
     let Some(node) = node else {
-        return service.ended_before(caller, &change, missing).await;
+        return service
+            .succeed_if_already_deleted(caller, &change, missing)
+            .await;
     };
     if !request.confirmed_dead {
         service.backend.admission.recall_from_node(node).await?;
@@ -123,13 +125,13 @@ pub(super) async fn remove(
         node,
         confirmed_dead: request.confirmed_dead,
     });
-    service.propose_end(caller, change, command).await
+    service.propose_for_revision(caller, change, command).await
 }
 
 /// Adds the addresses that Kubernetes reports for the node. The ledger may lack them, because it
 /// only stores a node's addresses if other nodes route pod traffic to that node.
 fn add_reported_addresses(service: &AdminService, node: &mut v1::Node) {
-    let name = NodeName::said(&node.name);
+    let name = NodeName::parse_lenient(&node.name);
     for address in name
         .iter()
         .flat_map(|name| service.backend.reads.facts().node_addresses(name))
@@ -146,7 +148,7 @@ pub(super) async fn get(
     _caller: &Caller,
     request: v1::GetNodeRequest,
 ) -> Result<v1::Node, Failure> {
-    let name = name("name", &request.name, NodeName::said)?;
+    let name = name("name", &request.name, NodeName::parse_lenient)?;
     let mut node = find(service, name, request.stale).await?;
     add_reported_addresses(service, &mut node);
     if !node.pool.is_empty() {
@@ -168,7 +170,7 @@ pub(super) async fn list(
 ) -> Result<v1::ListNodesResponse, Failure> {
     let size = decode::page_size(request.page_size)?;
     let after = decode::page_number(&request.page_token)?;
-    let page = service.look(request.stale, move |ledger| {
+    let page = service.read_ledger(request.stale, move |ledger| {
         view::nodes(ledger, after, size)
     });
     let (mut nodes, next_page_token, revision) = page.await?;
@@ -184,7 +186,7 @@ pub(super) async fn list(
 
 async fn find(service: &AdminService, name: NodeName, stale: bool) -> Result<v1::Node, Failure> {
     let missing = missing(&name);
-    let found = service.look(stale, move |ledger| view::node_named(ledger, &name));
+    let found = service.read_ledger(stale, move |ledger| view::node_named(ledger, &name));
     found.await?.ok_or(Failure::Refused(missing))
 }
 
@@ -195,7 +197,10 @@ fn missing(name: &NodeName) -> Refusal {
 
 /// Resolves an optional node filter to the node's ID. Fails if a name is given but no such node
 /// exists.
-pub(super) fn of(ledger: &Ledger, name: Option<NodeName>) -> Result<Option<NodeId>, Failure> {
+pub(super) fn resolve_filter(
+    ledger: &Ledger,
+    name: Option<NodeName>,
+) -> Result<Option<NodeId>, Failure> {
     let Some(name) = name else { return Ok(None) };
     let id = view::node_id(ledger, &name);
     id.map(Some).ok_or_else(|| Failure::Refused(missing(&name)))
@@ -219,12 +224,15 @@ async fn pool(
 }
 
 /// The identity, instance type and pool that a node is to be registered with.
-type Wanted = (NodeIdentity, InstanceType, Option<NodePoolId>);
+type NodeSettings = (NodeIdentity, InstanceType, Option<NodePoolId>);
 
 /// Returns the node's stored capacity if it is already registered with this instance type and pool.
 /// Such a node was accepted under the limits that applied then, so registering it again must not
 /// check it against the current ones.
-fn joined(ledger: &Ledger, (identity, instance_type, pool): &Wanted) -> Option<Capacity> {
+fn registered_capacity(
+    ledger: &Ledger,
+    (identity, instance_type, pool): &NodeSettings,
+) -> Option<Capacity> {
     let known = ledger.node_identified(identity)?;
     let is_same = known.instance_type == *instance_type && known.pool == *pool;
     is_same.then_some(Capacity {
@@ -235,11 +243,11 @@ fn joined(ledger: &Ledger, (identity, instance_type, pool): &Wanted) -> Option<C
 
 fn command(
     request: &v1::RegisterNodeRequest,
-    (identity, instance_type, pool): Wanted,
+    (identity, instance_type, pool): NodeSettings,
     room: Capacity,
 ) -> Decoded<RegisterNode> {
     Ok(RegisterNode {
-        name: name("name", &request.name, NodeName::said)?,
+        name: name("name", &request.name, NodeName::parse_lenient)?,
         identity,
         zone: name("zone", &request.zone, Zone::new)?,
         instance_type,
@@ -277,7 +285,7 @@ mod tests {
                 unreachable!("it is one")
             };
             let instance_type = InstanceType::new(instance_type).expect("a name");
-            joined(&ledger, &(command.identity, instance_type, command.pool))
+            registered_capacity(&ledger, &(command.identity, instance_type, command.pool))
         };
         assert_eq!(again("one", ""), Some(Capacity::default()));
         assert_eq!(again("one", "ecs.g6.large"), None);

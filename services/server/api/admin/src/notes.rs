@@ -24,7 +24,7 @@ pub(super) async fn reserve(
         range,
         owner: name("owner", request.owner.trim(), Reason::new)?,
         comment: name("comment", request.comment.trim(), Reason::new)?,
-        until_wall_ms: decode::moment("until_wall_ms", request.until_wall_ms)?,
+        until_wall_ms: decode::optional_time("until_wall_ms", request.until_wall_ms)?,
     };
     if reservation.owner.as_str().is_empty() {
         return Err(invalid(
@@ -191,5 +191,5 @@ async fn note(
         .await?;
     vswitch::find(service, name, false)
         .await
-        .map_err(Failure::after_it_was_done)
+        .map_err(Failure::into_unknown_outcome)
 }

@@ -19,7 +19,7 @@ pub(super) async fn list(
     request: &v1::ListHoldingsRequest,
 ) -> Result<Vec<v1::Holding>, Failure> {
     let query = holdings::query(request)?;
-    let ledger = service.look(true, Ledger::clone).await?;
+    let ledger = service.read_ledger(true, Ledger::clone).await?;
     let facts = service.backend.reads.facts().clone();
     blocking(move || {
         let wants =
@@ -27,26 +27,26 @@ pub(super) async fn list(
         let mut last_ends = HashMap::new();
         let mut found = Vec::new();
         for (cluster, shown) in facts.pod_ips(wants) {
-            let mut one = holding(&cluster, &shown);
+            let mut entry = holding(&cluster, &shown);
             // The period starts at the pod's creation, but the pod may have got this address later,
             // after another pod used it. So don't let the period start before the address's
             // previous period ended.
-            let last_end = last_ends.insert((cluster, shown.address), one.until_wall_ms);
-            one.from_wall_ms = one.from_wall_ms.max(last_end.unwrap_or(0));
+            let last_end = last_ends.insert((cluster, shown.address), entry.until_wall_ms);
+            entry.from_wall_ms = entry.from_wall_ms.max(last_end.unwrap_or(0));
             let is_in_period = query
                 .addresses
                 .period_of(shown.address)
                 .is_some_and(|period| {
-                    one.from_wall_ms <= period.until_wall_ms
-                        && (one.until_wall_ms == 0 || one.until_wall_ms > period.from_wall_ms)
+                    entry.from_wall_ms <= period.until_wall_ms
+                        && (entry.until_wall_ms == 0 || entry.until_wall_ms > period.from_wall_ms)
                 });
             if is_in_period
-                && query.admits_pod(&one.namespace, &one.pod)
-                && (query.workload.admits(&one.workload)
-                    || query.workload.admits(split(&shown.fact.owner).1))
-                && query.node.admits(&one.node)
+                && query.matches_pod(&entry.namespace, &entry.pod)
+                && (query.workload.matches(&entry.workload)
+                    || query.workload.matches(split(&shown.fact.owner).1))
+                && query.node.matches(&entry.node)
             {
-                found.push(one);
+                found.push(entry);
             }
         }
         Ok(found)
@@ -68,7 +68,7 @@ pub(super) async fn at(
         ..Default::default()
     };
     let mut all = list(service, &request).await?.into_iter();
-    Ok(all.find(|one| at_wall_ms != 0 || one.until_wall_ms == 0))
+    Ok(all.find(|entry| at_wall_ms != 0 || entry.until_wall_ms == 0))
 }
 
 /// Describes the period in which a pod of another plugin had an address. The period starts at the

@@ -19,8 +19,8 @@ pub(super) async fn capacity(
         .cloud
         .load_instance_type(&instance_type, false)
         .await?;
-    Ok(berth_planning::capacity(&request, &|one| {
-        service.backend.cloud.instance_types().find(one)
+    Ok(berth_planning::capacity(&request, &|name| {
+        service.backend.cloud.instance_types().find(name)
     })?)
 }
 
@@ -41,7 +41,7 @@ pub(super) async fn validate(
             return Err(failure);
         }
     }
-    Ok(berth_planning::validate(&request, &|one| {
-        service.backend.cloud.instance_types().find(one)
+    Ok(berth_planning::validate(&request, &|name| {
+        service.backend.cloud.instance_types().find(name)
     })?)
 }

@@ -35,13 +35,13 @@ pub(super) async fn set(
 ) -> Result<v1::PodNetworking, Failure> {
     let change = decode::change(request.change.clone())?;
     let known = name("name", &request.name, PodNetworkingName::new)?;
-    let _alone = service.alone(&request.name).await;
+    let _alone = service.lock_for_update(&request.name).await;
     if request.update_mask.is_some() {
-        let look = move |ledger: &Ledger| {
+        let query = move |ledger: &Ledger| {
             let row = ledger.pod_networking_named(&known);
             row.map(|row| view::pod_networking(ledger, row))
         };
-        let there = service.backend.reads.read(look).await?;
+        let there = service.backend.reads.read(query).await?;
         fill_up!(
             request,
             there,
@@ -64,8 +64,8 @@ pub(super) async fn set(
     let selector = &mut command.spec.selector;
     // A rule that selects every pod is refused unless `match_all` confirms it. A dry run accepts it
     // with a warning, to show how many pods it would affect.
-    let is_everybody = request.dry_run && is_empty(selector);
-    selector.match_all |= is_everybody;
+    let selects_all = request.dry_run && selects_all_unconfirmed(selector);
+    selector.match_all |= selects_all;
     let named = service
         .backend
         .reads
@@ -80,7 +80,7 @@ pub(super) async fn set(
     });
     if request.dry_run {
         let proposal = decode::change(None)?.proposal(caller, command);
-        let look = service.backend.reads.read(move |ledger| {
+        let query = service.backend.reads.read(move |ledger| {
             // Apply the command to a copy of the ledger, so that the dry run changes nothing.
             let mut copy = ledger.clone();
             let now = Header {
@@ -90,18 +90,24 @@ pub(super) async fn set(
             let answers = copy.apply(&now, vec![proposal]).answers;
             let refused = answers.into_iter().find_map(|answer| answer.result.err());
             let known = ledger.pod_networking_named(&name).map(|row| row.id.0);
-            (refused, known, ledger.revision(), found(&copy, name), copy)
+            (
+                refused,
+                known,
+                ledger.revision(),
+                rule_with_all(&copy, name),
+                copy,
+            )
         });
-        let (refused, known, revision, found, copy) = look.await?;
+        let (refused, known, revision, found, copy) = query.await?;
         if let Some(refusal) = refused {
             return Err(Failure::Refused(refusal));
         }
         let shown = with_reach(service, copy.clone(), found?).await;
-        let mut shown = readiness::judge(service, copy, vec![shown], false)
+        let mut shown = readiness::check_servable(service, copy, vec![shown], false)
             .await?
             .remove(0);
         readiness::check_groups(service, &mut shown).await;
-        if is_everybody {
+        if selects_all {
             shown.warnings.push(EVERYBODY.into());
         }
         return Ok(v1::PodNetworking {
@@ -112,7 +118,7 @@ pub(super) async fn set(
     }
     service.propose(caller, change, command).await?;
     let made = find(service, name, false).await;
-    let mut made = made.map_err(Failure::after_it_was_done)?;
+    let mut made = made.map_err(Failure::into_unknown_outcome)?;
     readiness::check_groups(service, &mut made).await;
     Ok(made)
 }
@@ -125,7 +131,7 @@ pub(super) async fn delete(
     let change = decode::change(request.change)?;
     let name = name("name", &request.name, PodNetworkingName::new)?;
     let command = Command::DeletePodNetworking(DeletePodNetworking { name });
-    service.propose_end(caller, change, command).await
+    service.propose_for_revision(caller, change, command).await
 }
 
 pub(super) async fn get(
@@ -142,14 +148,14 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListPodNetworkingsRequest,
 ) -> Result<v1::ListPodNetworkingsResponse, Failure> {
-    let look = service.look(request.stale, |ledger| {
+    let query = service.read_ledger(request.stale, |ledger| {
         let all = pod_networkings(ledger).into_iter();
         (all.map(|(_, shown)| shown).collect(), ledger.clone())
     });
-    let (all, ledger) = look.await?;
+    let (all, ledger) = query.await?;
     Ok(v1::ListPodNetworkingsResponse {
         revision: ledger.revision().0,
-        pod_networkings: readiness::judge(service, ledger, all, !request.stale).await?,
+        pod_networkings: readiness::check_servable(service, ledger, all, !request.stale).await?,
     })
 }
 
@@ -158,17 +164,24 @@ async fn find(
     name: PodNetworkingName,
     stale: bool,
 ) -> Result<v1::PodNetworking, Failure> {
-    let look = service.look(stale, move |ledger| (found(ledger, name), ledger.clone()));
-    let (found, ledger) = look.await?;
+    let query = service.read_ledger(stale, move |ledger| {
+        (rule_with_all(ledger, name), ledger.clone())
+    });
+    let (found, ledger) = query.await?;
     let shown = with_reach(service, ledger.clone(), found?).await;
-    Ok(readiness::judge(service, ledger, vec![shown], !stale)
-        .await?
-        .remove(0))
+    Ok(
+        readiness::check_servable(service, ledger, vec![shown], !stale)
+            .await?
+            .remove(0),
+    )
 }
 
 /// Returns the rule's name together with all PodNetworking rules, or an error if no rule has this
 /// name.
-fn found(ledger: &Ledger, name: PodNetworkingName) -> Decoded<(PodNetworkingName, PodNetworkings)> {
+fn rule_with_all(
+    ledger: &Ledger,
+    name: PodNetworkingName,
+) -> Decoded<(PodNetworkingName, PodNetworkings)> {
     match ledger.pod_networking_named(&name) {
         Some(_) => Ok((name, pod_networkings(ledger))),
         None => Err(Refusal::NotFound {
@@ -226,10 +239,12 @@ pub(super) fn command(request: &v1::SetPodNetworkingRequest) -> Decoded<SetPodNe
 
 /// Returns true if the rule would select every pod without the user having confirmed that with
 /// `match_all`. This happens when selectors are given but all of them are empty.
-fn is_empty(selector: &PodSelector) -> bool {
+fn selects_all_unconfirmed(selector: &PodSelector) -> bool {
     let given = || [&selector.pods, &selector.namespaces].into_iter().flatten();
     let mut all = given();
-    !selector.match_all && given().next().is_some() && all.all(|one| one.requirements.is_empty())
+    !selector.match_all
+        && given().next().is_some()
+        && all.all(|labels| labels.requirements.is_empty())
 }
 
 fn selector(field: &'static str, text: Option<&str>) -> Decoded<Option<LabelSelector>> {

@@ -25,11 +25,11 @@ pub(super) async fn set(
 ) -> Result<v1::NodePool, Failure> {
     let change = decode::change(request.change.clone())?;
     let known = name("name", &request.name, NodePoolName::new)?;
-    let _alone = service.alone(&request.name).await;
+    let _alone = service.lock_for_update(&request.name).await;
     if request.update_mask.is_some() {
         let types = service.backend.cloud.instance_types().clone();
-        let look = move |ledger: &Ledger| view::pool_named(ledger, &known, &types);
-        let there = service.backend.reads.read(look).await?;
+        let query = move |ledger: &Ledger| view::pool_named(ledger, &known, &types);
+        let there = service.backend.reads.read(query).await?;
         fill_up!(
             request,
             there,
@@ -73,7 +73,7 @@ pub(super) async fn set(
     let command = Command::SetNodePool(command);
     service.propose(caller, change, command).await?;
     let made = find(service, name, false).await;
-    made.map_err(Failure::after_it_was_done)
+    made.map_err(Failure::into_unknown_outcome)
 }
 
 pub(super) async fn delete(
@@ -84,7 +84,7 @@ pub(super) async fn delete(
     let change = decode::change(request.change)?;
     let name = name("name", &request.name, NodePoolName::new)?;
     let command = Command::DeleteNodePool(DeleteNodePool { name });
-    service.propose_end(caller, change, command).await
+    service.propose_for_revision(caller, change, command).await
 }
 
 pub(super) async fn get(
@@ -106,11 +106,11 @@ pub(super) async fn list(
     request: v1::ListNodePoolsRequest,
 ) -> Result<v1::ListNodePoolsResponse, Failure> {
     let types = service.backend.cloud.instance_types().clone();
-    let look = service.look(request.stale, move |ledger| v1::ListNodePoolsResponse {
+    let query = service.read_ledger(request.stale, move |ledger| v1::ListNodePoolsResponse {
         pools: view::pools(ledger, &types),
         revision: ledger.revision().0,
     });
-    look.await
+    query.await
 }
 
 async fn find(
@@ -122,7 +122,7 @@ async fn find(
         missing(&name),
         service.backend.cloud.instance_types().clone(),
     );
-    let found = service.look(stale, move |ledger| view::pool_named(ledger, &name, &types));
+    let found = service.read_ledger(stale, move |ledger| view::pool_named(ledger, &name, &types));
     found.await?.ok_or(Failure::Refused(missing))
 }
 

@@ -20,7 +20,7 @@ pub(super) async fn set(
     let quota = Quota {
         addresses: request.addresses,
         static_addresses: request.static_addresses,
-        ..unlimited(&request.name)?
+        ..parse_quota_name(&request.name)?
     };
     if quota.addresses.is_none() && quota.static_addresses.is_none() {
         let reason = "a quota needs a limit on addresses, on static addresses, or on both; set one, or delete the quota";
@@ -32,7 +32,7 @@ pub(super) async fn set(
         .await?;
     find(service, quota, false)
         .await
-        .map_err(Failure::after_it_was_done)
+        .map_err(Failure::into_unknown_outcome)
 }
 
 pub(super) async fn delete(
@@ -40,9 +40,9 @@ pub(super) async fn delete(
     caller: &Caller,
     request: v1::DeleteQuotaRequest,
 ) -> Result<v1::DeleteResponse, Failure> {
-    let command = Command::SetQuota(unlimited(&request.name)?);
+    let command = Command::SetQuota(parse_quota_name(&request.name)?);
     service
-        .propose_end(caller, decode::change(request.change)?, command)
+        .propose_for_revision(caller, decode::change(request.change)?, command)
         .await
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn get(
     _caller: &Caller,
     request: v1::GetQuotaRequest,
 ) -> Result<v1::Quota, Failure> {
-    find(service, unlimited(&request.name)?, request.stale).await
+    find(service, parse_quota_name(&request.name)?, request.stale).await
 }
 
 pub(super) async fn list(
@@ -59,7 +59,7 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListQuotasRequest,
 ) -> Result<v1::ListQuotasResponse, Failure> {
-    let all = service.look(request.stale, |ledger| {
+    let all = service.read_ledger(request.stale, |ledger| {
         let usages = ledger
             .quotas()
             .filter_map(|row| ledger.quota(&row.cluster, &row.namespace));
@@ -71,20 +71,20 @@ pub(super) async fn list(
     all.await
 }
 
-async fn find(service: &AdminService, of: Quota, stale: bool) -> Result<v1::Quota, Failure> {
+async fn find(service: &AdminService, quota: Quota, stale: bool) -> Result<v1::Quota, Failure> {
     let missing = Refusal::NotFound {
         what: "quota",
-        name: format!("{}/{}", of.cluster, of.namespace),
+        name: format!("{}/{}", quota.cluster, quota.namespace),
     };
-    let found = service.look(stale, move |ledger| {
-        ledger.quota(&of.cluster, &of.namespace)
+    let found = service.read_ledger(stale, move |ledger| {
+        ledger.quota(&quota.cluster, &quota.namespace)
     });
     Ok(view(found.await?.ok_or(missing)?))
 }
 
 /// Parses a name of the form "shop" or "CLUSTER/shop" into a quota without limits for that
 /// namespace.
-fn unlimited(text: &str) -> Decoded<Quota> {
+fn parse_quota_name(text: &str) -> Decoded<Quota> {
     let text = text.trim();
     let (cluster, namespace) = text.split_once('/').unwrap_or(("default", text));
     Ok(Quota {

@@ -43,7 +43,7 @@ pub(super) async fn import(
     let (template, request) = (change.clone().proposal(caller, empty), Arc::new(request));
     let mut tries = 0;
     loop {
-        let mut trial = tried(service, template.clone(), Arc::clone(&request)).await?;
+        let mut trial = run_trial(service, template.clone(), Arc::clone(&request)).await?;
         let import = Import {
             steps: std::mem::take(&mut trial.steps),
         };
@@ -89,12 +89,12 @@ pub(super) async fn import(
     }
 }
 
-async fn tried(
+async fn run_trial(
     service: &AdminService,
     template: Proposal,
     request: Arc<v1::ImportRowsRequest>,
 ) -> Result<Trial, Failure> {
-    let turn = Arc::clone(&service.walking).lock_owned().await;
+    let turn = Arc::clone(&service.scan_lock).lock_owned().await;
     let ledger = service.backend.reads.read(Ledger::clone).await?;
     let forbids_claims = ledger
         .pod_networkings()

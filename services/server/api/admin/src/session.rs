@@ -20,7 +20,7 @@ pub(super) async fn list(
     let size = decode::page_size(request.page_size)?;
     let after = decode::page_number(&request.page_token)?;
     let backend = service.backend.clone();
-    let page = service.look(request.stale, move |ledger| {
+    let page = service.read_ledger(request.stale, move |ledger| {
         let rows = ledger.sessions_from(NodeId(after.saturating_add(1)));
         super::view::page(
             ledger,
@@ -34,7 +34,7 @@ pub(super) async fn list(
     for row in sessions.iter_mut().filter(|row| row.state == OPEN) {
         let epoch = SessionEpoch(row.epoch);
         let left = service.backend.sessions.time_left(epoch);
-        row.heard_ms_ago = left.map(|left| left.heard_ms_ago);
+        row.heard_ms_ago = left.map(|left| left.renewed_ms_ago);
         row.expires_in_ms = left.map(|left| left.expires_in_ms);
         row.agent_version = service.backend.sessions.sessions.agent_version(epoch);
         let differences = service.backend.sessions.differences(epoch);
@@ -55,22 +55,22 @@ pub(super) async fn list(
     })
 }
 
-fn difference(one: &Difference) -> v1::AddressDifference {
+fn difference(difference: &Difference) -> v1::AddressDifference {
     let texts = |addresses: &[IpAddr]| addresses.iter().map(ToString::to_string).collect();
     v1::AddressDifference {
-        attachment: Some(encode::attachment(&one.allocation.key)),
-        generation: one.allocation.generation.0,
-        missing: texts(&one.missing),
-        others: texts(&one.others),
-        pod: Some(encode::pod(&one.allocation.pod)),
+        attachment: Some(encode::attachment(&difference.allocation.key)),
+        generation: difference.allocation.generation.0,
+        missing: texts(&difference.missing),
+        others: texts(&difference.others),
+        pod: Some(encode::pod(&difference.allocation.pod)),
     }
 }
 
-fn problem(one: &NetworkProblem) -> v1::NetworkProblem {
+fn problem(problem: &NetworkProblem) -> v1::NetworkProblem {
     v1::NetworkProblem {
-        reason: one.reason.clone(),
-        message: one.message.clone(),
-        peer: one
+        reason: problem.reason.clone(),
+        message: problem.message.clone(),
+        peer: problem
             .peer
             .as_ref()
             .map(ToString::to_string)
@@ -99,7 +99,7 @@ fn session(ledger: &Ledger, row: &Session, backend: &Backend) -> v1::Session {
         boot_id: row.boot.to_string(),
         state: if is_open { OPEN } else { "expired" }.into(),
         fenced: row.fences_since.is_some(),
-        network_problems: problems.iter().map(|one| problem(one)).collect(),
+        network_problems: problems.iter().map(|reported| problem(reported)).collect(),
         ..Default::default()
     }
 }

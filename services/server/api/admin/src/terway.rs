@@ -15,7 +15,7 @@ use berth_domain::command::{Command, Import, RegisterNode};
 use berth_domain::id::{InstanceType, NodeIdentity, NodeName, NodePoolName, Zone};
 use berth_proto::v1;
 use berthd_allocator::capacity::stack;
-use berthd_api::grpc::allocator::own_node;
+use berthd_api::grpc::allocator::require_own_node;
 use berthd_api::grpc::decode::{self, invalid, name};
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::terway::obstacle;
@@ -28,15 +28,15 @@ pub(super) async fn report(
     caller: &Caller,
     report: v1::TerwayReport,
 ) -> Result<v1::TerwayReportResponse, Failure> {
-    let node = name("node", &report.node, NodeName::said)?;
-    own_node(caller, &node)?;
+    let node = name("node", &report.node, NodeName::parse_lenient)?;
+    require_own_node(caller, &node)?;
     let (asked, is_running) = (node.clone(), report.is_running);
     let found = service
         .backend
         .reads
         .read(move |ledger| obstacle(ledger, &asked, is_running));
     let obstacle = found.await?.unwrap_or_default();
-    service.backend.terway.note(&node, report);
+    service.backend.terway.record(&node, report);
     Ok(v1::TerwayReportResponse { obstacle })
 }
 
@@ -110,12 +110,12 @@ pub(super) async fn import(
 async fn target(
     service: &AdminService,
     ledger: &Ledger,
-    said: &v1::ImportedNode,
+    imported: &v1::ImportedNode,
     is_dry: bool,
 ) -> Result<Target, Failure> {
-    let node = name("node", &said.name, NodeName::said)?;
+    let node = name("node", &imported.name, NodeName::parse_lenient)?;
     let known = ledger.node_named(&node);
-    if known.is_some_and(|row| row.pool.is_none() || row.identity.as_str() != said.instance) {
+    if known.is_some_and(|row| row.pool.is_none() || row.identity.as_str() != imported.instance) {
         let reason = format!(
             "{node} is registered without a pool, or as another instance; run `berthctl node remove {node}`, and restart its agent"
         );
@@ -123,17 +123,17 @@ async fn target(
     }
     let pool = match known.and_then(|row| row.pool) {
         Some(id) => ledger.node_pools().find(|row| row.id == id),
-        None => ledger.node_pool_named(&name("pool", &said.pool, NodePoolName::new)?),
+        None => ledger.node_pool_named(&name("pool", &imported.pool, NodePoolName::new)?),
     };
     let planned = NodeMode::ALL
         .into_iter()
-        .find(|mode| is_dry && mode.as_str() == said.planned_mode);
+        .find(|mode| is_dry && mode.as_str() == imported.planned_mode);
     let mode = pool.map(|row| row.mode).or(planned).ok_or_else(|| {
         invalid(
             "pool",
             format!(
                 "pool {} does not exist; create it, or remove the node's label berth.io/pool",
-                said.pool
+                imported.pool
             ),
         )
     })?;
@@ -149,19 +149,19 @@ async fn target(
             .backend
             .reads
             .facts()
-            .place(&node)
+            .node_registration_details(&node)
             .and_then(|place| place.pool);
-        if !is_dry && labelled.is_some_and(|other| other != said.pool) {
+        if !is_dry && labelled.is_some_and(|other| other != imported.pool) {
             // Wait until the operator reports the node's new pool label. With the old label, the
             // leader would move the node to that other pool, and the node would lose its ENIs. The
             // client retries on this error.
             let reason = format!(
                 "berth-operator has not reported that node {node} has the label berth.io/pool={}; check that it runs",
-                said.pool
+                imported.pool
             );
             return Err(Failure::Unavailable { reason });
         }
-        let instance = cloud::instance(&service.backend, &said.instance).await?;
+        let instance = cloud::instance(&service.backend, &imported.instance).await?;
         let instance_type = name(
             "instance_type",
             instance.instance_type.as_str(),
@@ -177,7 +177,7 @@ async fn target(
             .await?;
         target.register = Some(RegisterNode {
             name: node,
-            identity: name("instance", &said.instance, NodeIdentity::new)?,
+            identity: name("instance", &imported.instance, NodeIdentity::new)?,
             zone: name("zone", instance.zone.as_str(), Zone::new)?,
             instance_type,
             eni_slots: room.eni_slots,

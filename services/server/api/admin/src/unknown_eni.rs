@@ -12,7 +12,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, NoteForeign};
 use berth_domain::id::VSwitchId;
 use berth_proto::v1;
-use berthd_allocator::cloud::compare::{adoption, is_nobodys};
+use berthd_allocator::cloud::compare::{adoption, is_address_unused};
 use berthd_api::grpc::decode::{self, invalid};
 use berthd_api::grpc::principal::Caller;
 use berthd_replica::failure::Failure;
@@ -59,7 +59,7 @@ pub(super) async fn adopt(
     let change = decode::change(request.change)?;
     let eni = describe(service, &request.eni).await?;
     let tagged = eni.id.clone();
-    let command = service.look(false, move |ledger| {
+    let command = service.read_ledger(false, move |ledger| {
         Ok::<_, String>((adoption(ledger, &eni)?, ledger.cloud_owner()))
     });
     let (command, owner) = command.await?.map_err(refused)?;
@@ -71,7 +71,7 @@ pub(super) async fn adopt(
     // cloud, whose listing of ENIs may not include this one.
     let tags = tags_of_cluster(&owner);
     call(service, Call::TagResources { eni: tagged, tags }).await?;
-    let row = service.look(false, move |ledger| {
+    let row = service.read_ledger(false, move |ledger| {
         let row = ledger.enis().find(|row| row.id == id)?;
         Some(view::eni(ledger, row))
     });
@@ -102,7 +102,7 @@ fn check_unused(ledger: &Ledger, eni: &Eni) -> Result<VSwitchId, Failure> {
             "not all nodes have reported since the restore; see `berthctl recover status`",
         ));
     }
-    if let Some(address) = eni.addresses().find(|at| !is_nobodys(ledger, *at)) {
+    if let Some(address) = eni.addresses().find(|at| !is_address_unused(ledger, *at)) {
         let user = ledger
             .claim_with(address)
             .map_or("a pod or node".into(), |claim| {
@@ -135,7 +135,7 @@ pub(super) async fn delete(
     let gone = eni.addresses().collect();
     let id = eni.id.clone();
     let vswitch = service
-        .look(false, move |ledger| check_unused(ledger, &eni))
+        .read_ledger(false, move |ledger| check_unused(ledger, &eni))
         .await??;
     call(service, Call::DeleteNetworkInterface { eni: id }).await?;
     tracing::info!(
@@ -148,6 +148,6 @@ pub(super) async fn delete(
         gone,
     };
     service
-        .propose_end(caller, change, Command::NoteForeign(freed))
+        .propose_for_revision(caller, change, Command::NoteForeign(freed))
         .await
 }

@@ -9,7 +9,7 @@ use berth_proto::v1;
 use berthd_api::grpc::decode::{self, Decoded, invalid, number, optional_name};
 use berthd_api::grpc::principal::Caller;
 use berthd_diagnostics::usage::map::Map;
-use berthd_diagnostics::usage::{Fill, search};
+use berthd_diagnostics::usage::{SubnetUsage, search};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ pub(super) async fn map(
 ) -> Result<v1::AddressMap, Failure> {
     let cidr = Some(request.cidr.trim()).filter(|text| !text.is_empty());
     let cidr = cidr.map(|text| decode::network("cidr", text)).transpose()?;
-    let at = decode::moment("at_wall_ms", request.at_wall_ms)?;
-    let now = service.look(request.stale, move |ledger| {
+    let at = decode::optional_time("at_wall_ms", request.at_wall_ms)?;
+    let now = service.read_ledger(request.stale, move |ledger| {
         let row =
             named(ledger, &request.vswitch)?.or_else(|| ledger.vswitch_containing(cidr?.network()));
         let row = row.ok_or_else(|| {
@@ -52,7 +52,7 @@ pub(super) async fn map(
     if let Some(at) = at {
         map = map.rewind(history, &service.forecaster, at).await?;
     }
-    map.shown(history).await
+    map.into_message(history).await
 }
 
 /// Looks up a vSwitch by name. Returns `None` if the name is empty, and an error if no such vSwitch
@@ -85,8 +85,8 @@ pub(super) async fn forecasts(
     )?;
     let index = service.forecaster.index().await;
     let name = request.vswitch.clone();
-    let now = service.look(request.stale, move |ledger| {
-        let (only, mut fills) = (named(ledger, &name)?, Fill::all(ledger));
+    let now = service.read_ledger(request.stale, move |ledger| {
+        let (only, mut fills) = (named(ledger, &name)?, SubnetUsage::all(ledger));
         fills.retain(|fill| only.is_none_or(|row| row.id == fill.vswitch.id));
         Decoded::Ok((fills, ledger.revision()))
     });
@@ -99,7 +99,7 @@ pub(super) async fn refused_pods(
     _caller: &Caller,
     request: v1::ListRefusedPodsRequest,
 ) -> Result<v1::ListRefusedPodsResponse, Failure> {
-    service.look(request.stale, |_| ()).await?;
+    service.read_ledger(request.stale, |_| ()).await?;
     Ok(service.backend.refusals.list(&request))
 }
 
@@ -110,7 +110,7 @@ pub(super) async fn consumers(
 ) -> Result<v1::ListConsumersResponse, Failure> {
     let by = search::grouping(&request.by)
         .ok_or_else(|| invalid("by", "must be namespace, node or vswitch"))?;
-    walk(service, request.stale, move |ledger| {
+    scan_ledger(service, request.stale, move |ledger| {
         let vswitch = named(ledger, &request.vswitch)?.map(|row| row.id);
         let mut consumers = search::consumers(ledger, by, vswitch);
         let omitted = consumers.len().saturating_sub(CONSUMERS_MAX) as u64;
@@ -136,7 +136,7 @@ pub(super) async fn matches(
         )
     })?;
     let facts = service.backend.reads.facts().clone();
-    walk(service, request.stale, move |ledger| {
+    scan_ledger(service, request.stale, move |ledger| {
         Ok(search::matches(ledger, &facts, request.text.trim(), &words))
     })
     .await
@@ -144,13 +144,13 @@ pub(super) async fn matches(
 
 /// Runs a query that scans a snapshot of the whole ledger, on a blocking thread. Only one such
 /// query runs at a time, which limits their memory and CPU use.
-pub(super) async fn walk<T: Send + 'static>(
+pub(super) async fn scan_ledger<T: Send + 'static>(
     service: &AdminService,
     stale: bool,
     query: impl FnOnce(&Ledger) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    let turn = Arc::clone(&service.walking).lock_owned().await;
-    let ledger = service.look(stale, Ledger::clone).await?;
+    let turn = Arc::clone(&service.scan_lock).lock_owned().await;
+    let ledger = service.read_ledger(stale, Ledger::clone).await?;
     blocking(move || {
         let _turn = turn;
         query(&ledger)

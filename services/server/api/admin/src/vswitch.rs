@@ -15,7 +15,7 @@ use berth_domain::command::{
 use berth_domain::id::{CloudVSwitchId, VSwitchName, Zone};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Fencing, VSwitch};
-use berth_domain::version::{AUDIT, LIFE_CYCLE};
+use berth_domain::version::{V7, V8};
 use berth_proto::v1;
 use berthd_api::grpc::decode::{self, Decoded, SubnetFields, name, number, optional_name};
 use berthd_api::grpc::limits;
@@ -32,8 +32,7 @@ pub(super) async fn create(
     mut request: v1::CreateVSwitchRequest,
 ) -> Result<v1::VSwitch, Failure> {
     let change = decode::change(request.change.take())?;
-    if request.outside.is_some() && service.backend.reads.read(Ledger::version).await? >= LIFE_CYCLE
-    {
+    if request.outside.is_some() && service.backend.reads.read(Ledger::version).await? >= V8 {
         router::at_create(&mut request);
     }
     let names_gateway = overlaps::names_gateway(&request);
@@ -41,7 +40,7 @@ pub(super) async fn create(
     if !request.namespaces.is_empty() {
         limits.push(notes::namespaces(&request.namespaces)?);
     }
-    let command = cloud::completed(service, request).await?;
+    let command = cloud::complete_from_cloud(service, request).await?;
     let ledger = service.backend.reads.read(Ledger::clone).await?;
     let in_use = overlaps::InUse::read(service, &ledger).await;
     in_use.check_new(&ledger, &command, names_gateway)?;
@@ -50,7 +49,7 @@ pub(super) async fn create(
         .propose(caller, change, with_limits(command, limits))
         .await?;
     let made = find(service, name, false).await;
-    made.map_err(Failure::after_it_was_done)
+    made.map_err(Failure::into_unknown_outcome)
 }
 
 /// Combines the creation of a vSwitch and its usage restrictions into one command, so that no pod
@@ -77,30 +76,28 @@ pub(super) async fn set(
 ) -> Result<v1::VSwitch, Failure> {
     let change = decode::change(request.change.take())?;
     let name = name("name", &request.name, VSwitchName::new)?;
-    let _alone = service.alone(&request.name).await;
+    let _alone = service.lock_for_update(&request.name).await;
     let known = name.clone();
     let row = service.backend.reads.read(move |ledger| {
         let row = ledger.vswitch_named(&known)?;
         let has_pods = ledger
             .counts(row.id)?
             .families()
-            .any(|(_, one)| one.bound > 0);
+            .any(|(_, counts)| counts.bound > 0);
         Some((row.clone(), ledger.version(), has_pods))
     });
     let (row, version, has_pods) = row.await?.ok_or_else(|| missing(&name))?;
     cloud::keep_ipv6(&mut request.ipv6_cidr, &row)?;
-    if version >= LIFE_CYCLE {
+    if version >= V8 {
         router::at_set(&mut request, &row);
     }
     let mut command = match request.update_mask.take() {
         Some(mask) => set::masked(&request, mask.paths, &row, has_pods)?,
-        None => whole(&request, &row)?,
+        None => full_update(&request, &row)?,
     };
     // Drop empty `outside` settings if the cluster version is too low to store them. The operator
     // always sends them, even during an upgrade that has not raised the version yet.
-    command
-        .outside
-        .take_if(|new| version < AUDIT && !new.is_set());
+    command.outside.take_if(|new| version < V7 && !new.is_set());
     cloud::check_change(service, &row, &command).await?;
     overlaps::check_change(service, &row, &command).await?;
     if let Some(is_on) = request.auto_assign {
@@ -113,49 +110,52 @@ pub(super) async fn set(
             .await?;
     }
     let (subnets, exclusions) = ([command.ipv4, command.ipv6], command.exclusions.clone());
-    let goes = move |at: IpAddr| {
+    let is_removed = move |at: IpAddr| {
         let mut left = subnets.iter().flatten();
         !left.any(|subnet| subnet.contains(at)) || exclusions.iter().any(|range| range.contains(at))
     };
     service
         .backend
         .admission
-        .recall_from_vswitch(row.id, goes)
+        .recall_from_vswitch(row.id, is_removed)
         .await?;
     let command = Command::SetVSwitch(command);
     service.propose(caller, change, command).await?;
     let made = find(service, name, false).await;
-    made.map_err(Failure::after_it_was_done)
+    made.map_err(Failure::into_unknown_outcome)
 }
 
-fn whole(request: &v1::SetVSwitchRequest, row: &VSwitch) -> Decoded<SetVSwitch> {
-    let said = said(request)?;
+fn full_update(request: &v1::SetVSwitchRequest, row: &VSwitch) -> Decoded<SetVSwitch> {
+    let requested = decode_set_request(request)?;
     Ok(SetVSwitch {
-        ipv4: with_gateway(said.ipv4, row.ipv4),
-        ipv6: with_gateway(said.ipv6, row.ipv6),
-        cooling_ms: match said.cooling_ms {
+        ipv4: with_gateway(requested.ipv4, row.ipv4),
+        ipv6: with_gateway(requested.ipv6, row.ipv6),
+        cooling_ms: match requested.cooling_ms {
             0 => row.cooling_ms,
-            said => said,
+            requested => requested,
         },
         lease: match request.fencing.as_str() {
             "" => row.lease.is_on,
-            _ => said.lease,
+            _ => requested.lease,
         },
-        overlay_fencing: said.overlay_fencing || request.fencing.is_empty() && row.overlay_fencing,
-        ..said
+        overlay_fencing: requested.overlay_fencing
+            || request.fencing.is_empty() && row.overlay_fencing,
+        ..requested
     })
 }
 
 /// Returns the subnet to store: the requested one, or the current one if none is requested. A
 /// requested CIDR without a gateway keeps the gateway that pods already use, if that lies within
 /// it.
-fn with_gateway(said: Option<Subnet>, own: Option<Subnet>) -> Option<Subnet> {
-    let Some(said) = said else { return own };
-    let known = own.and_then(|own| own.gateway);
-    let known = known.filter(|at| said.contains(*at));
+fn with_gateway(requested: Option<Subnet>, current: Option<Subnet>) -> Option<Subnet> {
+    let Some(requested) = requested else {
+        return current;
+    };
+    let known = current.and_then(|current| current.gateway);
+    let known = known.filter(|at| requested.contains(*at));
     Some(Subnet {
-        gateway: said.gateway.or(known),
-        ..said
+        gateway: requested.gateway.or(known),
+        ..requested
     })
 }
 
@@ -167,8 +167,8 @@ pub(super) async fn delete(
     let change = decode::change(request.change)?;
     let name = name("name", &request.name, VSwitchName::new)?;
     let known = name.clone();
-    let look = move |ledger: &Ledger| ledger.vswitch_named(&known).map(|row| row.id);
-    if let Some(id) = service.backend.reads.read(look).await? {
+    let query = move |ledger: &Ledger| ledger.vswitch_named(&known).map(|row| row.id);
+    if let Some(id) = service.backend.reads.read(query).await? {
         service
             .backend
             .admission
@@ -176,7 +176,7 @@ pub(super) async fn delete(
             .await?;
     }
     let command = Command::DeleteVSwitch(DeleteVSwitch { name });
-    service.propose_end(caller, change, command).await
+    service.propose_for_revision(caller, change, command).await
 }
 
 pub(super) async fn get(
@@ -199,11 +199,13 @@ pub(super) async fn list(
 ) -> Result<v1::ListVSwitchesResponse, Failure> {
     let size = decode::page_size(request.page_size)?;
     let after = decode::page_number(&request.page_token)?;
-    let page = service.look(request.stale, move |ledger| {
+    let page = service.read_ledger(request.stale, move |ledger| {
         view::vswitches(ledger, after, size)
     });
     let (mut vswitches, next_page_token, revision) = page.await?;
-    vswitches.iter_mut().for_each(|row| judge(service, row));
+    vswitches
+        .iter_mut()
+        .for_each(|row| filter_gateway_conflicts(service, row));
     Ok(v1::ListVSwitchesResponse {
         vswitches,
         next_page_token,
@@ -217,9 +219,9 @@ pub(super) async fn find(
     stale: bool,
 ) -> Result<v1::VSwitch, Failure> {
     let missing = missing(&name);
-    let found = service.look(stale, move |ledger| view::vswitch_named(ledger, &name));
+    let found = service.read_ledger(stale, move |ledger| view::vswitch_named(ledger, &name));
     let mut found = found.await?.ok_or(Failure::Refused(missing))?;
-    judge(service, &mut found);
+    filter_gateway_conflicts(service, &mut found);
     Ok(found)
 }
 
@@ -228,18 +230,18 @@ pub(super) async fn find(
 ///
 /// If the pod's network uses a bridge as its gateway, the conflict is certain. If it does not,
 /// there is no conflict and the warning is dropped.
-fn judge(service: &AdminService, row: &mut v1::VSwitch) {
+fn filter_gateway_conflicts(service: &AdminService, row: &mut v1::VSwitch) {
     row.gateways_taken.retain_mut(|taken| {
         let key = taken.allocation.as_ref();
         let key = key.and_then(|row| row.attachment.as_ref());
-        let said = key.and_then(|key| {
+        let has_bridge = key.and_then(|key| {
             service
                 .backend
                 .sessions
                 .has_bridge(&key.cluster, &key.network)
         });
-        taken.is_certain = said == Some(true);
-        said != Some(false)
+        taken.is_certain = has_bridge == Some(true);
+        has_bridge != Some(false)
     });
 }
 
@@ -250,7 +252,7 @@ pub(super) fn missing(name: &VSwitchName) -> Refusal {
     }
 }
 
-fn said(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
+fn decode_set_request(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
     let ipv4 = SubnetFields {
         ipv4: true,
         cidr_field: "ipv4_cidr",
@@ -276,7 +278,11 @@ fn said(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
         },
         lease: decode::fencing(&request.fencing)? == Fencing::Lease,
         overlay_fencing: decode::fencing(&request.fencing)? == Fencing::Overlay,
-        outside: request.outside.as_ref().map(outside::decoded).transpose()?,
+        outside: request
+            .outside
+            .as_ref()
+            .map(outside::decode_settings)
+            .transpose()?,
     })
 }
 
@@ -344,6 +350,6 @@ pub(super) fn command(request: &v1::CreateVSwitchRequest) -> Decoded<CreateVSwit
         cloud: optional_name("cloud_id", &request.cloud_id, CloudVSwitchId::new)?,
         lease: decode::fencing(&request.fencing)? == Fencing::Lease,
         overlay_fencing: decode::fencing(&request.fencing)? == Fencing::Overlay,
-        outside: outside::decoded(&request.outside.clone().unwrap_or_default())?,
+        outside: outside::decode_settings(&request.outside.clone().unwrap_or_default())?,
     })
 }

@@ -14,7 +14,7 @@ use berth_telemetry::attributes;
 use berthd_facts::{Facts, Lookup};
 use berthd_leader::guard::LedgerGuard;
 use berthd_leader::wall_clock::now_wall_ms;
-use berthd_leader::{Backend, in_use, return_of};
+use berthd_leader::{Backend, in_use, return_command};
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
 use std::net::IpAddr;
@@ -38,7 +38,7 @@ use requests::{allocate_all, collect, release};
 
 /// An ADD is answered at least this long before its deadline. This is documented in
 /// allocator.proto.
-const ANSWERED_WITHIN_MS: u64 = 500;
+const REPLY_MARGIN_MS: u64 = 500;
 
 #[derive(Clone)]
 pub struct AllocatorService {
@@ -83,7 +83,9 @@ impl AllocatorService {
             && request.host_local.is_none()
             && request.main_plugin.is_none()
             && !request.requested_addresses.is_empty();
-        let request = self.checked(caller, request).map_err(Status::from);
+        let request = self
+            .decode_and_authorise(caller, request)
+            .map_err(Status::from);
         let certificate = caller
             .certificate
             .clone()
@@ -120,12 +122,15 @@ impl AllocatorService {
             let failure = match allocated {
                 Ok(allocated) => {
                     let response = encode::allocated(&allocated, self.backend.reads.facts());
-                    attributes::addresses(&span, response.addresses.iter().map(|one| &one.address));
+                    attributes::addresses(
+                        &span,
+                        response.addresses.iter().map(|assigned| &assigned.address),
+                    );
                     return Ok(response);
                 }
                 Err(failure) => omitted::explain_add(failure, &request),
             };
-            let failure = Box::pin(self.explained(failure, Arc::clone(&request))).await;
+            let failure = Box::pin(self.explain_failure(failure, Arc::clone(&request))).await;
             self.backend
                 .refusals
                 .count(&request, &failure, now_wall_ms());
@@ -142,20 +147,20 @@ impl AllocatorService {
         let covers = self
             .backend
             .egress
-            .covers(&request.key.cluster, &request.pod.namespace);
-        let wait = Duration::from_millis(request.deadline_ms.saturating_sub(ANSWERED_WITHIN_MS));
+            .has_claim_in_namespace(&request.key.cluster, &request.pod.namespace);
+        let wait = Duration::from_millis(request.deadline_ms.saturating_sub(REPLY_MARGIN_MS));
         Ok(covers.await?.then(|| Instant::now() + wait))
     }
 
-    fn checked(
+    fn decode_and_authorise(
         &self,
         caller: &Caller,
         mut request: AllocateRequest,
     ) -> Result<Arc<request::Allocate>, Failure> {
         let leases = request.host_local.take();
         let request = Arc::new(allocate(caller, request)?);
-        own_node(caller, &request.node)?;
-        pod_of_node(caller, &request, self.backend.reads.facts())?;
+        require_own_node(caller, &request.node)?;
+        require_pod_on_node(caller, &request, self.backend.reads.facts())?;
         if let Some(leases) = leases {
             let addresses = leases
                 .addresses
@@ -175,7 +180,7 @@ impl AllocatorService {
         request: ReleaseRequest,
     ) -> Result<ReleaseResponse, Status> {
         let mut request = release(caller, request).map_err(Failure::from)?;
-        check::own_attachment(&self.backend, caller, &request).await?;
+        check::require_own_attachment(&self.backend, caller, &request).await?;
         if request.node.is_none()
             || request.named.cluster.is_none()
             || !omitted::is_ordered(&request.boot, request.invoked_at_ms)
@@ -216,18 +221,18 @@ impl AllocatorService {
 
     /// Improves the error of an ADD that asked for a specific address. If the ADD failed with
     /// `Unavailable` and the address is in use, returns an error that says who uses it.
-    async fn explained(&self, failure: Failure, request: Arc<request::Allocate>) -> Failure {
+    async fn explain_failure(&self, failure: Failure, request: Arc<request::Allocate>) -> Failure {
         if request.requested.is_empty() || !matches!(failure, Failure::Unavailable { .. }) {
             return failure;
         }
-        let look = move |ledger: &Ledger| {
+        let query = move |ledger: &Ledger| {
             let taken = |address: &IpAddr| in_use(ledger, *address, &request);
             // Skip addresses that are lent to an agent. They are being recalled, so the caller
             // should get the original error and retry.
-            let stays = |address: &&IpAddr| return_of(ledger, **address).is_none();
-            request.requested.iter().filter(stays).find_map(taken)
+            let is_not_lent = |address: &&IpAddr| return_command(ledger, **address).is_none();
+            request.requested.iter().filter(is_not_lent).find_map(taken)
         };
-        match self.backend.reads.read(look).await {
+        match self.backend.reads.read(query).await {
             Ok(Some(refusal)) => Failure::Refused(refusal),
             _ => failure,
         }
@@ -240,7 +245,7 @@ impl Allocator for AllocatorService {
         &self,
         request: Request<AllocateRequest>,
     ) -> Result<Response<AllocateResponse>, Status> {
-        let (caller, request) = super::taken(request)?;
+        let (caller, request) = super::split_request(request)?;
         self.clone().add(&caller, request).await.map(Response::new)
     }
 
@@ -248,14 +253,14 @@ impl Allocator for AllocatorService {
         &self,
         request: Request<AllocateAllRequest>,
     ) -> Result<Response<AllocateAllResponse>, Status> {
-        let (caller, request) = super::taken(request)?;
+        let (caller, request) = super::split_request(request)?;
         if let Some(first) = request.interfaces.first() {
             trace::describe_add(&Span::current(), first);
         }
         let requests = allocate_all(&caller, request).map_err(Failure::from)?;
         for request in &requests {
-            own_node(&caller, &request.node)?;
-            pod_of_node(&caller, request, self.backend.reads.facts())?;
+            require_own_node(&caller, &request.node)?;
+            require_pod_on_node(&caller, request, self.backend.reads.facts())?;
             omitted::check_add(&self.backend, request).await?;
         }
         let first = requests.first();
@@ -279,7 +284,7 @@ impl Allocator for AllocatorService {
                 self.backend.egress.admit(interface, deadline).await?;
             }
         }
-        let encode = |one| encode::allocated(one, self.backend.reads.facts());
+        let encode = |interface| encode::allocated(interface, self.backend.reads.facts());
         Ok(Response::new(AllocateAllResponse {
             interfaces: allocated.iter().map(encode).collect(),
         }))
@@ -289,7 +294,7 @@ impl Allocator for AllocatorService {
         &self,
         request: Request<ReleaseRequest>,
     ) -> Result<Response<ReleaseResponse>, Status> {
-        let (caller, request) = super::taken(request)?;
+        let (caller, request) = super::split_request(request)?;
         self.del(&caller, request).await.map(Response::new)
     }
 
@@ -297,7 +302,7 @@ impl Allocator for AllocatorService {
         &self,
         request: Request<CheckRequest>,
     ) -> Result<Response<CheckResponse>, Status> {
-        let (caller, request) = super::taken(request)?;
+        let (caller, request) = super::split_request(request)?;
         let checked = check::check(&self.backend, &caller, request).await?;
         Ok(Response::new(checked))
     }
@@ -306,10 +311,10 @@ impl Allocator for AllocatorService {
         &self,
         request: Request<CollectRequest>,
     ) -> Result<Response<CollectResponse>, Status> {
-        let (caller, request) = super::taken(request)?;
+        let (caller, request) = super::split_request(request)?;
         let lacks_cluster = request.cluster.is_empty();
         let request = collect(&caller, request).map_err(Failure::from)?;
-        own_node(&caller, &request.node)?;
+        require_own_node(&caller, &request.node)?;
         if lacks_cluster {
             omitted::check_gc_cluster(&self.backend, &request).await?;
         }
@@ -325,15 +330,15 @@ impl Allocator for AllocatorService {
         &self,
         request: Request<StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
-        let (caller, request) = super::taken(request)?;
+        let (caller, request) = super::split_request(request)?;
         let status = check::status(&self.backend, &caller, request).await?;
         Ok(Response::new(status))
     }
 }
 
 /// Returns an error if the caller is a node and tries to act for a different node.
-pub fn own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> {
-    if caller.speaks_for(node.as_str()) {
+pub fn require_own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> {
+    if caller.may_act_for(node.as_str()) {
         return Ok(());
     }
     Err(Failure::Denied {
@@ -348,7 +353,11 @@ pub fn own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> {
 /// The pod's node is taken from the operator's report. A slightly stale report does no harm,
 /// because a pod never changes its node. If the operator has not reported the pod, the ADD is
 /// allowed.
-fn pod_of_node(caller: &Caller, request: &request::Allocate, facts: &Facts) -> Result<(), Failure> {
+fn require_pod_on_node(
+    caller: &Caller,
+    request: &request::Allocate,
+    facts: &Facts,
+) -> Result<(), Failure> {
     let pod = &request.pod;
     if caller.role != Role::Node {
         return Ok(());
@@ -357,7 +366,7 @@ fn pod_of_node(caller: &Caller, request: &request::Allocate, facts: &Facts) -> R
         Lookup::Known(fact, _)
             if fact.uid == pod.uid.as_str()
                 && !fact.node.is_empty()
-                && !request.node.is_said(&fact.node) =>
+                && !request.node.matches_lenient(&fact.node) =>
         {
             Err(Failure::Denied {
                 principal: caller.principal.to_string(),

@@ -2,7 +2,7 @@
 //! is refused for every caller.
 //!
 //! The handlers restrict nodes further: a node may only act for itself (see
-//! [`Caller::speaks_for`]).
+//! [`Caller::may_act_for`]).
 
 use super::principal::Caller;
 use berth_domain::id::NodeName;
@@ -49,7 +49,7 @@ use Role::{Admin, Local, Member, Node, Observer, Operator};
 const NODES: &[Role] = &[Local, Node];
 /// The roles that may allocate addresses. Administrators are included so that `berthctl import` can
 /// take over the addresses that another plugin assigned on a node.
-const BINDERS: &[Role] = &[Local, Node, Admin];
+const ALLOCATORS: &[Role] = &[Local, Node, Admin];
 /// The roles that may release addresses. The handler only accepts an administrator's DEL for the
 /// simulated pods of a load test.
 const RELEASERS: &[Role] = &[Local, Node, Admin];
@@ -72,7 +72,7 @@ const ASKS_AGENTS: Option<Duration> = Some(Duration::from_secs(30));
 /// 65,536 addresses.
 const MAP: Option<Duration> = Some(Duration::from_secs(30));
 /// No timeout. A stream from one replica to another stays open for as long as both are running.
-const KEPT: Option<Duration> = None;
+const NO_TIMEOUT: Option<Duration> = None;
 
 const fn row(method: &'static str, who: &'static [Role], deadline: Option<Duration>) -> Row {
     Row {
@@ -83,7 +83,7 @@ const fn row(method: &'static str, who: &'static [Role], deadline: Option<Durati
 }
 
 pub(crate) const TABLE: &[Row] = &[
-    row("/berth.v1.Allocator/Allocate", BINDERS, ALLOCATE),
+    row("/berth.v1.Allocator/Allocate", ALLOCATORS, ALLOCATE),
     row("/berth.v1.Allocator/AllocateAll", NODES, ALLOCATE),
     row("/berth.v1.Allocator/Release", RELEASERS, USUAL),
     row("/berth.v1.Allocator/Check", NODES, USUAL),
@@ -215,7 +215,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Recovery/ConfirmNode", OPERATORS, USUAL),
     row("/berth.v1.Recovery/Reinstate", ADMINS, USUAL),
     row("/berth.v1.Recovery/TakeOver", OPERATORS, USUAL),
-    row("/berth.peer.v1.Peer/Exchange", MEMBERS, KEPT),
+    row("/berth.peer.v1.Peer/Exchange", MEMBERS, NO_TIMEOUT),
     row("/berth.peer.v1.Peer/FetchSnapshot", MEMBERS, USUAL),
     row("/berth.peer.v1.Peer/FetchHistory", MEMBERS, USUAL),
     row("/berth.peer.v1.Peer/Join", MEMBERS, ALLOCATE),
@@ -253,8 +253,10 @@ impl Row {
 impl Caller {
     /// Returns true if the caller may act for this node. A node may only act for itself. Callers
     /// with any other role may act for every node.
-    pub(crate) fn speaks_for(&self, node: &str) -> bool {
-        self.role != Role::Node || NodeName::said(&self.name).is_ok_and(|own| own.is_said(node))
+    pub(crate) fn may_act_for(&self, node: &str) -> bool {
+        self.role != Role::Node
+            || NodeName::parse_lenient(&self.name)
+                .is_ok_and(|own_name| own_name.matches_lenient(node))
     }
 }
 

@@ -82,7 +82,12 @@ impl Calls {
 
     /// Records the result and the latency of a finished call. `method` is a path from the
     /// authorisation table, or `None` for an unknown method.
-    pub fn ended(&self, method: Option<&'static str>, refusal: Option<&Status>, elapsed: Duration) {
+    pub fn record(
+        &self,
+        method: Option<&'static str>,
+        refusal: Option<&Status>,
+        elapsed: Duration,
+    ) {
         let hot = method.and_then(|method| self.hot.get(method));
         match hot {
             Some(hot) => hot.latency.observe(elapsed.as_secs_f64()),
@@ -152,13 +157,13 @@ mod tests {
         let calls = Calls::register(&registry);
         let method = Some("/berth.v1.Allocator/Allocate");
         let time = Duration::from_millis(3);
-        calls.ended(method, None, time);
-        calls.ended(
+        calls.record(method, None, time);
+        calls.record(
             method,
             Some(&status::refused(RefusalCode::Busy, "later")),
             time,
         );
-        calls.ended(None, Some(&Status::unimplemented("/x/y")), time);
+        calls.record(None, Some(&Status::unimplemented("/x/y")), time);
         let text = registry.encode();
         for line in [
             "berth_calls_total{method=\"berth.v1.Allocator/Allocate\",code=\"ok\"} 1\n",

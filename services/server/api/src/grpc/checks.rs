@@ -12,7 +12,7 @@ mod repair_commands;
 mod scheduling;
 mod verify_history;
 
-use super::taken;
+use super::split_request;
 use berth_proto::v1::checks_server::Checks;
 use berth_proto::v1::*;
 use berthd_diagnostics::leader::LeaderFindings;
@@ -42,7 +42,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<HashAtRequest>,
     ) -> Result<Response<HashAtResponse>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         Ok(Response::new(
             hash_at::hash_at(&self.backend, request).await?,
         ))
@@ -52,7 +52,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<VerifyHistoryRequest>,
     ) -> Result<Response<Self::VerifyHistoryStream>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         let verdicts = verify_history::verify(&self.backend, request.replay).await?;
         Ok(Response::new(verdicts))
     }
@@ -61,7 +61,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<PlanRepairRequest>,
     ) -> Result<Response<PlanRepairResponse>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         Ok(Response::new(
             plan_repair::plan(&self.backend, request).await?,
         ))
@@ -71,7 +71,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<RepairRequest>,
     ) -> Result<Response<RepairResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         let repaired = repair::repair(&self.backend, &caller, request).await?;
         Ok(Response::new(repaired))
     }
@@ -80,7 +80,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<ListNodeResourcesRequest>,
     ) -> Result<Response<ListNodeResourcesResponse>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         let answer = scheduling::node_resources(&self.backend, request).await?;
         Ok(Response::new(answer))
     }
@@ -89,7 +89,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<GetLoadTestStatusRequest>,
     ) -> Result<Response<GetLoadTestStatusResponse>, Status> {
-        taken(request)?;
+        split_request(request)?;
         Ok(Response::new(load_test::status(&self.backend).await?))
     }
 
@@ -97,7 +97,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<GetPodPlacementRequest>,
     ) -> Result<Response<GetPodPlacementResponse>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         let answer = scheduling::placement(&self.backend, request).await?;
         Ok(Response::new(answer))
     }
@@ -106,7 +106,7 @@ impl Checks for ChecksService {
         &self,
         request: Request<ListFormerHoldersRequest>,
     ) -> Result<Response<ListFormerHoldersResponse>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         let answer = former_holders::list(&self.backend, request).await?;
         Ok(Response::new(answer))
     }
@@ -116,7 +116,7 @@ impl Checks for ChecksService {
         request: Request<ListTroublesRequest>,
     ) -> Result<Response<ListTroublesResponse>, Status> {
         let is_old_client = list_troubles::is_old_client(request.metadata());
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         let troubles =
             list_troubles::list(&self.backend, &self.findings, request, is_old_client).await?;
         Ok(Response::new(troubles))

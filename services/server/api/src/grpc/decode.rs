@@ -50,10 +50,10 @@ pub fn optional_name<T>(
 pub(crate) const DEFAULT_CLUSTER: &str = "default";
 
 /// Returns the cluster name from a request, or `DEFAULT_CLUSTER` if it is empty.
-pub fn cluster_or_default(said: &str) -> &str {
-    match said {
+pub fn cluster_or_default(name: &str) -> &str {
+    match name {
         "" => DEFAULT_CLUSTER,
-        said => said,
+        name => name,
     }
 }
 
@@ -85,7 +85,7 @@ pub fn attachment(key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
 
 /// Decodes the attachment key of a DEL. Only the container ID is required, and the caller may leave
 /// the other parts empty if it does not know them.
-pub(crate) fn named(key: Option<v1::AttachmentKey>) -> Decoded<Named> {
+pub(crate) fn partial_attachment(key: Option<v1::AttachmentKey>) -> Decoded<Named> {
     let key = key.ok_or_else(|| invalid("attachment", "is missing"))?;
     Ok(Named {
         cluster: optional_name("attachment.cluster", &key.cluster, ClusterName::new)?,
@@ -116,10 +116,10 @@ pub fn address(field: &'static str, text: &str) -> Decoded<IpAddr> {
 
 /// Decodes a report that a host unknown to Berth uses an address. The report contains that IP
 /// address and the host's MAC address.
-pub(crate) fn stranger(said: v1::Stranger) -> Decoded<Stranger> {
-    let host = said.host.parse();
+pub(crate) fn stranger(message: v1::Stranger) -> Decoded<Stranger> {
+    let host = message.host.parse();
     Ok(Stranger {
-        address: address("stranger.address", &said.address)?,
+        address: address("stranger.address", &message.address)?,
         host: host.map_err(|error| invalid("stranger.host", error))?,
     })
 }
@@ -189,7 +189,7 @@ pub fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
     // The error messages below suggest using the field of the other IP family, so check that there
     // is one. The settings of a CNI network have a single list for both families.
     let has_other = cidr_field.starts_with("ipv");
-    if has_other && address(gateway_field, gateway).is_ok_and(|one| one.is_ipv4() != ipv4) {
+    if has_other && address(gateway_field, gateway).is_ok_and(|parsed| parsed.is_ipv4() != ipv4) {
         let reason = format!("{gateway} is of the wrong IP family; use {other}_gateway for it");
         return Err(invalid(gateway_field, reason));
     }
@@ -224,7 +224,7 @@ pub fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
             format_args!("{cidr} has host bits set; did you mean {trunc}?"),
         ));
     }
-    if let Some((never, what)) = never_of_a_pod(network) {
+    if let Some((never, what)) = special_purpose_overlap(network) {
         return Err(invalid(
             cidr_field,
             format_args!("{cidr} overlaps {never}, {what}; choose a subnet like {example}"),
@@ -249,7 +249,7 @@ pub fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
 /// Parses the search words of a query. Returns `None` if the text contains no words.
 pub fn words(field: &'static str, text: &str) -> Decoded<Option<berthd_replica::history::Words>> {
     match text.len() {
-        0..=512 => Ok(berthd_replica::history::Words::of(text)),
+        0..=512 => Ok(berthd_replica::history::Words::parse(text)),
         _ => Err(invalid(
             field,
             "has more than 512 bytes; search for fewer words",
@@ -265,7 +265,7 @@ pub fn network(field: &'static str, text: &str) -> Decoded<IpNet> {
 
 /// The special-purpose ranges that cannot be assigned to a pod's interface (RFC 6890, RFC 4291),
 /// each with a description for error messages.
-const NEVER_OF_A_POD: [(&str, &str); 7] = [
+const SPECIAL_PURPOSE_RANGES: [(&str, &str); 7] = [
     ("0.0.0.0/8", "\"this network\""),
     ("127.0.0.0/8", "loopback addresses"),
     ("169.254.0.0/16", "link-local addresses"),
@@ -275,12 +275,12 @@ const NEVER_OF_A_POD: [(&str, &str); 7] = [
     ("ff00::/8", "multicast addresses"),
 ];
 
-fn never_of_a_pod(network: IpNet) -> Option<(&'static str, &'static str)> {
+fn special_purpose_overlap(network: IpNet) -> Option<(&'static str, &'static str)> {
     let overlaps = |(range, _): &(&'static str, _)| {
         let range: Option<IpNet> = range.parse().ok();
         range.is_some_and(|range| range.contains(&network) || network.contains(&range))
     };
-    NEVER_OF_A_POD.into_iter().find(overlaps)
+    SPECIAL_PURPOSE_RANGES.into_iter().find(overlaps)
 }
 
 /// Parses a vSwitch's network kind, which is "routed" (the default) or "vpc".
@@ -435,10 +435,10 @@ pub fn claim_template_name(field: &'static str, text: &str) -> Decoded<ClaimTemp
 }
 
 /// Validates a requested page size. The value 0 selects the default size.
-pub fn page_size(said: u32) -> Decoded<usize> {
-    match said {
+pub fn page_size(requested: u32) -> Decoded<usize> {
+    match requested {
         0 => Ok(limits::PAGE_SIZE),
-        said => number("page_size", said as usize, 1..=limits::PAGE_SIZE_MAX),
+        requested => number("page_size", requested as usize, 1..=limits::PAGE_SIZE_MAX),
     }
 }
 
@@ -458,7 +458,7 @@ pub fn page_number(token: &str) -> Decoded<u64> {
 
 /// Validates a time in milliseconds since the Unix epoch. Returns `None` for 0, which means that it
 /// is not set.
-pub fn moment(field: &'static str, wall_ms: u64) -> Decoded<Option<u64>> {
+pub fn optional_time(field: &'static str, wall_ms: u64) -> Decoded<Option<u64>> {
     match wall_ms {
         0 => Ok(None),
         _ if wall_ms > limits::WALL_MS_MAX => Err(invalid(

@@ -18,15 +18,15 @@ pub fn attachment(key: &AttachmentKey) -> v1::AttachmentKey {
 ///
 /// This skips IPv4-mapped IPv6 addresses. Cluster versions 1 to 4 could store one as a pod's second
 /// address, but no kernel accepted it.
-pub(crate) fn told(addresses: &[IpAddr]) -> impl Iterator<Item = &IpAddr> {
-    let is_one = |address: &&IpAddr| address.to_canonical() == **address;
-    addresses.iter().filter(is_one)
+pub(crate) fn real_addresses(addresses: &[IpAddr]) -> impl Iterator<Item = &IpAddr> {
+    let is_canonical = |address: &&IpAddr| address.to_canonical() == **address;
+    addresses.iter().filter(is_canonical)
 }
 
-/// Formats an allocation's addresses as strings, skipping IPv4-mapped IPv6 addresses as [`told`]
+/// Formats an allocation's addresses as strings, skipping IPv4-mapped IPv6 addresses as [`real_addresses`]
 /// does.
 pub fn addresses(addresses: &[IpAddr]) -> Vec<String> {
-    told(addresses).map(ToString::to_string).collect()
+    real_addresses(addresses).map(ToString::to_string).collect()
 }
 
 /// Converts a pod's namespace, name and UID to their API message.

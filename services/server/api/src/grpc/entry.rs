@@ -97,7 +97,7 @@ impl Entry {
             Err(refused) => {
                 debug!(method, reason = refused.message(), "call refused");
                 let method = authorisation::find(method).map(|row| row.method);
-                self.calls.ended(method, Some(&refused), begun.elapsed());
+                self.calls.record(method, Some(&refused), begun.elapsed());
                 return protocol.refuse(&mut respond, refused);
             }
         };
@@ -151,7 +151,7 @@ impl Call {
         {
             self.entry
                 .calls
-                .ended(Some(method), Some(&refused), self.begun.elapsed());
+                .record(Some(method), Some(&refused), self.begun.elapsed());
             return self.protocol.refuse(&mut self.respond, refused);
         }
         self.start(caller, request);
@@ -309,12 +309,12 @@ impl Call {
             self.protocol.refuse(&mut self.respond, refusal);
             return None;
         }
-        let done = done.unwrap_or_else(|| Err(cut_off(limit)));
+        let done = done.unwrap_or_else(|| Err(timeout_status(limit)));
         let refusal = done.as_ref().err();
         attributes::rpc_ended(&self.span, refusal);
         self.entry
             .calls
-            .ended(Some(self.row.method), refusal, self.begun.elapsed());
+            .record(Some(self.row.method), refusal, self.begun.elapsed());
         done.map_err(|refused| self.protocol.refuse(&mut self.respond, refused))
             .ok()
     }
@@ -354,7 +354,7 @@ pub(super) fn admit(
 
 /// Returns the status for a call that reached the server's timeout. It states that the outcome is
 /// unknown, because the request may still have taken effect.
-pub(super) fn cut_off(deadline: Duration) -> Status {
+pub(super) fn timeout_status(deadline: Duration) -> Status {
     let seconds = deadline.as_secs();
     let refused = status::refused(
         RefusalCode::OutcomeUnknown,

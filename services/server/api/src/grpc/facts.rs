@@ -42,7 +42,7 @@ impl Facts for FactsService {
         &self,
         request: Request<Streaming<FactsReport>>,
     ) -> Result<Response<Self::ReportStream>, Status> {
-        let (caller, mut reports) = super::taken(request)?;
+        let (caller, mut reports) = super::split_request(request)?;
         let first = reports.message().await?.unwrap_or_default();
         let Some(Report::Begin(begin)) = &first.report else {
             let refusal = decode::invalid(
@@ -98,7 +98,7 @@ impl Source {
             report = self.reports.message() => report?,
             // End the stream as soon as this replica loses the leadership. Otherwise the operator
             // would only notice with its next report, which can be half a minute later.
-            failure = self.reads.deposed() => return Err(failure.into()),
+            failure = self.reads.wait_until_not_leader() => return Err(failure.into()),
         };
         let Some(report) = report else {
             return Ok(None);

@@ -3,7 +3,7 @@
 
 use super::Calls;
 use super::authorisation::find;
-use super::entry::{admit, cut_off};
+use super::entry::{admit, timeout_status};
 use super::principal::Caller;
 use berth_client::{Client, Options};
 use berth_console::{Backend, Call, Messages, Session};
@@ -76,7 +76,7 @@ impl Gateway {
                 "this server requires credentials; {SIGN_IN}"
             )));
         }
-        match names_no_site(request) {
+        match has_ip_or_localhost_host(request) {
             true => Ok(Caller::anonymous()),
             false => Err(Status::unauthenticated(format!(
                 "without credentials, call this server by its IP address or as localhost; or {SIGN_IN}"
@@ -98,7 +98,7 @@ fn reaches(called: SocketAddr, listener: IpAddr) -> bool {
 ///
 /// Other host names are refused to prevent DNS rebinding. In that attack, a web site points its own
 /// name at this server, and then reads the server's data through a visitor's browser.
-fn names_no_site(request: &Parts) -> bool {
+fn has_ip_or_localhost_host(request: &Parts) -> bool {
     let header = || {
         request
             .headers
@@ -133,12 +133,12 @@ impl Backend for Admitted {
                 },
             )?;
         let limit = row.deadline.unwrap_or(Duration::MAX);
-        let answer = tokio::time::timeout(limit, self.here(call.clone()))
+        let answer = tokio::time::timeout(limit, self.call_locally(call.clone()))
             .await
-            .unwrap_or_else(|_| Err(cut_off(limit)));
+            .unwrap_or_else(|_| Err(timeout_status(limit)));
         self.gateway
             .calls
-            .ended(Some(row.method), answer.as_ref().err(), begun.elapsed());
+            .record(Some(row.method), answer.as_ref().err(), begun.elapsed());
         // If this replica is a follower, forward an anonymous read to the leader. A call with a
         // certificate cannot be forwarded, because the follower cannot present the caller's
         // certificate.
@@ -155,7 +155,7 @@ impl Backend for Admitted {
 }
 
 impl Admitted {
-    async fn here(&self, call: Call) -> Result<Messages, Status> {
+    async fn call_locally(&self, call: Call) -> Result<Messages, Status> {
         let mut request = Request::new(call.message);
         request.extensions_mut().insert(self.caller.clone());
         // The router does not have to be polled for readiness first. `server_streaming` also works
@@ -202,7 +202,7 @@ mod tests {
         for method in berth_console::methods() {
             let row = find(&berth_console::path(&method)).expect("a row");
             assert_eq!(
-                berth_console::reads(&method),
+                berth_console::is_read_only(&method),
                 row.allows(Role::Observer),
                 "{}",
                 row.method

@@ -1,7 +1,7 @@
 //! Implements the streams `Network.Watch` and `Services.Watch` directly on HTTP/2. With tonic, each
 //! update would be encoded again for every watcher.
 
-use super::allocator::own_node;
+use super::allocator::require_own_node;
 use super::decode::name;
 use super::principal::Caller;
 use super::protocol::CallProtocol;
@@ -74,8 +74,8 @@ pub(super) async fn begin(
     caller: &Caller,
     request: WatchNetworkRequest,
 ) -> Result<Watcher, Failure> {
-    let node = name("node", &request.node, NodeName::said)?;
-    own_node(caller, &node)?;
+    let node = name("node", &request.node, NodeName::parse_lenient)?;
+    require_own_node(caller, &node)?;
     let encoding = if request.accepts_ipv4_deltas {
         Encoding::Deltas
     } else {
@@ -94,8 +94,8 @@ pub(super) async fn begin_services(
     caller: &Caller,
     request: WatchServicesRequest,
 ) -> Result<Watcher, Failure> {
-    let node = name("node", &request.node, NodeName::said)?;
-    own_node(caller, &node)?;
+    let node = name("node", &request.node, NodeName::parse_lenient)?;
+    require_own_node(caller, &node)?;
     services.watch(node).await.map(Watcher::Services)
 }
 

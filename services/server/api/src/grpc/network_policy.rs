@@ -1,10 +1,10 @@
 //! The gRPC service for NetworkPolicies. The nodes' calls run on the dedicated policy thread, and
 //! administrators' calls on the query threads.
 
-use super::allocator::own_node;
+use super::allocator::require_own_node;
 use super::decode::{self, Decoded, name, optional_name};
 use super::network::Closing;
-use super::taken;
+use super::split_request;
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
 use berth_proto::v1::*;
 use berthd_replica::failure::Failure;
@@ -38,9 +38,9 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
         mut request: Request<WatchPoliciesRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let closing = Closing::of(&mut request)?;
-        let (caller, request) = taken(request)?;
-        let node = name("node", &request.node, NodeName::said).map_err(Failure::from)?;
-        own_node(&caller, &node)?;
+        let (caller, request) = split_request(request)?;
+        let node = name("node", &request.node, NodeName::parse_lenient).map_err(Failure::from)?;
+        require_own_node(&caller, &node)?;
         let node = node.to_string();
         let watcher = self
             .0
@@ -60,10 +60,10 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
         &self,
         request: Request<PolicyReport>,
     ) -> Result<Response<PolicyReportResponse>, Status> {
-        let (caller, report) = taken(request)?;
-        let node = name("node", &report.node, NodeName::said).map_err(Failure::from)?;
-        own_node(&caller, &node)?;
-        self.0.report(checked(report, &node)).await?;
+        let (caller, report) = split_request(request)?;
+        let node = name("node", &report.node, NodeName::parse_lenient).map_err(Failure::from)?;
+        require_own_node(&caller, &node)?;
+        self.0.report(sanitise_report(report, &node)).await?;
         Ok(Response::new(PolicyReportResponse {}))
     }
 
@@ -71,7 +71,7 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
         &self,
         request: Request<TraceRequest>,
     ) -> Result<Response<TraceResponse>, Status> {
-        let query = query(taken(request)?.1).map_err(Failure::from)?;
+        let query = query(split_request(request)?.1).map_err(Failure::from)?;
         Ok(Response::new(self.0.trace(query).await?))
     }
 
@@ -79,14 +79,14 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
         &self,
         request: Request<ListDenialsRequest>,
     ) -> Result<Response<ListDenialsResponse>, Status> {
-        let filter = filter(taken(request)?.1).map_err(Failure::from)?;
+        let filter = filter(split_request(request)?.1).map_err(Failure::from)?;
         Ok(Response::new(self.0.denials(&filter).await?))
     }
 }
 
 /// Validates and truncates a node's report. Invalid entries are dropped, so that one of them does
 /// not cause the whole report to be lost.
-fn checked(report: PolicyReport, node: &NodeName) -> PolicyReport {
+fn sanitise_report(report: PolicyReport, node: &NodeName) -> PolicyReport {
     let denial = |denial: Denial| {
         let address = |text| Some(decode::address("denial", text).ok()?.to_string());
         Some(Denial {
@@ -96,8 +96,8 @@ fn checked(report: PolicyReport, node: &NodeName) -> PolicyReport {
             ..denial
         })
     };
-    let unenforced = |one: UnenforcedPod| {
-        let pod = one.pod?;
+    let unenforced = |entry: UnenforcedPod| {
+        let pod = entry.pod?;
         Namespace::new(&pod.namespace)
             .ok()
             .zip(PodName::new(&pod.name).ok())?;
@@ -106,7 +106,7 @@ fn checked(report: PolicyReport, node: &NodeName) -> PolicyReport {
                 uid: String::new(),
                 ..pod
             }),
-            reason: printable(&one.reason, TEXT_BYTES_MAX),
+            reason: printable(&entry.reason, TEXT_BYTES_MAX),
         })
     };
     PolicyReport {
@@ -205,7 +205,7 @@ fn filter(request: ListDenialsRequest) -> Decoded<ListDenialsRequest> {
             "requires a namespace; specify the pod as NAMESPACE/POD",
         ));
     }
-    let node = optional_name("node", &request.node, NodeName::said)?;
+    let node = optional_name("node", &request.node, NodeName::parse_lenient)?;
     Ok(ListDenialsRequest {
         node: node.map(|name| name.to_string()).unwrap_or_default(),
         ..request

@@ -44,7 +44,7 @@ impl PeerService {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    fn same_cluster(&self, cluster_id: &str) -> Result<(), Status> {
+    fn require_same_cluster(&self, cluster_id: &str) -> Result<(), Status> {
         let ours = &self.local_member.cluster_id;
         if cluster_id == ours {
             return Ok(());
@@ -84,7 +84,7 @@ impl Peer for PeerService {
         request: Request<FetchSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         let request = request.into_inner();
-        self.same_cluster(&request.cluster_id)?;
+        self.require_same_cluster(&request.cluster_id)?;
         let meta = self.replica.snapshot(request.index).await?;
         let (to, index, chunks) = (MemberId(request.from), meta.index, meta.chunks);
         let first = first_chunk(&request, &meta)?;
@@ -116,7 +116,7 @@ impl Peer for PeerService {
         request: Request<FetchHistoryRequest>,
     ) -> Result<Response<Self::FetchHistoryStream>, Status> {
         let request = request.into_inner();
-        self.same_cluster(&request.cluster_id)?;
+        self.require_same_cluster(&request.cluster_id)?;
         let (replica, until) = (Arc::clone(&self.replica), request.until_revision);
         let (after, oldest) = (request.after_revision, replica.oldest_revision());
         let begins_later = (after + 1 < oldest).then(|| HistoryPart {
@@ -140,7 +140,7 @@ impl Peer for PeerService {
             // Start a new message at each gap in the revisions, because a message only carries the
             // revision of its first event group.
             let parts: Vec<_> = groups
-                .chunk_by(|(one, _), (next, _)| one + 1 == *next)
+                .chunk_by(|(revision, _), (next, _)| revision + 1 == *next)
                 .flat_map(|run| run.chunks(HISTORY_GROUPS_PER_PART))
                 .map(part)
                 .map(Ok)

@@ -1,14 +1,14 @@
 //! Handles the ledger position header. An agent sends the last ledger position it has seen with
 //! each call, and the server replies with its own. This reveals when the servers have lost data.
 
-use super::allocator::own_node;
+use super::allocator::require_own_node;
 use super::authorisation::Role;
 use super::decode::name;
 use super::principal::Caller;
 use berth_client::ledger::{self, REPLACED_FIELD};
 use berth_domain::id::NodeName;
 use berth_proto::v1::{LedgerPosition, Refusal, RefusalCode};
-use berthd_leader::guard::{Denial, LedgerGuard, Standing};
+use berthd_leader::guard::{Denial, LedgerGuard, PositionStatus};
 use berthd_replica::failure::Failure;
 use berthd_replica::status;
 use http::HeaderMap;
@@ -30,7 +30,7 @@ const WHILE_AHEAD: [&str; 3] = [
 pub(super) struct PositionCheck {
     guard: Arc<LedgerGuard>,
     seen: LedgerPosition,
-    standing: Standing,
+    standing: PositionStatus,
 }
 
 impl PositionCheck {
@@ -42,7 +42,7 @@ impl PositionCheck {
         Some(Box::new(Self {
             guard: Arc::clone(guard),
             seen,
-            standing: Standing::Current,
+            standing: PositionStatus::Current,
         }))
     }
 
@@ -56,13 +56,13 @@ impl PositionCheck {
     /// Returns an error if the agent is ahead and this method is not in `WHILE_AHEAD`. Also returns
     /// an error if the servers refuse all calls from this node.
     pub async fn look_up(&mut self, caller: &mut Caller, method: &str) -> Result<(), Status> {
-        let node = name("node", &self.seen.node, NodeName::said).map_err(Failure::from)?;
-        own_node(caller, &node)?;
+        let node = name("node", &self.seen.node, NodeName::parse_lenient).map_err(Failure::from)?;
+        require_own_node(caller, &node)?;
         let admitted = self
             .guard
             .admit(node, self.seen.clone(), self.guard.has_forked(&self.seen));
         self.standing = admitted.await?.map_err(denied)?;
-        caller.is_ahead = self.standing == Standing::Ahead;
+        caller.is_ahead = self.standing == PositionStatus::Ahead;
         if caller.is_ahead && !WHILE_AHEAD.contains(&method) {
             let message = "the cluster was restored or has lost data, and serves this node once its agent has reported its pods; see \
                 `berthctl recover status`";
@@ -75,7 +75,7 @@ impl PositionCheck {
     /// ledger lacks, the header repeats the node's own position until the node has reported its
     /// pods.
     pub fn answer(&self, method: &str, headers: &mut HeaderMap) {
-        if self.standing == Standing::Ahead && method != REPORT {
+        if self.standing == PositionStatus::Ahead && method != REPORT {
             ledger::write(&self.seen, headers);
         } else {
             ledger::write(&self.guard.answer(&self.seen, self.standing), headers);

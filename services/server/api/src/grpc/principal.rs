@@ -102,7 +102,7 @@ impl Caller {
 
     /// Returns the caller's node name, or `None` if the caller is not a node.
     fn node(&self) -> Option<NodeName> {
-        NodeName::said(&self.name)
+        NodeName::parse_lenient(&self.name)
             .ok()
             .filter(|_| self.role == Role::Node)
     }

@@ -91,7 +91,7 @@ impl Queries {
 
     /// Wraps the console's router so that its query requests run on the query threads, including
     /// their JSON encoding.
-    pub fn behind(&self, console: axum::Router) -> axum::Router {
+    pub fn wrap_console(&self, console: axum::Router) -> axum::Router {
         let runtime = self.runtime.clone();
         console.layer(from_fn(move |request: Request, next: Next| {
             let runtime = runtime.clone();

@@ -9,7 +9,7 @@ mod state;
 
 pub use report::decode_report;
 
-use super::{decode, taken};
+use super::{decode, split_request};
 use berth_domain::command::{Command, NoteCloud};
 use berth_domain::id::ClusterId;
 use berth_domain::outcome::{Answer, Outcome};
@@ -35,7 +35,7 @@ impl RecoveryService {
 
 /// Converts the result of a `ConfirmNode` command, from a node's report or an administrator's
 /// confirmation, to its API reply.
-fn confirmed(answer: &Answer) -> Result<ConfirmNodeResponse, Failure> {
+fn confirm_response(answer: &Answer) -> Result<ConfirmNodeResponse, Failure> {
     let (adopted, strays, waiting) = match answer.result.clone()? {
         Outcome::Confirmed {
             adopted,
@@ -61,7 +61,7 @@ impl Recovery for RecoveryService {
         &self,
         request: Request<SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
-        let (caller, _) = taken(request)?;
+        let (caller, _) = split_request(request)?;
         let frames = save::save(&self.backend, &caller).await?;
         Ok(Response::new(frames))
     }
@@ -72,7 +72,7 @@ impl Recovery for RecoveryService {
         &self,
         request: Request<CopyLedgerRequest>,
     ) -> Result<Response<Self::CopyLedgerStream>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         let messages = copy::copy(&self.backend, request).await?;
         Ok(Response::new(Box::pin(futures::stream::iter(
             messages.into_iter().map(Ok),
@@ -83,7 +83,7 @@ impl Recovery for RecoveryService {
         &self,
         request: Request<GetRecoveryRequest>,
     ) -> Result<Response<GetRecoveryResponse>, Status> {
-        let (_, request) = taken(request)?;
+        let (_, request) = split_request(request)?;
         let state = match request.stale {
             true => {
                 self.backend
@@ -100,7 +100,7 @@ impl Recovery for RecoveryService {
         &self,
         request: Request<NodeReportRequest>,
     ) -> Result<Response<ConfirmNodeResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         Ok(Response::new(report::report(self, &caller, request).await?))
     }
 
@@ -108,7 +108,7 @@ impl Recovery for RecoveryService {
         &self,
         request: Request<ReinstateRequest>,
     ) -> Result<Response<GetRecoveryResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         let change = decode::change(request.change).map_err(Failure::from)?;
         let cluster = decode::name("cluster_id", request.cluster_id.trim(), ClusterId::new);
         let command = self
@@ -127,7 +127,7 @@ impl Recovery for RecoveryService {
         &self,
         request: Request<TakeOverRequest>,
     ) -> Result<Response<GetRecoveryResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         let change = decode::change(request.change).map_err(Failure::from)?;
         let proposal = change.proposal(&caller, Command::NoteCloud(NoteCloud::TakeOver));
         let answer = self.backend.admission.propose(proposal).await?;
@@ -139,7 +139,7 @@ impl Recovery for RecoveryService {
         &self,
         request: Request<ConfirmNodeRequest>,
     ) -> Result<Response<ConfirmNodeResponse>, Status> {
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         Ok(Response::new(
             confirm::confirm(self, &caller, request).await?,
         ))

@@ -6,12 +6,12 @@ pub(super) mod network;
 mod registration;
 mod scan;
 
-use super::allocator::{self, assigned, fencing, own_node};
+use super::allocator::{self, assigned, fencing, require_own_node};
 use super::decode::{self, Decoded, name, optional_name};
 use super::encode;
 use super::limits::{self, ABSENT_MAX};
 use super::principal::Caller;
-use super::taken;
+use super::split_request;
 use berth_domain::address::parse;
 use berth_domain::id::*;
 use berth_domain::lending::{LENT_SETS_MAX, LentSet, Pods};
@@ -22,7 +22,7 @@ use berthd_allocator::sessions::{Former, MissingEnis, Unshaped};
 use berthd_leader::Backend;
 use berthd_leader::caller_version::is_upgraded;
 use berthd_leader::registration::Opening;
-use berthd_leader::sessions::{GivenBind, Lent, Opened, Renewal, Seen};
+use berthd_leader::sessions::{GivenBind, Lent, Opened, Renewal, ReportedDifference};
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Carrier;
@@ -65,11 +65,11 @@ impl Sessions for SessionsService {
         request: Request<OpenSessionRequest>,
     ) -> Result<Response<OpenSessionResponse>, Status> {
         let user_agent = user_agent(&request);
-        let (caller, request) = taken(request)?;
+        let (caller, request) = split_request(request)?;
         let opening = opening(&caller, &request).map_err(Failure::from)?;
-        own_node(&caller, &opening.node)?;
+        require_own_node(&caller, &opening.node)?;
         let versions = self.backend.reads.versions();
-        versions.hear_agent(&opening.node, is_upgraded(&user_agent));
+        versions.record_agent(&opening.node, is_upgraded(&user_agent));
         let opened = self.backend.sessions.open(opening).await?;
         let sessions = &self.backend.sessions.sessions;
         sessions.report_user_agent(opened.epoch, &user_agent);
@@ -103,19 +103,19 @@ impl Sessions for SessionsService {
         request: Request<RenewSessionRequest>,
     ) -> Result<Response<RenewSessionResponse>, Status> {
         let user_agent = user_agent(&request);
-        let (caller, mut request) = taken(request)?;
-        let seen = seen(std::mem::take(&mut request.differences));
+        let (caller, mut request) = split_request(request)?;
+        let seen = decode_differences(std::mem::take(&mut request.differences));
         let scan = request.scan.take().map(scan::decode);
         let unshaped = unshaped(request.unshaped.take().unwrap_or_default());
-        let missing = missing(&request.missing_enis);
+        let missing = decode_missing_enis(&request.missing_enis);
         let problems = network::problems(&request.network_problems);
         let outside = request.outside.as_ref().map(network::outside);
         let endpoint = request.endpoint.as_ref().map(network::endpoint).transpose();
         let renewal = renewal(request, endpoint.clone().unwrap_or_default());
         let renewal = renewal.map_err(Failure::from)?;
-        own_node(&caller, &renewal.node)?;
+        require_own_node(&caller, &renewal.node)?;
         let versions = self.backend.reads.versions();
-        versions.hear_agent(&renewal.node, is_upgraded(&user_agent));
+        versions.record_agent(&renewal.node, is_upgraded(&user_agent));
         let (node, epoch) = (renewal.node.clone(), renewal.epoch);
         let mut renewed = self.backend.sessions.renew(renewal).await?;
         if let Some(note) = caller.certificate_note(true) {
@@ -158,8 +158,16 @@ impl Sessions for SessionsService {
             revision: renewed.revision.0,
             open_again: renewed.open_again,
             lending: Some(lending(&renewed.lent)),
-            ended: renewed.ended.iter().map(|one| one.0).collect(),
-            doubted: renewed.doubted.iter().map(|row| doubted(row)).collect(),
+            ended: renewed
+                .ended
+                .iter()
+                .map(|generation| generation.0)
+                .collect(),
+            doubted: renewed
+                .allocations_to_check
+                .iter()
+                .map(|row| encode_allocation(row))
+                .collect(),
             warnings: renewed.warnings,
             block: renewed.block.iter().map(fences::order).collect(),
             silent_nodes: renewed
@@ -177,9 +185,9 @@ impl Sessions for SessionsService {
         &self,
         request: Request<SyncEgressRequest>,
     ) -> Result<Response<NodeEgress>, Status> {
-        let (caller, request) = taken(request)?;
-        let node = name("node", &request.node, NodeName::said).map_err(Failure::from)?;
-        own_node(&caller, &node)?;
+        let (caller, request) = split_request(request)?;
+        let node = name("node", &request.node, NodeName::parse_lenient).map_err(Failure::from)?;
+        require_own_node(&caller, &node)?;
         Ok(Response::new(
             self.backend.egress.sync(node, request).await?,
         ))
@@ -189,9 +197,9 @@ impl Sessions for SessionsService {
         &self,
         request: Request<ReportBindRequest>,
     ) -> Result<Response<ReportBindResponse>, Status> {
-        let (caller, request) = taken(request)?;
-        let given = given(&caller, request).map_err(Failure::from)?;
-        own_node(&caller, &given.request.node)?;
+        let (caller, request) = split_request(request)?;
+        let given = decode_given_bind(&caller, request).map_err(Failure::from)?;
+        require_own_node(&caller, &given.request.node)?;
         let (allocation, revision) = self.backend.sessions.report_bind(given).await?;
         Ok(Response::new(ReportBindResponse {
             generation: allocation.generation.0,
@@ -220,7 +228,7 @@ fn opening(caller: &Caller, request: &OpenSessionRequest) -> Decoded<Opening> {
         principal: caller.principal.clone(),
         trace_id: caller.trace_id,
         certificate: caller.certificate.clone(),
-        node: name("node", &request.node, NodeName::said)?,
+        node: name("node", &request.node, NodeName::parse_lenient)?,
         identity: optional_name("identity", &request.identity, NodeIdentity::new)?,
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         fences: request.can_fence,
@@ -230,9 +238,9 @@ fn opening(caller: &Caller, request: &OpenSessionRequest) -> Decoded<Opening> {
         secondary_only: request.secondary_only,
         can_report: request.can_report,
         is_ahead: caller.is_ahead,
-        remembered: registration::decode(request),
+        saved_registration: registration::decode(request),
         former: match &request.former {
-            None => Former::Unsaid,
+            None => Former::Unreported,
             Some(former) => {
                 let boot = optional_name("former.boot_id", &former.boot_id, BootId::new)?;
                 boot.map_or(Former::None, |boot| {
@@ -271,17 +279,17 @@ fn renewal(
         Ok((key, Generation(sandbox.generation)))
     });
     Ok(Renewal {
-        node: name("node", &request.node, NodeName::said)?,
+        node: name("node", &request.node, NodeName::parse_lenient)?,
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         epoch: SessionEpoch(request.epoch),
         absent: absent.collect::<Decoded<_>>()?,
         fences: fences::report(request.fences).into(),
         open: request.says_open.then(|| {
             let open = request.open.iter().take(OPEN_MAX);
-            open.map(|one| Generation(*one)).collect()
+            open.map(|generation| Generation(*generation)).collect()
         }),
         living: { request.living.iter().take(OPEN_MAX) }
-            .map(|one| Generation(*one))
+            .map(|generation| Generation(*generation))
             .collect(),
         returned: returned.collect::<Decoded<_>>()?,
         returned_at: Revision(request.returned_revision),
@@ -292,42 +300,42 @@ fn renewal(
 
 /// Decodes an agent's reports of sandboxes with unexpected addresses. Invalid entries are dropped,
 /// because these reports are only diagnostic and must not end a session.
-fn seen(differences: Vec<AddressDifference>) -> Vec<Seen> {
-    let one = |said: AddressDifference| {
-        Some(Seen {
-            key: decode::attachment(said.attachment).ok()?,
-            generation: Generation(said.generation),
-            missing: differing(&said.missing),
-            others: differing(&said.others),
+fn decode_differences(differences: Vec<AddressDifference>) -> Vec<ReportedDifference> {
+    let decode_one = |difference: AddressDifference| {
+        Some(ReportedDifference {
+            key: decode::attachment(difference.attachment).ok()?,
+            generation: Generation(difference.generation),
+            missing: decode_addresses(&difference.missing),
+            others: decode_addresses(&difference.others),
         })
     };
     let differences = differences.into_iter().take(limits::DIFFERENCES_MAX);
-    differences.filter_map(one).collect()
+    differences.filter_map(decode_one).collect()
 }
 
-fn missing(enis: &[MissingEni]) -> MissingEnis {
-    let one = |said: &MissingEni| {
-        let pod = said
+fn decode_missing_enis(enis: &[MissingEni]) -> MissingEnis {
+    let decode_one = |eni: &MissingEni| {
+        let pod = eni
             .pod
             .chars()
             .filter(char::is_ascii_graphic)
             .take(POD_BYTES_MAX);
-        Some((EniId::new(&said.eni).ok()?, pod.collect()))
+        Some((EniId::new(&eni.eni).ok()?, pod.collect()))
     };
     enis.iter()
         .take(limits::MISSING_ENIS_MAX)
-        .filter_map(one)
+        .filter_map(decode_one)
         .collect()
 }
 
-fn differing(texts: &[String]) -> Vec<IpAddr> {
+fn decode_addresses(texts: &[String]) -> Vec<IpAddr> {
     let parsed = texts.iter().filter_map(|text| parse::address(text).ok());
     parsed.take(limits::DIFFERING_ADDRESSES_MAX).collect()
 }
 
 /// Decodes an agent's report of an ADD that it handled on its own. The ADD's original deadline no
 /// longer applies, so it is replaced by the longest one allowed.
-fn given(caller: &Caller, request: ReportBindRequest) -> Decoded<GivenBind> {
+fn decode_given_bind(caller: &Caller, request: ReportBindRequest) -> Decoded<GivenBind> {
     let missing = || decode::invalid("request", format_args!("is missing"));
     let asked = request.request.ok_or_else(missing)?;
     let asked = AllocateRequest {
@@ -381,7 +389,7 @@ fn v1_set(set: &LentSet, carrier: Option<&Carrier>) -> berth_proto::v1::LentSet 
 }
 
 /// Encodes an allocation with the details that an agent needs to find its sandbox on the node.
-fn doubted(row: &Allocation) -> NodeAllocation {
+fn encode_allocation(row: &Allocation) -> NodeAllocation {
     NodeAllocation {
         attachment: Some(encode::attachment(&row.key)),
         pod: Some(encode::pod(&row.pod)),
@@ -394,14 +402,14 @@ fn doubted(row: &Allocation) -> NodeAllocation {
 
 fn allocations(opened: &Opened) -> Vec<NodeAllocation> {
     let rows = opened.allocations.iter();
-    let one = rows.map(|(row, vswitch, claim)| NodeAllocation {
+    let allocated = rows.map(|(row, vswitch, claim)| NodeAllocation {
         fencing: fencing(row, vswitch).into(),
         claim: claim.as_ref().map(ToString::to_string).unwrap_or_default(),
-        ..doubted(row)
+        ..encode_allocation(row)
     });
     let strays = opened.strays.iter().map(|row| NodeAllocation {
         claim: row.claim().map(ToString::to_string).unwrap_or_default(),
-        ..doubted(&row.allocation())
+        ..encode_allocation(&row.allocation())
     });
-    one.chain(strays).collect()
+    allocated.chain(strays).collect()
 }

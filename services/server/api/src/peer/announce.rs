@@ -8,7 +8,7 @@
 
 use super::{Dialer, LeaderList, LocalMember, Membership, Registry, join};
 use berth_domain::id::Endpoint;
-use berth_domain::version::applies;
+use berth_domain::version::supported_versions;
 use berth_proto::peer::v1::JoinRequest;
 use berthd_replica::planted::{self, Planted};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub struct Refused(pub String);
 impl Announcement {
     /// Announces this replica, retrying until the leader has accepted it. Returns an error if the
     /// leader rejects it permanently.
-    pub async fn make(
+    pub async fn announce(
         &self,
         membership: &Membership,
         registry: &Arc<Registry>,
@@ -88,7 +88,7 @@ impl Announcement {
         dialer: &Dialer,
     ) -> Result<Option<String>, Refused> {
         let request = self.request();
-        match timeout(join::ANSWER, membership.join(request.clone())).await {
+        match timeout(join::REQUEST_TIMEOUT, membership.join(request.clone())).await {
             Ok(Ok(response)) if response.accepted => return Ok(None),
             Ok(Ok(_)) => {} // another replica may lead
             Ok(Err(status)) if join::is_final(&status) => {
@@ -103,7 +103,7 @@ impl Announcement {
         }
         match join::once(&self.others(registry), dialer, &request).await {
             Ok(joined) => {
-                registry.tell(LeaderList::read(joined.revision, &joined.members));
+                registry.set_leader_list(LeaderList::read(joined.revision, &joined.members));
                 Ok(None)
             }
             Err(join::Error::Refused(_)) if planted::has(Planted::TrustAnyStore) => Ok(None),
@@ -133,7 +133,7 @@ impl Announcement {
                     return refused;
                 }
             }
-            if let Err(refused) = self.make(membership, registry, dialer).await {
+            if let Err(refused) = self.announce(membership, registry, dialer).await {
                 return refused;
             }
             tokio::time::sleep(REPEAT_PAUSE).await;
@@ -141,9 +141,9 @@ impl Announcement {
     }
 
     async fn is_learner(&self, membership: &Membership) -> bool {
-        let own = self.local_member.member.0;
-        let list = membership.roll_stale().await;
-        list.is_ok_and(|list| list.status.membership.learners.contains(&own))
+        let own_id = self.local_member.member.0;
+        let list = membership.list_members_stale().await;
+        list.is_ok_and(|list| list.status.membership.learners.contains(&own_id))
     }
 
     fn others(&self, registry: &Registry) -> Vec<Endpoint> {
@@ -163,8 +163,8 @@ impl Announcement {
             replaces: 0,
             stays_learner: false,
             has_begun: true,
-            lowest_version: applies().lowest.0,
-            highest_version: applies().highest.0,
+            lowest_version: supported_versions().lowest.0,
+            highest_version: supported_versions().highest.0,
         }
     }
 }

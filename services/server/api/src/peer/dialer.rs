@@ -40,7 +40,7 @@ pub enum Unreachable {
 
 impl From<transport::Error> for Unreachable {
     fn from(error: transport::Error) -> Self {
-        match berth_client::distrust(&error, None) {
+        match berth_client::explain_tls_failure(&error, None) {
             Some(reason) => Self::Certificate(reason),
             None => Self::Transport(berth_client::chain(&error)),
         }

@@ -30,20 +30,20 @@ pub(crate) async fn receive(
     })?;
     let first = first?.unwrap_or_default();
     let greeted = greet(local_member, replica, certificate, &first);
-    let greeting = greeted.map_err(|stranger| {
-        warn!(member = first.from, reason = %stranger, "rejected a connection from another server");
-        if matches!(stranger, Rejection::NoMember(_)) {
-            replica.disagrees();
+    let greeting = greeted.map_err(|rejection| {
+        warn!(member = first.from, reason = %rejection, "rejected a connection from another server");
+        if matches!(rejection, Rejection::NoMember(_)) {
+            replica.report_membership_conflict();
         }
-        Status::permission_denied(stranger.to_string())
+        Status::permission_denied(rejection.to_string())
     })?;
     info!(member = %greeting.from, "accepted a connection from another server");
     while let Some(frame) = frames.try_next().await? {
         // Check the sender again for each frame, because a member can be removed, or get a new data
         // directory, while its stream is open.
-        admitted(replica, &greeting)?;
+        require_admitted(replica, &greeting)?;
         if let Some(vitals) = frame.vitals {
-            replica.heard(greeting.from, vitals.into());
+            replica.record_vitals(greeting.from, vitals.into());
         }
         replica.receive(greeting, frame.messages);
     }
@@ -60,14 +60,14 @@ fn greet(
     let name = replica.admit(greeting.from, greeting.store)?;
     check_certificate(greeting.from, &name, certificate)?;
     let member = greeting.from;
-    let applies = replica.applies(member, greeting.applies);
+    let applies = replica.record_versions(member, greeting.applies);
     applies.map_err(|reason| Rejection::CannotApply { member, reason })?;
     Ok(greeting)
 }
 
-fn admitted(replica: &dyn Replica, greeting: &Greeting) -> Result<(), Status> {
+fn require_admitted(replica: &dyn Replica, greeting: &Greeting) -> Result<(), Status> {
     match replica.admit(greeting.from, greeting.store) {
         Ok(_) => Ok(()),
-        Err(stranger) => Err(Status::permission_denied(stranger.to_string())),
+        Err(rejection) => Err(Status::permission_denied(rejection.to_string())),
     }
 }

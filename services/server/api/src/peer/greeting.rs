@@ -3,7 +3,7 @@
 
 use super::LocalMember;
 use berth_domain::id::MemberId;
-use berth_domain::version::{VersionRange, applies};
+use berth_domain::version::{VersionRange, supported_versions};
 use berth_proto::peer::v1::Frame;
 use berthd_replica::versions::{CannotApply, range};
 
@@ -91,8 +91,8 @@ impl Greeting {
             store: me.store.to_vec().into(),
             messages: Vec::new(),
             vitals: None,
-            lowest_version: applies().lowest.0,
-            highest_version: applies().highest.0,
+            lowest_version: supported_versions().lowest.0,
+            highest_version: supported_versions().highest.0,
         }
     }
 
@@ -158,7 +158,7 @@ mod tests {
         let frame = Greeting::frame(&me(1, 7), MemberId(2));
         let read = Greeting::read(&me(2, 8), &frame).expect("meant for it");
         assert_eq!((read.from, read.store), (MemberId(1), [7; 16]));
-        assert_eq!(read.applies, applies());
+        assert_eq!(read.applies, supported_versions());
         let other = Greeting::read(&me(3, 8), &frame).expect_err("not meant for it");
         assert!(
             other

@@ -40,7 +40,7 @@ struct Transfer {
     "cannot fetch history revisions {first} to {last} from any other server (last error: {reason}); check that the others are running \
      (`berthctl member list`). Only the history is incomplete, not the current addresses"
 )]
-struct NobodyHasThem {
+struct HistoryUnavailable {
     first: u64,
     last: u64,
     reason: String,
@@ -51,7 +51,7 @@ struct NobodyHasThem {
 const GROUPS_MAX: usize = 2_000;
 /// How long to wait for the next message of a history download. A replica that takes longer either
 /// lacks the events or is overloaded.
-const PART_PATIENCE: Duration = Duration::from_secs(10);
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Failure = Box<dyn StdError + Send + Sync>;
 
@@ -70,7 +70,7 @@ impl PeerHistories {
         }
     }
 
-    async fn some(&mut self, first: u64, last: u64) -> Result<Fetched, Failure> {
+    async fn fetch_batch(&mut self, first: u64, last: u64) -> Result<Fetched, Failure> {
         // Continue the previous download if it covers this range. If its stream has broken, ignore
         // the error, because all members are tried again below.
         if let Some(transfer) = self.transfer.take()
@@ -88,7 +88,7 @@ impl PeerHistories {
             let Some(endpoint) = self.links.endpoint(member) else {
                 continue;
             };
-            match self.of(&endpoint, first, last).await {
+            match self.fetch_from(&endpoint, first, last).await {
                 // This member has already deleted the oldest of the requested events. Remember its
                 // result, but first try the others, which may have kept more.
                 Ok(fetched) if fetched.oldest > 0 => {
@@ -109,14 +109,19 @@ impl PeerHistories {
         if let Some(fetched) = shortened {
             return Ok(fetched);
         }
-        Err(Box::new(NobodyHasThem {
+        Err(Box::new(HistoryUnavailable {
             first,
             last,
             reason,
         }))
     }
 
-    async fn of(&mut self, endpoint: &Endpoint, first: u64, last: u64) -> Result<Fetched, Failure> {
+    async fn fetch_from(
+        &mut self,
+        endpoint: &Endpoint,
+        first: u64,
+        last: u64,
+    ) -> Result<Fetched, Failure> {
         let channel = self.dialer.connect(endpoint).await?;
         let mut client =
             PeerClient::new(channel).max_decoding_message_size(super::MESSAGE_BYTES_MAX);
@@ -126,7 +131,7 @@ impl PeerHistories {
             after_revision: first.saturating_sub(1),
             until_revision: last,
         };
-        let parts = timeout(PART_PATIENCE, client.fetch_history(request))
+        let parts = timeout(PART_TIMEOUT, client.fetch_history(request))
             .await??
             .into_inner();
         self.read(Transfer { parts, first, last }).await
@@ -138,7 +143,7 @@ impl PeerHistories {
         let first = transfer.first;
         let mut fetched = Fetched::default();
         while fetched.groups.len() < GROUPS_MAX {
-            let Some(part) = timeout(PART_PATIENCE, transfer.parts.message()).await?? else {
+            let Some(part) = timeout(PART_TIMEOUT, transfer.parts.message()).await?? else {
                 break;
             };
             if part.oldest_revision > first && fetched.groups.is_empty() {
@@ -186,7 +191,7 @@ impl Source for PeerHistories {
             Some(runtime) => runtime,
             None => Builder::new_current_thread().enable_all().build()?,
         };
-        let fetched = runtime.block_on(self.some(first, last));
+        let fetched = runtime.block_on(self.fetch_batch(first, last));
         self.runtime = self.transfer.is_some().then_some(runtime);
         fetched
     }

@@ -30,7 +30,7 @@ pub enum Error {
     Refused(String),
     /// No replica accepted the request before the time limit.
     #[error("no server accepted the request within {} s; a majority of the servers must be running with their data, otherwise restore a \
-         backup. Last responses: {last}", PATIENCE.as_secs())]
+         backup. Last responses: {last}", JOIN_TIMEOUT.as_secs())]
     Nobody {
         /// The most recent response from each replica.
         last: String,
@@ -39,7 +39,7 @@ pub enum Error {
 
 /// How long a new member keeps trying to join. This is enough for an election and a restart of the
 /// leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two rounds of attempts to join.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The maximum number of replicas tried when following redirects to the leader. A redirect is at
@@ -47,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const HINTS_MAX: usize = 3;
 /// The timeout for one join request. The leader only replies after the membership change is
 /// committed.
-pub(super) const ANSWER: Duration = Duration::from_secs(15);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long to wait for another server to report its cluster ID. The wait is short because that
 /// server may be starting too, and servers that restart together must not hold each other up.
@@ -62,7 +62,7 @@ enum Answer {
 }
 
 /// Sends a join request repeatedly. Stops when the request is accepted or permanently rejected, or
-/// after `PATIENCE`. A request without a cluster ID only asks for that ID.
+/// after `JOIN_TIMEOUT`. A request without a cluster ID only asks for that ID.
 pub async fn ask(
     endpoints: &[Endpoint],
     dialer: &Dialer,
@@ -71,7 +71,7 @@ pub async fn ask(
     let begun = Instant::now();
     loop {
         match once(endpoints, dialer, request).await {
-            Err(Error::Nobody { last }) if begun.elapsed() < PATIENCE => {
+            Err(Error::Nobody { last }) if begun.elapsed() < JOIN_TIMEOUT => {
                 info!(reason = last, "cannot join the cluster yet; retrying")
             }
             answer => return answer,
@@ -147,13 +147,13 @@ async fn ask_one(
         Err(error) => return Ok(Answer::Later(error.to_string())),
     };
     let mut client = PeerClient::new(channel);
-    match timeout(ANSWER, client.join(request.clone())).await {
+    match timeout(REQUEST_TIMEOUT, client.join(request.clone())).await {
         Ok(Ok(response)) => read(response.into_inner()),
         Ok(Err(status)) if is_final(&status) => Err(Error::Refused(status.message().into())),
         Ok(Err(status)) => Ok(Answer::Later(status.message().into())),
         Err(_) => Ok(Answer::Later(format!(
             "no answer within {} s",
-            ANSWER.as_secs()
+            REQUEST_TIMEOUT.as_secs()
         ))),
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct Link {
 enum Error {
     #[error("cannot connect: {0}")]
     Endpoint(#[from] Unreachable),
-    #[error("{}", said(.0))]
+    #[error("{}", describe_status(.0))]
     Refused(Status),
     #[error("the other server closed the connection")]
     Ended,
@@ -58,13 +58,13 @@ impl Error {
 /// Returns the message of a failed call. If a certificate problem caused the failure, describes
 /// that problem instead. Such problems can show up here because TLS 1.3 reports a rejected client
 /// certificate on the first request, not in the handshake.
-fn said(status: &Status) -> String {
+fn describe_status(status: &Status) -> String {
     let source = std::error::Error::source(status);
-    let distrust = source.and_then(|source| berth_client::distrust(source, None));
+    let distrust = source.and_then(|source| berth_client::explain_tls_failure(source, None));
     distrust.unwrap_or_else(|| status.message().to_owned())
 }
 
-fn why(ended: Result<Response<ExchangeEnd>, Status>) -> Error {
+fn stream_end_error(ended: Result<Response<ExchangeEnd>, Status>) -> Error {
     match ended {
         Ok(_) => Error::Ended,
         Err(status) => Error::Refused(status),
@@ -95,7 +95,7 @@ impl Link {
     /// the queue is closed.
     pub(super) async fn run(mut self) {
         let mut backoff = BACKOFF_FIRST;
-        let mut last_said = String::new();
+        let mut last_logged = String::new();
         loop {
             let begun = Instant::now();
             let Some(error) = self.stream().await else {
@@ -103,12 +103,12 @@ impl Link {
             };
             self.context.replica.unreachable(self.address.member);
             if error.is_refusal() {
-                self.context.replica.disagrees();
+                self.context.replica.report_membership_conflict();
             }
             if begun.elapsed() > BACKOFF_LONGEST {
-                (backoff, last_said) = (BACKOFF_FIRST, String::new());
+                (backoff, last_logged) = (BACKOFF_FIRST, String::new());
             }
-            self.say(&error, &mut last_said);
+            self.log_failure(&error, &mut last_logged);
             if self.discard_for(backoff).await.is_err() {
                 return;
             }
@@ -117,16 +117,16 @@ impl Link {
     }
 
     /// Logs why the connection failed, unless the reason is the same as last time.
-    fn say(&self, error: &Error, last_said: &mut String) {
+    fn log_failure(&self, error: &Error, last_logged: &mut String) {
         let text = error.to_string();
-        if text != *last_said {
+        if text != *last_logged {
             let Address {
                 member,
                 name,
                 endpoint,
             } = &self.address;
             warn!(%member, name, %endpoint, reason = %text, "no connection to another server; retrying");
-            *last_said = text;
+            *last_logged = text;
         }
     }
 
@@ -147,13 +147,13 @@ impl Link {
         loop {
             if self.pending.is_empty() {
                 tokio::select! {
-                    ended = &mut call => return Some(why(ended)),
+                    ended = &mut call => return Some(stream_end_error(ended)),
                     batch = self.batches.recv() => self.pending.extend(batch?),
                 }
             }
             let frame = self.pack();
             tokio::select! {
-                ended = &mut call => return Some(why(ended)),
+                ended = &mut call => return Some(stream_end_error(ended)),
                 sent = frames.send(frame) => if sent.is_err() {
                     return Some(Error::Ended);
                 },

@@ -46,13 +46,13 @@ impl LocalReplica {
         let mut answers = Vec::new();
         for number in numbers {
             let (done, answer) = oneshot::channel();
-            let told = Box::new(move |chunk| {
+            let on_chunk = Box::new(move |chunk| {
                 // Ignore a failure to send, because the caller may have been cancelled.
                 drop(done.send(chunk));
             });
             let busy = |_| Status::unavailable("the server is too busy to send its snapshot");
             self.handle
-                .read_chunk(to.0, index, *number, told)
+                .read_chunk(to.0, index, *number, on_chunk)
                 .map_err(busy)?;
             answers.push(answer);
         }
@@ -96,7 +96,7 @@ impl Replica for LocalReplica {
         self.registry.admit(member, store)
     }
 
-    fn applies(&self, member: MemberId, versions: VersionRange) -> Result<(), CannotApply> {
+    fn record_versions(&self, member: MemberId, versions: VersionRange) -> Result<(), CannotApply> {
         self.backend.reads.versions().admit(member, versions)
     }
 
@@ -114,9 +114,9 @@ impl Replica for LocalReplica {
         self.vitals_table.own()
     }
 
-    fn heard(&self, from: MemberId, vitals: Vitals) {
+    fn record_vitals(&self, from: MemberId, vitals: Vitals) {
         self.backend.stale_backups.set(from, vitals.stale_backup_s);
-        self.vitals_table.heard(from, vitals);
+        self.vitals_table.record(from, vitals);
     }
 
     fn unreachable(&self, to: MemberId) {
@@ -125,7 +125,7 @@ impl Replica for LocalReplica {
         }
     }
 
-    fn disagrees(&self) {
+    fn report_membership_conflict(&self) {
         self.disagreed.notify_one();
     }
 

@@ -52,7 +52,7 @@ pub struct Membership {
     under_way: Mutex<UnderWay>,
     /// This replica's ledger revision at the previous periodic check for promotions. A learner has
     /// only caught up once its history reaches this revision.
-    seen: AtomicU64,
+    last_checked_revision: AtomicU64,
 }
 
 // === impl Membership ===
@@ -76,7 +76,7 @@ impl Membership {
             changing: tokio::sync::Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             under_way: Mutex::default(),
-            seen: AtomicU64::default(),
+            last_checked_revision: AtomicU64::default(),
         }
     }
 
@@ -89,12 +89,12 @@ impl Membership {
             .read_stale(|_, status| status.clone())
             .await?;
         if request.cluster_id.is_empty() {
-            return Ok(self.described(true, ""));
+            return Ok(self.join_response(true, ""));
         }
         if request.cluster_id != self.cluster_id.as_str() {
-            let theirs = &request.cluster_id;
+            let requested_cluster = &request.cluster_id;
             let message = format!(
-                "the contacted server belongs to cluster {}, not {theirs}; check --join and --data-dir",
+                "the contacted server belongs to cluster {}, not {requested_cluster}; check --join and --data-dir",
                 self.cluster_id
             );
             return Err(Answer::permission_denied(message));
@@ -108,26 +108,26 @@ impl Membership {
             .map_err(|refusal| Answer::permission_denied(refusal.to_string()))?;
         let id = member.id;
         let applies = range(request.lowest_version, request.highest_version);
-        let _joining = self.backend.reads.versions().joining().await;
+        let _joining = self.backend.reads.versions().lock_membership().await;
         let able = self.backend.reads.versions().admit(id, applies);
         able.map_err(|reason| Answer::permission_denied(reason.to_string()))?;
         let _changing = self.changing.lock().await;
         let roll = match request.has_begun {
-            true => Some(self.check_part(id).await?),
+            true => Some(self.require_still_member(id).await?),
             false => None,
         };
         self.register(member).await.map_err(denied)?;
         if let Some(roll) = roll {
-            return Ok(self.told(&roll));
+            return Ok(self.member_list_response(&roll));
         }
-        if takes_part(&status.membership, id.0) {
-            return Ok(self.described(true, ""));
+        if is_raft_member(&status.membership, id.0) {
+            return Ok(self.join_response(true, ""));
         }
         if let Err(refused) = self
             .remove_former_learners(&request.name, &status.membership)
             .await
         {
-            return Ok(self.described(false, &refused.to_string()));
+            return Ok(self.join_response(false, &refused.to_string()));
         }
         if request.replaces > 0 {
             let mut replaces = self.replaces.lock().unwrap_or_else(PoisonError::into_inner);
@@ -136,9 +136,9 @@ impl Membership {
         match self.change(Change::AddLearner { member: id.0 }).await {
             Ok(_) | Err(ChangeRefused::AlreadyMember(_)) => {
                 info!(member = %id, name = request.name, replaces = request.replaces, "a new member joined as a learner");
-                Ok(self.described(true, ""))
+                Ok(self.join_response(true, ""))
             }
-            Err(refused) => Ok(self.described(false, &refused.to_string())),
+            Err(refused) => Ok(self.join_response(false, &refused.to_string())),
         }
     }
 
@@ -168,9 +168,9 @@ impl Membership {
     ///
     /// The members are read with a quorum. A replica that has just lost its leadership might not
     /// know a newer member, and would wrongly reject it.
-    async fn check_part(&self, id: MemberId) -> Result<MemberList, Answer> {
-        let roll = self.roll().await?;
-        match takes_part(&roll.status.membership, id.0) {
+    async fn require_still_member(&self, id: MemberId) -> Result<MemberList, Answer> {
+        let roll = self.list_members().await?;
+        match is_raft_member(&roll.status.membership, id.0) {
             true => Ok(roll),
             false => Err(Answer::permission_denied(format!(
                 "member {id} was removed from this cluster, and its id cannot be reused; start it with --rejoin to join as a new member, \
@@ -215,11 +215,11 @@ impl Membership {
 
     async fn change(&self, change: Change) -> Result<Taking, ChangeRefused> {
         let (done, answer) = oneshot::channel();
-        let told = Box::new(move |result| {
+        let on_result = Box::new(move |result| {
             // Ignore a failure to send, because the caller may have been cancelled.
             drop(done.send(result));
         });
-        if self.handle.change_membership(change, told).is_err() {
+        if self.handle.change_membership(change, on_result).is_err() {
             return Err(ChangeRefused::Pending);
         }
         answer.await.unwrap_or(Err(ChangeRefused::Stopping))
@@ -234,11 +234,11 @@ impl Membership {
             leader_peer_endpoint: address
                 .map(|address| address.endpoint.to_string())
                 .unwrap_or_default(),
-            ..self.described(false, "no leader is known yet")
+            ..self.join_response(false, "no leader is known yet")
         }
     }
 
-    fn described(&self, accepted: bool, reason: &str) -> JoinResponse {
+    fn join_response(&self, accepted: bool, reason: &str) -> JoinResponse {
         let members = self
             .registry
             .addresses()
@@ -263,7 +263,7 @@ impl Membership {
     /// Builds the reply for an existing member, whose own ledger may be behind. The reply lists all
     /// members with their data directory UUIDs. The receiver needs these to accept streams from
     /// members that it does not know yet.
-    fn told(&self, roll: &MemberList) -> JoinResponse {
+    fn member_list_response(&self, roll: &MemberList) -> JoinResponse {
         let members = roll.rows.iter().map(|row| PeerMember {
             id: row.id.0,
             name: row.name.to_string(),
@@ -274,12 +274,12 @@ impl Membership {
         JoinResponse {
             members: members.collect(),
             revision: roll.revision.0,
-            ..self.described(true, "")
+            ..self.join_response(true, "")
         }
     }
 }
 
-fn takes_part(membership: &Taking, id: u64) -> bool {
+fn is_raft_member(membership: &Taking, id: u64) -> bool {
     let lists = [
         &membership.voters,
         &membership.learners,

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub struct Registry {
     known: RwLock<Known>,
-    told: Notify,
+    changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ struct Known {
     registered: BTreeMap<MemberId, Arc<Member>>,
     /// The members according to the leader. They are used until this replica's ledger has caught up
     /// with that list.
-    told: LeaderList,
+    from_leader: LeaderList,
     /// The members from the initial member list that are not registered yet. For each, we record
     /// the data directory UUID of its first connection, and reject later connections with a
     /// different one.
@@ -54,7 +54,7 @@ impl Registry {
         };
         Self {
             known: RwLock::new(known),
-            told: Notify::new(),
+            changed: Notify::new(),
         }
     }
 
@@ -71,22 +71,22 @@ impl Registry {
         } = &mut *known;
         listed.retain(|id, _| !before.contains_key(id) && !registered.contains_key(id));
         known.revision = members.revision;
-        if known.told.is_old(members.revision) {
-            known.told = LeaderList::default();
+        if known.from_leader.is_old(members.revision) {
+            known.from_leader = LeaderList::default();
         }
     }
 
     /// Stores the leader's list of members. The list is ignored unless it is newer than this
     /// replica's ledger and than the previous list.
-    pub fn tell(&self, told: LeaderList) {
+    pub fn set_leader_list(&self, list: LeaderList) {
         {
             let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-            if told.is_old(known.revision) || told.is_old(known.told.revision) {
+            if list.is_old(known.revision) || list.is_old(known.from_leader.revision) {
                 return;
             }
-            known.told = told;
+            known.from_leader = list;
         }
-        self.told.notify_one();
+        self.changed.notify_one();
     }
 
     /// Forgets initial members that were replaced before they ever registered. Such a member is no
@@ -108,14 +108,14 @@ impl Registry {
         let before = listed.len();
         listed.retain(|id, (address, _)| takes_part(*id) || !has_successor(&address.name));
         if listed.len() < before {
-            self.told.notify_one();
+            self.changed.notify_one();
         }
     }
 
     /// Waits until the members' addresses change for a reason other than a ledger update. Only one
     /// task may wait on this.
-    pub async fn is_told(&self) {
-        self.told.notified().await;
+    pub async fn wait_for_change(&self) {
+        self.changed.notified().await;
     }
 
     /// Checks that `member` belongs to the cluster and that `store` is its data directory's UUID.
@@ -132,7 +132,7 @@ impl Registry {
                     false => Err(Rejection::OtherStore(member)),
                 };
             }
-            if let Some((address, registered)) = known.told.members.get(&member) {
+            if let Some((address, registered)) = known.from_leader.members.get(&member) {
                 return match *registered == store {
                     true => Ok(address.name.clone()),
                     false => Err(Rejection::OtherStore(member)),
@@ -153,8 +153,8 @@ impl Registry {
     pub fn addresses(&self) -> Vec<Address> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let listed = known.listed.values().map(|(address, _)| address.clone());
-        let told = known.told.members.values();
-        let told = told.map(|(address, _)| address.clone());
+        let from_leader = known.from_leader.members.values();
+        let from_leader = from_leader.map(|(address, _)| address.clone());
         let registered = known.registered.values().map(|row| Address {
             member: row.id,
             name: row.name.to_string(),
@@ -162,7 +162,7 @@ impl Registry {
         });
         // Chain the sources from least to most reliable, so that later entries overwrite earlier
         // ones in the map.
-        let all = listed.chain(told).chain(registered);
+        let all = listed.chain(from_leader).chain(registered);
         let all: BTreeMap<MemberId, Address> =
             all.map(|address| (address.member, address)).collect();
         all.into_values().collect()
@@ -249,7 +249,7 @@ mod tests {
         let unknown = Err(Rejection::NoMember(MemberId(4)));
         assert_eq!(registry.admit(MemberId(4), [4; 16]), unknown);
 
-        registry.tell(by_leader(9, &[(1, 9), (4, 4)]));
+        registry.set_leader_list(by_leader(9, &[(1, 9), (4, 4)]));
         assert_eq!(
             registry.admit(MemberId(4), [4; 16]).as_deref(),
             Ok("listed-4")
@@ -264,7 +264,7 @@ mod tests {
 
         registry.update(&by_ledger(9, &[registered(1, 1)]));
         assert_eq!(registry.admit(MemberId(4), [4; 16]), unknown);
-        registry.tell(by_leader(8, &[(4, 4)]));
+        registry.set_leader_list(by_leader(8, &[(4, 4)]));
         let late = registry.admit(MemberId(4), [4; 16]);
         assert_eq!(late, unknown, "the ledger is further than that leader was");
     }

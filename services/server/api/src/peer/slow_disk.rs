@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 /// How often the leader checks its disk's write latency.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A disk counts as slow if a durable write takes this long. Even a spinning disk needs only 10 to
 /// 20 ms. The value is a fifth of the shortest election timeout.
 const SLOW_MICROS: u64 = 100_000;
@@ -28,7 +28,7 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 /// The state for deciding when to transfer the leadership because of a slow disk. It reads no clock
 /// and does no I/O.
 #[derive(Debug, Default)]
-struct Decision {
+struct SlowDiskState {
     slow_since: Option<Instant>,
     handed_over: Option<Instant>,
 }
@@ -36,10 +36,10 @@ struct Decision {
 /// Monitors the disk's write latency, and transfers the leadership if it stays slow. Runs until the
 /// task is aborted.
 pub async fn watch(reads: Reads, vitals_table: VitalsTable) {
-    let mut look = ticker::every(LOOK_EVERY);
-    let mut decision = Decision::default();
+    let mut ticks = ticker::every(CHECK_INTERVAL);
+    let mut decision = SlowDiskState::default();
     loop {
-        look.tick().await;
+        ticks.tick().await;
         let own = vitals_table.own().sync_micros;
         if own < SLOW_MICROS || !reads.role().leads() || planted::has(Planted::BearSlowDisk) {
             decision.slow_since = None;
@@ -55,7 +55,7 @@ pub async fn watch(reads: Reads, vitals_table: VitalsTable) {
             let member = MemberId(voter);
             Some((member, vitals_table.of(member)?.sync_micros))
         });
-        let Some(to) = decision.made(Instant::now(), own, others) else {
+        let Some(to) = decision.choose_successor(Instant::now(), own, others) else {
             continue;
         };
         warn!(own_sync_micros = own, %to, "this leader's disk is slow; transferring leadership to a server with a faster disk. If this repeats, check this server's disk");
@@ -70,10 +70,10 @@ pub async fn watch(reads: Reads, vitals_table: VitalsTable) {
 
 // === impl Decision ===
 
-impl Decision {
+impl SlowDiskState {
     /// Returns the member to transfer the leadership to now, if any. `own` and `others` are the
     /// durable write latencies of this replica and the other voters, in microseconds.
-    fn made(
+    fn choose_successor(
         &mut self,
         now: Instant,
         own: u64,
@@ -106,7 +106,7 @@ mod tests {
 
     /// Asks every half second; at which one, if any, it said to whom.
     fn asked(
-        decision: &mut Decision,
+        decision: &mut SlowDiskState,
         begun: Instant,
         own: impl Fn(u32) -> u64,
         others: &[(u64, u64)],
@@ -114,7 +114,11 @@ mod tests {
         let others = || others.iter().map(|(id, micros)| (MemberId(*id), *micros));
         (0..400)
             .filter_map(|turn| {
-                let to = decision.made(begun + turn * LOOK_EVERY, own(turn), others())?;
+                let to = decision.choose_successor(
+                    begun + turn * CHECK_INTERVAL,
+                    own(turn),
+                    others(),
+                )?;
                 Some((turn, to.0))
             })
             .collect()
@@ -125,7 +129,7 @@ mod tests {
     #[test]
     fn a_slow_leader_hands_over() {
         let said = asked(
-            &mut Decision::default(),
+            &mut SlowDiskState::default(),
             Instant::now(),
             |_| SLOW,
             &[(2, 900), (3, 400)],
@@ -139,7 +143,7 @@ mod tests {
         let bursts = |turn| if turn % 6 == 0 { 900 } else { SLOW };
         assert_eq!(
             asked(
-                &mut Decision::default(),
+                &mut SlowDiskState::default(),
                 Instant::now(),
                 bursts,
                 &[(2, 400)]
@@ -149,7 +153,7 @@ mod tests {
         let a_little = |_| SLOW_MICROS - 1;
         assert_eq!(
             asked(
-                &mut Decision::default(),
+                &mut SlowDiskState::default(),
                 Instant::now(),
                 a_little,
                 &[(2, 400)]
@@ -164,7 +168,7 @@ mod tests {
         let all_slow = [(2, SLOW), (3, SLOW_MICROS)];
         assert_eq!(
             asked(
-                &mut Decision::default(),
+                &mut SlowDiskState::default(),
                 Instant::now(),
                 |_| SLOW,
                 &all_slow
@@ -172,12 +176,17 @@ mod tests {
             []
         );
         assert_eq!(
-            asked(&mut Decision::default(), Instant::now(), |_| SLOW, &[]),
+            asked(&mut SlowDiskState::default(), Instant::now(), |_| SLOW, &[]),
             []
         );
         let hardly = [(2, SLOW / 2)];
         assert_eq!(
-            asked(&mut Decision::default(), Instant::now(), |_| SLOW, &hardly),
+            asked(
+                &mut SlowDiskState::default(),
+                Instant::now(),
+                |_| SLOW,
+                &hardly
+            ),
             []
         );
     }

@@ -54,7 +54,7 @@ enum Error {
     Damaged(u32),
     #[error("the download of the raft snapshot ended early, after {came} of {due} chunks")]
     Short { came: u32, due: u32 },
-    #[error("received no snapshot data for {} s", PART_PATIENCE.as_secs())]
+    #[error("received no snapshot data for {} s", PART_TIMEOUT.as_secs())]
     Silent,
     #[error("the snapshot transfer was interrupted at chunk {at}")]
     Broken {
@@ -71,7 +71,7 @@ enum Error {
 
 /// How long to wait for the next chunk of a snapshot. A chunk is at most 60 KiB, so a member that
 /// takes longer is dead or overloaded.
-const PART_PATIENCE: Duration = Duration::from_secs(10);
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many times in a row a download may break without delivering a chunk. After that, the error
 /// is returned to the raft driver.
 const BREAKS_MAX: u32 = 3;
@@ -93,23 +93,23 @@ impl PeerSnapshots {
         }
     }
 
-    /// Downloads all chunks from number `came` onwards, and opens a new stream whenever one breaks.
-    async fn all(
+    /// Downloads all chunks from number `next_chunk` onwards, and opens a new stream whenever one breaks.
+    async fn download(
         &self,
         from: &Holder,
         meta: &SnapshotMeta,
-        mut came: u32,
+        mut next_chunk: u32,
         sink: Sink<'_>,
     ) -> Result<(), Error> {
         let mut breaks = 0;
-        while came < meta.chunks {
-            let before = came;
-            let streamed = self.stream(from, meta, &mut came, sink).await;
-            breaks = if came > before { 0 } else { breaks + 1 };
+        while next_chunk < meta.chunks {
+            let before = next_chunk;
+            let streamed = self.stream(from, meta, &mut next_chunk, sink).await;
+            breaks = if next_chunk > before { 0 } else { breaks + 1 };
             match streamed {
                 Ok(()) => {}
-                Err(error) if error.may_pass() && breaks < BREAKS_MAX => {
-                    debug!(from = %from.member, chunk = came, error = &error as &dyn StdError, "a snapshot's stream broke");
+                Err(error) if error.is_retryable() && breaks < BREAKS_MAX => {
+                    debug!(from = %from.member, chunk = next_chunk, error = &error as &dyn StdError, "a snapshot's stream broke");
                     sleep(PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -118,31 +118,37 @@ impl PeerSnapshots {
         Ok(())
     }
 
-    /// Downloads chunks over a single stream until it ends. `came` is the number of the next chunk,
+    /// Downloads chunks over a single stream until it ends. `next_chunk` is the number of the next chunk,
     /// and is advanced for each one received.
     async fn stream(
         &self,
         from: &Holder,
         meta: &SnapshotMeta,
-        came: &mut u32,
+        next_chunk: &mut u32,
         sink: Sink<'_>,
     ) -> Result<(), Error> {
-        let asked = self.parts(&from.endpoint, meta.index, *came);
+        let asked = self.parts(&from.endpoint, meta.index, *next_chunk);
         let mut parts = in_time(asked).await??;
         let broken = |at| move |source| Error::Broken { at, source };
-        while let Some(part) = in_time(parts.message()).await?.map_err(broken(*came))? {
+        while let Some(part) = in_time(parts.message())
+            .await?
+            .map_err(broken(*next_chunk))?
+        {
             // Skip chunks that were already received. An older release ignores `first_chunk` and
             // starts from the beginning.
-            if part.number < *came {
+            if part.number < *next_chunk {
                 continue;
             }
-            check(from.member, meta, &part, *came)?;
+            check(from.member, meta, &part, *next_chunk)?;
             sink(part.chunk).map_err(Error::Driver)?;
-            *came += 1;
+            *next_chunk += 1;
         }
         match meta.chunks {
-            due if due == *came => Ok(()),
-            due => Err(Error::Short { came: *came, due }),
+            due if due == *next_chunk => Ok(()),
+            due => Err(Error::Short {
+                came: *next_chunk,
+                due,
+            }),
         }
     }
 
@@ -198,7 +204,7 @@ fn check(
 }
 
 async fn in_time<F: Future>(future: F) -> Result<F::Output, Error> {
-    timeout(PART_PATIENCE, future)
+    timeout(PART_TIMEOUT, future)
         .await
         .map_err(|_| Error::Silent)
 }
@@ -208,7 +214,7 @@ async fn in_time<F: Future>(future: F) -> Result<F::Output, Error> {
 impl Error {
     /// Returns true if the download may succeed on a new stream. That is not the case if the sender
     /// no longer has the snapshot.
-    fn may_pass(&self) -> bool {
+    fn is_retryable(&self) -> bool {
         match self {
             Self::Broken { source, .. } => source.code() != Code::NotFound,
             Self::Unreachable(_) | Self::Silent | Self::Damaged(_) | Self::Short { .. } => true,
@@ -234,7 +240,7 @@ impl SnapshotSource for PeerSnapshots {
         let endpoint = self.links.endpoint(member).ok_or(Error::NoEndpoint(member));
         let fetched = endpoint.and_then(|endpoint| {
             let holder = Holder { member, endpoint };
-            runtime.block_on(self.all(&holder, meta, first, chunk))
+            runtime.block_on(self.download(&holder, meta, first, chunk))
         });
         fetched.map_err(|error| match error {
             Error::Driver(error) => error,

@@ -59,7 +59,7 @@ impl Replica for Notes {
             Some(_) => Ok(format!("berth-{member}")),
         }
     }
-    fn applies(&self, member: MemberId, versions: VersionRange) -> Result<(), CannotApply> {
+    fn record_versions(&self, member: MemberId, versions: VersionRange) -> Result<(), CannotApply> {
         Versions::new().admit(member, versions)
     }
     fn receive(&self, from: Greeting, messages: Vec<Bytes>) {
@@ -73,14 +73,14 @@ impl Replica for Notes {
             ..Vitals::default()
         }
     }
-    fn heard(&self, from: MemberId, vitals: Vitals) {
-        self.vitals_table.heard(from, vitals);
+    fn record_vitals(&self, from: MemberId, vitals: Vitals) {
+        self.vitals_table.record(from, vitals);
     }
     fn unreachable(&self, to: MemberId) {
         // A test that does not look has dropped its end.
         self.unreachable.send(to.0).unwrap_or_default();
     }
-    fn disagrees(&self) {
+    fn report_membership_conflict(&self) {
         self.disagreed.notify_one();
     }
     async fn snapshot(&self, index: u64) -> Result<SnapshotMeta, Status> {

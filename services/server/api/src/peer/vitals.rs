@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// How often this replica updates its own health data. That is often enough to detect a stuck disk
 /// within a few heartbeats, and each update is only a short query on the raft thread.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a member's reported health data remains valid. Every raft heartbeat carries this data,
 /// so a running member sends it many times in this period.
 const FRESH_FOR: Duration = Duration::from_secs(3);
@@ -47,7 +47,7 @@ struct Pages {
 /// Measures how long the disk has been stuck, meaning that writes are pending and none of them
 /// completes.
 #[derive(Debug, Default)]
-struct Stuck {
+struct StallTimer {
     persisted: u64,
     since: Option<Instant>,
 }
@@ -60,7 +60,7 @@ impl VitalsTable {
         self.pages().own
     }
 
-    pub(crate) fn heard(&self, from: MemberId, vitals: Vitals) {
+    pub(crate) fn record(&self, from: MemberId, vitals: Vitals) {
         self.pages().others.insert(from, (vitals, Instant::now()));
     }
 
@@ -72,12 +72,12 @@ impl VitalsTable {
     }
 
     /// Periodically updates this replica's own health data. Runs until the task is aborted.
-    pub async fn keep(&self, backend: &Backend) {
+    pub async fn keep_updated(&self, backend: &Backend) {
         let reads = &backend.reads;
-        let mut look = ticker::every(LOOK_EVERY);
-        let mut stuck = Stuck::default();
+        let mut ticks = ticker::every(UPDATE_INTERVAL);
+        let mut stuck = StallTimer::default();
         loop {
-            look.tick().await;
+            ticks.tick().await;
             let seen = reads.read_stale(|_, status| {
                 let waits = status.batches_in_flight > 0;
                 (status.sync_micros, status.persisted_index, waits)
@@ -88,7 +88,7 @@ impl VitalsTable {
             let waited = stuck.waited(Instant::now(), persisted, waits);
             self.pages().own = Vitals {
                 sync_micros: usual.max(waited),
-                history: reads.history().whole_through(),
+                history: reads.history().complete_through(),
                 stale_backup_s: backend.stale_backups.own(),
             };
         }
@@ -102,7 +102,7 @@ impl VitalsTable {
 
 // === impl Stuck ===
 
-impl Stuck {
+impl StallTimer {
     /// Returns how many microseconds writes have been pending without any of them completing.
     /// `waits` is true if a write is pending now.
     fn waited(&mut self, now: Instant, persisted: u64, waits: bool) -> u64 {
@@ -152,7 +152,7 @@ mod tests {
             history: Revision(7),
             stale_backup_s: None,
         };
-        vitals_table.heard(MemberId(2), said);
+        vitals_table.record(MemberId(2), said);
         assert_eq!(
             (vitals_table.of(MemberId(2)), vitals_table.of(MemberId(3))),
             (Some(said), None)
@@ -164,7 +164,7 @@ mod tests {
     /// Promise: a write that does not come back counts while it is waited for; progress begins the wait anew.
     #[test]
     fn a_stuck_write_counts() {
-        let (mut stuck, begun) = (Stuck::default(), Instant::now());
+        let (mut stuck, begun) = (StallTimer::default(), Instant::now());
         let at = |ms| begun + Duration::from_millis(ms);
         assert_eq!(stuck.waited(at(0), 5, true), 0);
         assert_eq!(stuck.waited(at(900), 5, true), 900_000);

@@ -5,8 +5,8 @@ use super::Mismatch;
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Allocation, Provenance, VSwitch};
-use berthd_leader::Place;
-use berthd_replica::definition::{Definition, described};
+use berthd_leader::DefinitionKey;
+use berthd_replica::definition::{Definition, describe_ranges};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,9 +23,12 @@ struct Pods<'a> {
     is_legacy: bool,
 }
 
-pub(super) fn find(ledger: &Ledger, defined: &BTreeMap<Place, Arc<Definition>>) -> Vec<Mismatch> {
+pub(super) fn find(
+    ledger: &Ledger,
+    defined: &BTreeMap<DefinitionKey, Arc<Definition>>,
+) -> Vec<Mismatch> {
     let networks = networks(ledger, defined);
-    let mut said = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mismatch = |(place, pods): (usize, &Pods<'_>)| {
         let network = &pods.example.key.network;
         let overlap = networks[..place]
@@ -33,7 +36,9 @@ pub(super) fn find(ledger: &Ledger, defined: &BTreeMap<Place, Arc<Definition>>) 
             .find_map(|other| overlap(pods, other));
         let warnings = disagreements(ledger, pods).into_iter().chain(overlap);
         let warnings = warnings.map(|what| format!("network {network}: {what}"));
-        let warnings: Vec<String> = warnings.filter(|one| said.insert(one.clone())).collect();
+        let warnings: Vec<String> = warnings
+            .filter(|warning| seen.insert(warning.clone()))
+            .collect();
         (!warnings.is_empty()).then(|| Mismatch {
             allocation: Arc::clone(pods.example),
             warnings,
@@ -46,12 +51,12 @@ pub(super) fn find(ledger: &Ledger, defined: &BTreeMap<Place, Arc<Definition>>) 
 
 fn networks<'a>(
     ledger: &'a Ledger,
-    defined: &'a BTreeMap<Place, Arc<Definition>>,
+    defined: &'a BTreeMap<DefinitionKey, Arc<Definition>>,
 ) -> Vec<Pods<'a>> {
     if defined.is_empty() {
         return Vec::new();
     }
-    let mut found: BTreeMap<&Place, Pods<'_>> = BTreeMap::new();
+    let mut found: BTreeMap<&DefinitionKey, Pods<'_>> = BTreeMap::new();
     for row in ledger.allocations_unordered() {
         let place = (
             row.key.cluster.clone(),
@@ -61,17 +66,17 @@ fn networks<'a>(
         let Some((place, definition)) = defined.get_key_value(&place) else {
             continue;
         };
-        let own = |at: &IpAddr| {
+        let is_in_subnets = |at: &IpAddr| {
             definition
                 .subnets
                 .iter()
-                .any(|one| one.subnet.contains(*at))
+                .any(|defined| defined.subnet.contains(*at))
         };
         // Skip a pod that got its address under a different configuration. That may be another
         // network with the same name, or this network before its subnet changed.
         if row.provenance() == Provenance::Defined
             && !definition.subnets.is_empty()
-            && !row.addresses.iter().any(own)
+            && !row.addresses.iter().any(is_in_subnets)
         {
             continue;
         }
@@ -106,7 +111,7 @@ fn disagreements(ledger: &Ledger, pods: &Pods<'_>) -> Vec<String> {
         };
         found.push(format!(
             "{} and the related settings of this network allow only {}, but {} of its pods have other addresses, such as pod {}/{}; {advice}",
-            first.key, described(&definition.ranges), pods.outside, example.pod.namespace, example.pod.name
+            first.key, describe_ranges(&definition.ranges), pods.outside, example.pod.namespace, example.pod.name
         ));
     }
     found
@@ -120,14 +125,14 @@ fn vswitch_disagreement(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
     let definition = pods.definition;
     if pods.is_legacy {
         let other = definition
-            .other_subnet(row)
-            .or_else(|| definition.other_gateway(row));
+            .subnet_mismatch(row)
+            .or_else(|| definition.gateway_mismatch(row));
         return other.or_else(|| implied_gateway(pods, row));
     }
     let mut gateways = definition
         .subnets
         .iter()
-        .filter_map(|one| one.subnet.gateway);
+        .filter_map(|defined| defined.subnet.gateway);
     let (gateway, name) = (gateways.find(|at| !row.excludes(*at))?, &row.name);
     Some(format!(
         "vSwitch {name} may assign its gateway {gateway} to another network or a claim; run `berthctl vswitch set {name} --add-exclude {gateway}`"
@@ -136,23 +141,29 @@ fn vswitch_disagreement(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
 
 fn implied_gateway(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
     let mut subnets = pods.definition.subnets.iter();
-    let own = subnets.find(|one| !one.may_create && one.subnet.gateway.is_none())?;
-    let gateway = row.subnet(own.subnet.family())?.gateway?;
+    let defined =
+        subnets.find(|candidate| !candidate.may_create && candidate.subnet.gateway.is_none())?;
+    let gateway = row.subnet(defined.subnet.family())?.gateway?;
     (pods.example.provenance() == Provenance::Legacy).then(|| format!(
         "{} has no gateway, so its pods get {gateway} from vSwitch {} only until the network is empty once; add \"gateway\": \"{gateway}\" \
          to keep it",
-        own.key, row.name
+        defined.key, row.name
     ))
 }
 
 /// Returns a warning if the ranges of two different networks overlap. Identical ranges are not
 /// reported, because they are shared on purpose.
-fn overlap(one: &Pods<'_>, other: &Pods<'_>) -> Option<String> {
-    let (own, its, network) = (one.definition, other.definition, &other.example.key.network);
-    let is_same = (&own.ranges, &own.network_name) == (&its.ranges, &its.network_name);
-    (*network != one.example.key.network && !is_same && own.overlaps(its)).then(|| format!(
+fn overlap(pods: &Pods<'_>, other: &Pods<'_>) -> Option<String> {
+    let (definition, other_definition, network) = (
+        pods.definition,
+        other.definition,
+        &other.example.key.network,
+    );
+    let is_same = (&definition.ranges, &definition.network_name)
+        == (&other_definition.ranges, &other_definition.network_name);
+    (*network != pods.example.key.network && !is_same && definition.overlaps(other_definition)).then(|| format!(
         "its ranges ({}) overlap those of network {network} ({}). No address is assigned twice, but each network can use up the other's \
          addresses; make the ranges disjoint, or give both networks the same ranges and network_name",
-        described(&own.ranges), described(&its.ranges)
+        describe_ranges(&definition.ranges), describe_ranges(&other_definition.ranges)
     ))
 }

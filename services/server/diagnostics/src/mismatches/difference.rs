@@ -9,10 +9,12 @@ use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName};
 use berth_domain::row::{Claim, ClaimState, Overflow, Policy};
 use berthd_allocator::request::{
-    AddressRequest, Part, Pod, Source, Wanted, joined, policy_word, vswitch_names,
+    AddressRequest, Part, Pod, Source, Wanted, joined, policy_annotation_value, vswitch_names,
 };
 use berthd_facts::Facts;
-use berthd_facts::annotations::{ADDRESS_ANNOTATION, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
+use berthd_facts::annotations::{
+    ADDRESS_ANNOTATION, InterfaceAnnotation, STATIC_ANNOTATION, VSWITCH_ANNOTATION,
+};
 
 /// The reason for a finding, and its message as text that follows the pod's name.
 type Difference = (Reason, String);
@@ -28,9 +30,9 @@ pub(super) struct Comparison<'a> {
 
 /// Returns the annotation if the request comes from an annotation of another IPAM plugin, rather
 /// than one of Berth's own.
-fn of_peer(source: &Source) -> Option<&Said> {
+fn foreign_annotation(source: &Source) -> Option<&InterfaceAnnotation> {
     match source {
-        Source::Annotation(said) if !said.name.starts_with(OWN) => Some(said),
+        Source::Annotation(annotation) if !annotation.name.starts_with(OWN) => Some(annotation),
         _ => None,
     }
 }
@@ -104,7 +106,9 @@ impl Comparison<'_> {
         };
         let row = self.running.row;
         let existing = self.request.existing.as_ref();
-        if of_peer(source).is_some() || existing.is_some_and(|claim| row.claim == Some(claim.id)) {
+        if foreign_annotation(source).is_some()
+            || existing.is_some_and(|claim| row.claim == Some(claim.id))
+        {
             return None;
         }
         let annotated = self.request.asked.addresses.get();
@@ -116,16 +120,19 @@ impl Comparison<'_> {
         let remedy = match (wanted, existing) {
             (Wanted::Slot(template), _) => {
                 is_error &= template.overflow == Overflow::Wait;
-                if self.held().and_then(|claim| claim.name.template()).as_ref()
+                if self
+                    .current_claim()
+                    .and_then(|claim| claim.name.template())
+                    .as_ref()
                     == Some(&template.name)
                 {
                     return None;
                 } else if self.slots.has_one_for(template, &self.pod.named) {
-                    format!("a slot is free, so {}", self.restart())
+                    format!("a slot is free, so {}", self.restart_advice())
                 } else if is_error {
                     format!(
                         "no slot is free, so raise the template's slots, then {}",
-                        self.restart()
+                        self.restart_advice()
                     )
                 } else {
                     return None;
@@ -144,38 +151,38 @@ impl Comparison<'_> {
                 format!(
                     "to get {}, {first}{}",
                     joined(&claim.addresses, " and "),
-                    self.restart()
+                    self.restart_advice()
                 )
             }
             _ if annotated.is_some_and(|all| !all.are_met_by(&row.addresses)) => return None,
             (Wanted::Key(key), None) if annotated.is_none() => match self.request.asked.policy {
                 Part::Open => format!(
                     "run {}, then {}",
-                    self.create(&format!("key={key}")),
-                    self.restart()
+                    self.create_claim_command(&format!("key={key}")),
+                    self.restart_advice()
                 ),
-                _ => self.restart(),
+                _ => self.restart_advice(),
             },
             (Wanted::Owned(_), None) => return None,
             _ if !is_dynamic => return None,
-            (Wanted::Key(_), None) => self.restart(),
-            (Wanted::Own, None) if self.vswitch().is_some() => self.restart(),
+            (Wanted::Key(_), None) => self.restart_advice(),
+            (Wanted::Own, None) if self.vswitch().is_some() => self.restart_advice(),
             (Wanted::Own, None) => {
                 let own = ClaimName::of_sandbox(&row.key, &row.pod, self.ledger.version());
                 let keep = format!(
                     "run {} to make its current address static",
-                    self.create(&own.identity.to_string())
+                    self.create_claim_command(&own.identity.to_string())
                 );
                 match source {
                     // If a PodNetworking rule asks for the static address, suggest restarting the
                     // pod first. A claim created by hand would not follow later changes to the
                     // rule.
-                    Source::Rule(_) => format!("{}, or {keep}", self.restart()),
+                    Source::Rule(_) => format!("{}, or {keep}", self.restart_advice()),
                     _ => keep,
                 }
             }
         };
-        let actual = match self.held() {
+        let actual = match self.current_claim() {
             Some(claim) => format!("has that of claim {}", claim.name),
             None => "has a dynamic one".to_owned(),
         };
@@ -191,7 +198,9 @@ impl Comparison<'_> {
     /// Reports a pod that asks for an address from a shared claim or a claim template, but does not
     /// get it. The pod already has a claim of its own, which takes precedence.
     fn overridden(&self) -> Option<Difference> {
-        let own = self.held().filter(|claim| claim.name.pod().is_some())?;
+        let own = self
+            .current_claim()
+            .filter(|claim| claim.name.pod().is_some())?;
         let asked = &self.request.asked;
         let source = match &asked.shared {
             Part::Set(Wanted::Key(_), source) if asked.addresses.get().is_none() => source,
@@ -219,9 +228,9 @@ impl Comparison<'_> {
         if wanted.are_met_by(&self.running.row.addresses) || self.has_overflowed(source) {
             return None;
         }
-        let remedy = match self.kept() {
+        let remedy = match self.lasting_claim() {
             Some(claim) => self.change_claim(&format!("delete {}", claim.name)),
-            None => self.restart(),
+            None => self.restart_advice(),
         };
         Some(self.misplaced(source, ADDRESS_ANNOTATION, &wanted.to_string(), &remedy))
     }
@@ -234,7 +243,7 @@ impl Comparison<'_> {
         // A vSwitch request that names no interface applies only to the pod's first interface. It
         // also counts as met if any other interface is in that vSwitch. The pod's other networks
         // may name their own vSwitches.
-        let is_exact = matches!(source, Source::Annotation(said) if said.is_exact);
+        let is_exact = matches!(source, Source::Annotation(annotation) if annotation.is_exact);
         let is_anothers =
             !self.running.is_first() || rows.iter().any(|other| wanted.contains(&other.vswitch));
         if wanted.contains(&row.vswitch) || !is_exact && is_anothers || self.has_overflowed(source)
@@ -244,7 +253,7 @@ impl Comparison<'_> {
         let node = self.ledger.node(row.node)?;
         let choice = wanted.iter().filter_map(|id| self.ledger.vswitch(*id));
         let nearest = choice.min_by_key(|vswitch| !node.is_in_zone_of(vswitch))?;
-        let remedy = match self.kept() {
+        let remedy = match self.lasting_claim() {
             Some(claim) => {
                 self.change_claim(&format!("move {} --vswitch {}", claim.name, nearest.name))
             }
@@ -254,7 +263,7 @@ impl Comparison<'_> {
             None => format!(
                 "unless network {} names a vSwitch or subnet, which comes first, {}",
                 row.key.network,
-                self.restart()
+                self.restart_advice()
             ),
         };
         Some(self.misplaced(
@@ -289,7 +298,7 @@ impl Comparison<'_> {
                 &source,
                 &format!("security groups {}", joined(wanted, ", ")),
                 &actual,
-                &self.restart(),
+                &self.restart_advice(),
             )
         })
     }
@@ -302,18 +311,18 @@ impl Comparison<'_> {
         let Part::Set(wanted, source) = policy else {
             return None;
         };
-        let word = policy_word(*wanted);
-        if of_peer(source).is_some() {
+        let word = policy_annotation_value(*wanted);
+        if foreign_annotation(source).is_some() {
             return self
-                .held()
+                .current_claim()
                 .is_none()
                 .then(|| self.misplaced(source, STATIC_ANNOTATION, &word, ""));
         }
         let slot = self
-            .held()
+            .current_claim()
             .filter(|claim| claim.name.template().is_some() && asked.annotation().is_some());
         let claim = self
-            .kept()
+            .lasting_claim()
             .or(slot)
             .filter(|claim| claim.policy != *wanted && !claim.is_policy_assumed())?;
         let remedy = match (&claim.name.identity, wanted) {
@@ -329,7 +338,7 @@ impl Comparison<'_> {
                 claim.name
             ),
         };
-        let actual = format!("its claim has {}", policy_word(claim.policy));
+        let actual = format!("its claim has {}", policy_annotation_value(claim.policy));
         Some(difference(
             source,
             &format!("release policy {word}"),
@@ -343,11 +352,11 @@ impl Comparison<'_> {
     fn misplaced(&self, source: &Source, known: &str, wanted: &str, remedy: &str) -> Difference {
         let row = self.running.row;
         let interface = &row.key.interface;
-        if let Some(said) = of_peer(source) {
+        if let Some(annotation) = foreign_annotation(source) {
             let text = format!(
                 "has the annotation {}, which had no effect on {interface}: use the annotation {known}: {} instead, or set \
                  \"peer_annotations\": true in the ipam section of network {}",
-                said.name, said.value, row.key.network
+                annotation.name, annotation.value, row.key.network
             );
             return (Reason::AnnotationIgnored, text);
         }
@@ -362,25 +371,25 @@ impl Comparison<'_> {
     /// Returns true if the request comes from a claim template, but the pod got none of the
     /// template's static addresses. The template's settings then do not apply to the pod.
     fn has_overflowed(&self, source: &Source) -> bool {
-        let own = self.held().and_then(|claim| claim.name.template());
+        let own = self.current_claim().and_then(|claim| claim.name.template());
         matches!(source, Source::Template(template) if own.as_ref() != Some(&template.name))
     }
 
-    fn held(&self) -> Option<&Claim> {
+    fn current_claim(&self) -> Option<&Claim> {
         self.ledger
             .claim(self.running.row.claim?)
             .map(|claim| &**claim)
     }
 
     /// Returns the interface's claim, if a replacement pod would get the same claim.
-    fn kept(&self) -> Option<&Claim> {
+    fn lasting_claim(&self) -> Option<&Claim> {
         self.request
             .existing
             .as_deref()
             .filter(|claim| self.running.row.claim == Some(claim.id))
     }
 
-    fn restart(&self) -> String {
+    fn restart_advice(&self) -> String {
         let pod = &self.pod.named;
         let again = if pod.fact.owner.is_empty() {
             ", and create the pod again"
@@ -398,8 +407,8 @@ impl Comparison<'_> {
     /// The advice is usually to scale the workload down first. A claim can only change while no pod
     /// uses it, and a controller would replace a deleted pod at once.
     fn change_claim(&self, arguments: &str) -> String {
-        if self.request.claim_gives_way(self.ledger, self.facts) {
-            return self.restart();
+        if self.request.should_end_own_claim(self.ledger, self.facts) {
+            return self.restart_advice();
         }
         format!(
             "stop the pod (scale its workload down), run `berthctl claim {arguments}`, which gives its present address up, and start it again"
@@ -408,7 +417,7 @@ impl Comparison<'_> {
 
     /// Returns the `berthctl` command that creates a claim for the pod, with the release policy
     /// that the pod requests.
-    fn create(&self, identity: &str) -> String {
+    fn create_claim_command(&self, identity: &str) -> String {
         let pod = &self.pod.named;
         let vswitch = self.ledger.vswitch(self.running.row.vswitch);
         let policy = self
@@ -422,7 +431,7 @@ impl Comparison<'_> {
             vswitch.map_or("", |row| row.name.as_str()),
             policy.map_or_else(String::new, |policy| format!(
                 " --policy {}",
-                policy_word(*policy)
+                policy_annotation_value(*policy)
             )),
             cluster_flag(&pod.cluster)
         )

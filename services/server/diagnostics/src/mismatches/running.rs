@@ -7,7 +7,7 @@ use berth_domain::row::{Allocation, Claim, ClaimState, ClaimTemplate, VSwitch};
 use berthd_allocator::request::slots::{last_slot, own_slot, reserved_for};
 use berthd_allocator::request::{AddressRequest, Fit, Interface, Placement, Pod};
 use berthd_facts::annotations::{Link, secondary_networks};
-use berthd_facts::{FENCED, Facts, Lookup, NamedPod};
+use berthd_facts::{Facts, Lookup, NamedPod, OPERATOR_EPOCH_MIN};
 use berthd_leader::wall_clock::now_wall_ms;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,11 @@ pub(super) fn rows(ledger: &Ledger, pod: &NamedPod) -> Vec<Arc<Allocation>> {
 ///
 /// Returns `None` if the pod may still get more interfaces. Also returns `None` if our data about
 /// the pod may be outdated, because the operator stopped reporting before the pod's last ADD.
-pub(super) fn started(facts: &Facts, named: &NamedPod, rows: &[Arc<Allocation>]) -> Option<Pod> {
+pub(super) fn started_pod(
+    facts: &Facts,
+    named: &NamedPod,
+    rows: &[Arc<Allocation>],
+) -> Option<Pod> {
     let bound_wall_ms = rows.iter().map(|row| row.bound_wall_ms).max()?;
     let pod = Pod::reported(named.clone(), facts);
     let Lookup::Known(fact, version) = facts.pod(&named.cluster, &named.namespace, &named.name)
@@ -58,18 +62,18 @@ pub(super) fn started(facts: &Facts, named: &NamedPod, rows: &[Arc<Allocation>])
     let secondary = rows.iter().filter(|row| !row.key.is_of_cluster_network());
     // Only check whether the pod is still starting if the data comes from the operator, because
     // other sources do not include the pod's status.
-    let is_starting = version.epoch >= FENCED
+    let is_starting = version.epoch >= OPERATOR_EPOCH_MIN
         && !fact.has_address
         && secondary.count() < secondary_networks(&fact.annotations);
     let is_outdated = facts.live_age_ms(&named.cluster).is_none()
-        && facts.predate(&named.cluster, bound_wall_ms, now_wall_ms());
+        && facts.may_predate(&named.cluster, bound_wall_ms, now_wall_ms());
     (!is_starting && !is_outdated).then_some(pod)
 }
 
 impl Running<'_> {
     pub fn request(&self, ledger: &Ledger, pod: &Pod, peer_annotations: bool) -> AddressRequest {
         let interface = Interface {
-            link: Link::of(&self.row.key),
+            link: Link::from_attachment(&self.row.key),
             peer_annotations,
             own_claim: self.own_claim(ledger, pod),
             placement: self,
@@ -115,7 +119,7 @@ impl Running<'_> {
                     && claim
                         .network()
                         .is_none_or(|network| *network == row.key.network)
-                    && !claim.is_bound_beside(&row.key)
+                    && !claim.is_bound_to_sibling_interface(&row.key)
             })
         })
     }

@@ -3,7 +3,7 @@ use berth_domain::command::Header;
 use berth_domain::id::ClusterId;
 use berth_proto::v1::{self, facts_report::Report};
 use berthd_facts::Session;
-use berthd_replica::samples::{create_vswitch, register_node, still_clock};
+use berthd_replica::samples::{create_vswitch, register_node, stopped_clock};
 
 const OLD: &str = "10.244.0.2";
 const NEW: &str = "10.0.0.2";
@@ -38,7 +38,7 @@ fn cluster(serve: &str, pod: v1::PodFact) -> (Ledger, Facts, Session) {
                 .is_ok()
         );
     }
-    let facts = Facts::new(still_clock());
+    let facts = Facts::new(stopped_clock());
     facts.lead([]);
     let begin = v1::FactsBegin {
         cluster: "main".into(),

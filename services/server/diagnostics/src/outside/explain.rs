@@ -203,23 +203,26 @@ fn masqueraded(pod: PodAddress<'_>) -> String {
         node,
         ..
     } = pod;
-    let mut own = node
+    let mut node_address = node
         .endpoint
         .iter()
         .flat_map(|endpoint| &endpoint.addresses);
-    let own = own.find(|own| own.is_ipv4() == address.is_ipv4());
-    let own = own.map_or_else(String::new, |own| format!(" ({own} on its uplink)"));
+    let node_address =
+        node_address.find(|node_address| node_address.is_ipv4() == address.is_ipv4());
+    let node_address = node_address.map_or_else(String::new, |node_address| {
+        format!(" ({node_address} on its uplink)")
+    });
     let exempt = vswitch
         .outside
         .exempt
         .iter()
-        .filter(|one| one.addr().is_ipv4() == address.is_ipv4());
+        .filter(|destination| destination.addr().is_ipv4() == address.is_ipv4());
     let exempt = match listed(exempt).as_str() {
         "" => String::new(),
         exempt => format!(" Exempt destinations see the pod's own address: {exempt}."),
     };
     format!(
-        "Hosts outside the cluster see the address of node {}{own}, because it masquerades {address}.{exempt}",
+        "Hosts outside the cluster see the address of node {}{node_address}, because it masquerades {address}.{exempt}",
         node.name
     )
 }

@@ -55,7 +55,7 @@ impl OutsideView<'_> {
         let is_carried = self
             .ledger
             .bgp_peers()
-            .any(|peer| peer.carries(&vswitch.name));
+            .any(|peer| peer.receives_routes_of(&vswitch.name));
         (!is_carried && self.nodes().all(has_no_table)).then(|| {
             Finding::new(
                 Reason::BgpNotConfigured,
@@ -97,8 +97,9 @@ impl OutsideView<'_> {
 
     fn no_graceful_restart(&self, peer: &BgpPeer) -> Option<Finding> {
         let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
-        let without = sessions.filter(|one| one.state == ESTABLISHED && !one.graceful_restart);
-        let (cause, place) = match listed(without.map(|one| one.node)).as_str() {
+        let without =
+            sessions.filter(|session| session.state == ESTABLISHED && !session.graceful_restart);
+        let (cause, place) = match listed(without.map(|session| session.node)).as_str() {
             _ if !peer.graceful_restart => {
                 ("graceful restart is turned off".to_owned(), "for this peer")
             }
@@ -124,11 +125,11 @@ impl OutsideView<'_> {
     fn routes_missing(&self, peer: &BgpPeer) -> Option<Finding> {
         let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
         let partial = Vec::from_iter(
-            sessions.filter(|one| one.state == ESTABLISHED && !one.error.is_empty()),
+            sessions.filter(|session| session.state == ESTABLISHED && !session.error.is_empty()),
         );
         let message = format!(
             "it may not get all routes from {}: {}",
-            listed(partial.iter().map(|one| &one.node)),
+            listed(partial.iter().map(|session| &session.node)),
             partial.first()?.error
         );
         Some(Finding::new(
@@ -145,8 +146,8 @@ impl OutsideView<'_> {
             .report(node)
             .ok()
             .and_then(|report| report.session(&peer.name));
-        let has_failed =
-            reported.is_some_and(|one| one.state != ESTABLISHED && !one.error.is_empty());
+        let has_failed = reported
+            .is_some_and(|session| session.state != ESTABLISHED && !session.error.is_empty());
         let is_late = self.should_connect(node, peer)
             && self.is_overdue(node, Some(Expected::Session(peer.name.clone())));
         (has_failed || is_late).then(|| {
@@ -157,7 +158,7 @@ impl OutsideView<'_> {
                 why_down(&self.bgp_session(node, peer))
             );
             Finding::new(Reason::BgpSessionDown, Subject::node(&node.name), message)
-                .about(&peer.name)
+                .with_detail(&peer.name)
         })
     }
 
@@ -166,7 +167,10 @@ impl OutsideView<'_> {
     fn of_pods(&self, node: &Node) -> Vec<Finding> {
         let session = self.ledger.open_session(node.id);
         let is_gone = |row: &Allocation| {
-            session.is_some_and(|session| self.sessions.misses(session.epoch, row.generation))
+            session.is_some_and(|session| {
+                self.sessions
+                    .is_reported_missing(session.epoch, row.generation)
+            })
         };
         let mut all = BTreeMap::<VSwitchId, (&VSwitch, Addresses<'_>)>::new();
         for (row, vswitch) in
@@ -179,7 +183,7 @@ impl OutsideView<'_> {
             self.ignored(node, vswitch, addresses)
                 .or_else(|| self.no_peer(node, vswitch, addresses))
                 .or_else(|| self.not_announced(node, vswitch, addresses))
-                .map(|finding| finding.about(&vswitch.name))
+                .map(|finding| finding.with_detail(&vswitch.name))
         });
         found.collect()
     }

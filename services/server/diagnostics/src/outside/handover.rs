@@ -18,7 +18,7 @@ const SHORT_HOLD_TIME_S: u16 = 9;
 
 /// The BGP topology of one vSwitch. It has one entry for each node that can use the vSwitch's
 /// addresses. The entry lists the BGP peers that get the node's routes.
-struct Fabric<'a>(Vec<Vec<&'a BgpPeer>>);
+struct Topology<'a>(Vec<Vec<&'a BgpPeer>>);
 
 impl OutsideView<'_> {
     /// Reports BGP configurations that delay the move of a static address to another node. Returns
@@ -27,20 +27,20 @@ impl OutsideView<'_> {
         let fabrics = Vec::from_iter(self.bgp_vswitches().map(|vswitch| {
             let nodes = self.nodes().filter(|node| self.may_use(node, vswitch));
             let peers = nodes.map(|node| Vec::from_iter(self.peers_for(node, vswitch)));
-            Fabric(peers.filter(|own| !own.is_empty()).collect())
+            Topology(peers.filter(|node_peers| !node_peers.is_empty()).collect())
         }));
         let all = [
             fabrics
                 .iter()
-                .find_map(Fabric::several_ases)
+                .find_map(Topology::several_ases)
                 .map(|text| (Reason::BgpSeveralAses, text)),
             fabrics
                 .iter()
-                .find_map(Fabric::local_prefs_differ)
+                .find_map(Topology::local_prefs_differ)
                 .map(|text| (Reason::BgpLocalPrefsDiffer, text)),
             fabrics
                 .iter()
-                .filter_map(Fabric::routers_in_several_ases)
+                .filter_map(Topology::routers_in_several_ases)
                 .max_by_key(|(reason, _)| *reason == Reason::BgpSlowHandover),
         ];
         let found = all.into_iter().flatten();
@@ -50,7 +50,7 @@ impl OutsideView<'_> {
     }
 }
 
-impl Fabric<'_> {
+impl Topology<'_> {
     fn peers(&self) -> impl Iterator<Item = &BgpPeer> {
         self.0.iter().flatten().copied()
     }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     fn finding(first: &[&BgpPeer], second: &[&BgpPeer]) -> Option<(Reason, String)> {
-        Fabric(vec![first.to_vec(), second.to_vec()]).routers_in_several_ases()
+        Topology(vec![first.to_vec(), second.to_vec()]).routers_in_several_ases()
     }
 
     /// Promise: an AS that only some nodes peer with is named with the time and the settings, until those are made. Racks in one AS,

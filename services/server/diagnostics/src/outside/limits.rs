@@ -29,7 +29,7 @@ impl OutsideView<'_> {
         vswitch: &'a VSwitch,
     ) -> impl Iterator<Item = &'a BgpPeer> {
         let all = peers_of(self.ledger, node).map(|peer| &**peer);
-        all.filter(|peer| peer.carries(&vswitch.name))
+        all.filter(|peer| peer.receives_routes_of(&vswitch.name))
     }
 
     /// Returns true if the node exports this vSwitch's routes, either over an established BGP
@@ -64,13 +64,13 @@ impl OutsideView<'_> {
         }
         let is_meant = |prefix: &&IpNet| {
             let vswitch = self.ledger.vswitch_containing(prefix.addr());
-            vswitch.is_none_or(|row| peer.carries(&row.name))
+            vswitch.is_none_or(|row| peer.receives_routes_of(&row.name))
         };
         let sends_more = |report: &OutsideReport| {
             let meant = report.bgp_prefixes.iter().filter(is_meant).count();
             let sent = report
                 .session(&peer.name)
-                .map_or(0, |one| one.routes as usize);
+                .map_or(0, |session| session.routes as usize);
             meant < sent.min(report.bgp_prefixes.len())
         };
         let nodes = self

@@ -39,7 +39,7 @@ impl OutsideView<'_> {
         let reports = self.nodes().filter_map(|node| self.report(node).ok());
         let probes = reports.flat_map(|report| report.probes.values());
         let message = match probes
-            .filter(|one| matches!(one, Probe::Reached { .. }))
+            .filter(|probe| matches!(probe, Probe::Reached { .. }))
             .count()
         {
             0 => return None,
@@ -95,7 +95,7 @@ impl OutsideView<'_> {
                 "{} of vSwitch {vswitch} {verb} {result}: {cause}",
                 listed(addresses)
             );
-            all.push(Finding::new(reason, Subject::node(&node.name), message).about(vswitch));
+            all.push(Finding::new(reason, Subject::node(&node.name), message).with_detail(vswitch));
         }
         all
     }

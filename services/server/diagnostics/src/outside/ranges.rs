@@ -33,13 +33,13 @@ impl OutsideView<'_> {
             let networks = &endpoint.networks;
             if let Some(network) = networks
                 .iter()
-                .find(|one| one.contains(&range) || range.contains(*one))
+                .find(|candidate| candidate.contains(&range) || range.contains(*candidate))
             {
                 lan = Some(network);
                 has_overlay |= endpoint.vxlan_port != 0;
             } else if networks
                 .iter()
-                .any(|one| one.addr().is_ipv4() == range.addr().is_ipv4())
+                .any(|candidate| candidate.addr().is_ipv4() == range.addr().is_ipv4())
             {
                 // The node has networks of this IP family, but none of them overlaps the range. A
                 // node that reports no such networks at all is not counted, because its agent may

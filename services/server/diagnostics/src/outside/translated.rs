@@ -16,12 +16,12 @@ impl OutsideView<'_> {
     pub(super) fn translated(&self, node: &Node, address: IpAddr) -> Option<String> {
         let session = self.ledger.open_session(node.id)?;
         let problems = self.sessions.network_problems(session.epoch);
-        let problem = problems.iter().find(|one| {
-            let subnet = one
+        let problem = problems.iter().find(|candidate| {
+            let subnet = candidate
                 .message
                 .split(' ')
                 .find_map(|word| word.parse::<IpNet>().ok());
-            REASONS.contains(&one.reason.as_str())
+            REASONS.contains(&candidate.reason.as_str())
                 && subnet.is_some_and(|subnet| subnet.contains(&address))
         })?;
         Some(format!(

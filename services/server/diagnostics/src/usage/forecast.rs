@@ -7,7 +7,7 @@
 //! A subnet first runs out during a peak, so the forecast starts from the highest usage of the last
 //! week (or day).
 
-use super::{Fill, tags};
+use super::{SubnetUsage, tags};
 use berth_domain::address::Family;
 use berth_proto::v1;
 
@@ -27,23 +27,23 @@ const RUNNING_OUT_DAYS: f64 = 7.0;
 /// hour, starting at `first_hour` (in hours since the Unix epoch). Its last entry is the current,
 /// incomplete hour.
 pub(crate) fn forecast(
-    fill: &Fill,
+    fill: &SubnetUsage,
     first_hour: u64,
     growth: &[f64],
-    asked: &v1::ListForecastsRequest,
+    request: &v1::ListForecastsRequest,
 ) -> v1::Forecast {
     let levels = levels(fill.used, growth);
     let whole_hours = &growth[..growth.len().saturating_sub(1)];
     let trend = Trend::of(&levels[..growth.len()]);
-    let supposed = supposed(fill, asked);
+    let supposed = with_what_if_changes(fill, request);
     let above_now = trend
         .as_ref()
         .map_or(0.0, |trend| trend.peak - fill.used)
         .max(0.0);
     let room = supposed.usable - supposed.used - above_now;
-    let per_day = asked
+    let per_day = request
         .growth_per_day
-        .map(|said| [said; 3])
+        .map(|requested| [requested; 3])
         .or(trend.map(|trend| trend.per_day));
     let [latest_days, full_in_days, earliest_days] =
         per_day.unwrap_or_default().map(|growth| days(room, growth));
@@ -55,10 +55,10 @@ pub(crate) fn forecast(
         latest_days,
         running_out: supposed.used < supposed.usable
             && full_in_days.is_some_and(|days| days < RUNNING_OUT_DAYS),
-        ..present(&supposed)
+        ..current_usage(&supposed)
     };
-    if !asked.vswitch.is_empty() {
-        let first = first_hour.saturating_add_signed(asked.utc_offset_hours.into()) as usize;
+    if !request.vswitch.is_empty() {
+        let first = first_hour.saturating_add_signed(request.utc_offset_hours.into()) as usize;
         forecast.growth_by_hour = means(whole_hours, first, DAY_HOURS);
         forecast.growth_by_weekday = by_weekday(whole_hours, first);
         forecast.used_by_hour = levels;
@@ -73,7 +73,7 @@ fn by_weekday(growth: &[f64], first: usize) -> Vec<f64> {
     week.chunks(DAY_HOURS).map(|day| day.iter().sum()).collect()
 }
 
-pub(super) fn present(fill: &Fill) -> v1::Forecast {
+pub(super) fn current_usage(fill: &SubnetUsage) -> v1::Forecast {
     let family = match fill.subnet.family() {
         Family::V4 => v1::AddressFamily::Ipv4,
         Family::V6 => v1::AddressFamily::Ipv6,
@@ -99,8 +99,8 @@ pub(super) fn present(fill: &Fill) -> v1::Forecast {
 ///
 /// The prefix length is ignored if `fill` covers only a network's range, because a wider subnet
 /// would not widen that range.
-fn supposed(fill: &Fill, asked: &v1::ListForecastsRequest) -> Fill {
-    let length = asked
+fn with_what_if_changes(fill: &SubnetUsage, request: &v1::ListForecastsRequest) -> SubnetUsage {
+    let length = request
         .ipv4_prefix_length
         .filter(|_| fill.subnet.family() == Family::V4 && fill.ranges.is_empty());
     let cidr =
@@ -109,7 +109,7 @@ fn supposed(fill: &Fill, asked: &v1::ListForecastsRequest) -> Fill {
     supposed.subnet.cidr = cidr.unwrap_or(fill.subnet.cidr).trunc();
     supposed.usable =
         (fill.usable + (supposed.subnet.size() as f64 - fill.subnet.size() as f64)).max(0.0);
-    supposed.used = (fill.used + f64::from(asked.add_addresses)).max(0.0);
+    supposed.used = (fill.used + f64::from(request.add_addresses)).max(0.0);
     supposed
 }
 

@@ -1,7 +1,7 @@
 //! Computes subnet forecasts from an in-memory index of the history: on request, and in the
 //! background for warnings and metrics.
 
-use super::Fill;
+use super::SubnetUsage;
 use super::forecast::{WINDOW_HOURS, forecast};
 use super::index::{HOUR_MS, Index};
 use berth_domain::Ledger;
@@ -32,10 +32,10 @@ pub struct Forecaster {
     refreshing: Arc<Mutex<()>>,
     /// Held while the index is being extended in the background for address maps.
     extending: Arc<Mutex<()>>,
-    last: Arc<Mutex<Option<Made>>>,
+    last: Arc<Mutex<Option<CachedForecasts>>>,
 }
 
-struct Made {
+struct CachedForecasts {
     at: Instant,
     forecasts: Vec<v1::Forecast>,
 }
@@ -72,7 +72,7 @@ impl Forecaster {
                 let store = forecaster.reads.history().store.clone();
                 // Stop when the index is complete, or on an error. The next query will hit the same
                 // error and report it.
-                if blocking(move || index.cover(&store, after, until))
+                if blocking(move || index.extend_to(&store, after, until))
                     .await
                     .unwrap_or(true)
                 {
@@ -89,19 +89,19 @@ impl Forecaster {
     pub async fn forecasts(
         &self,
         mut index: OwnedMutexGuard<Index>,
-        (fills, revision): (Vec<Fill>, Revision),
+        (fills, revision): (Vec<SubnetUsage>, Revision),
         request: v1::ListForecastsRequest,
     ) -> Result<v1::ListForecastsResponse, Failure> {
         let history = self.reads.history();
-        history.whole_from(revision).await?;
+        history.wait_for_whole_history(revision).await?;
         let history = history.clone();
         blocking(move || forecast_all(&history, &mut index, (&fills, revision.0), &request)).await
     }
 
-    /// Returns forecasts for all subnets. Waits up to `patience` for new ones, and otherwise
+    /// Returns forecasts for all subnets. Waits up to `max_wait` for new ones, and otherwise
     /// returns the previous ones. Returns `None` if there are no recent forecasts, for example
     /// while the history is still being indexed.
-    pub async fn recent(&self, patience: Duration) -> Option<Vec<v1::Forecast>> {
+    pub async fn recent(&self, max_wait: Duration) -> Option<Vec<v1::Forecast>> {
         if let Ok(turn) = Arc::clone(&self.refreshing).try_lock_owned() {
             let forecaster = self.clone();
             self.queries.spawn(async move {
@@ -111,7 +111,7 @@ impl Forecaster {
                 drop(turn);
             });
         }
-        drop(tokio::time::timeout(patience, self.refreshing.lock()).await);
+        drop(tokio::time::timeout(max_wait, self.refreshing.lock()).await);
         let last = self.last.lock().await;
         let recent = last.as_ref().filter(|made| made.at.elapsed() < RECENT);
         recent.map(|made| made.forecasts.clone())
@@ -123,7 +123,7 @@ impl Forecaster {
         // Make no forecasts during a recovery, because no address counts as free then.
         let fills = |ledger: &Ledger| match ledger.is_recovering() {
             true => Vec::new(),
-            false => Fill::all(ledger),
+            false => SubnetUsage::all(ledger),
         };
         loop {
             let index = self.index().await;
@@ -135,7 +135,7 @@ impl Forecaster {
                 .await?;
             if !answer.indexing {
                 let (at, forecasts) = (Instant::now(), answer.forecasts);
-                *self.last.lock().await = Some(Made { at, forecasts });
+                *self.last.lock().await = Some(CachedForecasts { at, forecasts });
                 return Ok(());
             }
         }
@@ -145,14 +145,14 @@ impl Forecaster {
 fn forecast_all(
     history: &Reader,
     index: &mut Index,
-    (fills, revision): (&[Fill], u64),
+    (fills, revision): (&[SubnetUsage], u64),
     request: &v1::ListForecastsRequest,
 ) -> Result<v1::ListForecastsResponse, Failure> {
     let hour = now_wall_ms() / HOUR_MS;
     let window = hour.saturating_sub(WINDOW_HOURS);
     let store = &history.store;
     let before = history.revision_at((window * HOUR_MS).saturating_sub(1))?;
-    let indexing = !index.cover(store, before, revision)?;
+    let indexing = !index.extend_to(store, before, revision)?;
     let mut forecasts = Vec::new();
     for fill in fills {
         // Start with the hour after the vSwitch was created, because its first hour is incomplete.
@@ -174,7 +174,7 @@ fn forecast_all(
         let growth = index.growth(key, &fill.ranges, first_hour, hour);
         forecasts.push(forecast(fill, first_hour, &growth, request));
     }
-    forecasts.sort_by(|one, other| other.used_percent.total_cmp(&one.used_percent));
+    forecasts.sort_by(|first, second| second.used_percent.total_cmp(&first.used_percent));
     Ok(v1::ListForecastsResponse {
         forecasts,
         revision,

@@ -69,7 +69,7 @@ struct Hour {
 impl Index {
     /// Extends the index to the revisions after `after`, up to `until`. Returns false if `SLICE`
     /// ran out before that was done. Blocks the thread while it reads the history.
-    pub(crate) fn cover(
+    pub(crate) fn extend_to(
         &mut self,
         store: &HistoryReader,
         after: u64,
@@ -94,7 +94,7 @@ impl Index {
         Ok(true)
     }
 
-    /// Returns how many events [`Self::cover`] would still have to read for this range of
+    /// Returns how many events [`Self::extend_to`] would still have to read for this range of
     /// revisions.
     pub(crate) fn missing(&self, after: u64, until: u64) -> u64 {
         if self.segments.is_empty() {
@@ -177,7 +177,7 @@ fn read(
     let records = store.range(&query).map_err(unreadable)?.records;
     records
         .iter()
-        .map(|record| Reader::decoded(record.revision, &record.body))
+        .map(|record| Reader::decode_group_body(record.revision, &record.body))
         .collect()
 }
 

@@ -84,7 +84,7 @@ impl Map {
         forecaster: &Forecaster,
         wall_ms: u64,
     ) -> Result<Self, Failure> {
-        history.whole_from(self.revision).await?;
+        history.wait_for_whole_history(self.revision).await?;
         check_moment(wall_ms, self.earliest_wall_ms(history).await?)?;
         let reader = history.clone();
         let store = history.store.clone();
@@ -94,7 +94,7 @@ impl Map {
         let mut map = blocking(move || {
             let then = reader.revision_at(wall_ms)?.min(self.revision.0);
             while index.missing(then, self.revision.0) <= CATCH_UP_EVENTS_MAX && Instant::now() < deadline {
-                if index.cover(&store, then, self.revision.0)? {
+                if index.extend_to(&store, then, self.revision.0)? {
                     self.undo(&index, then);
                     return Ok(self);
                 }
@@ -154,7 +154,7 @@ impl Map {
                 return Ok(false);
             }
             for record in scan.step().map_err(unreadable)? {
-                for change in Reader::decoded(record.revision, &record.body)?.changes {
+                for change in Reader::decode_group_body(record.revision, &record.body)?.changes {
                     if let Change::Address {
                         vswitch,
                         address,
@@ -208,7 +208,7 @@ impl Map {
     }
 
     /// Converts the map to its API message.
-    pub async fn shown(self, history: &Reader) -> Result<v1::AddressMap, Failure> {
+    pub async fn into_message(self, history: &Reader) -> Result<v1::AddressMap, Failure> {
         let earliest_wall_ms = self.earliest_wall_ms(history).await?;
         blocking(move || {
             Ok(v1::AddressMap {

@@ -1,7 +1,7 @@
 //! Counts a subnet's usage separately for each range to which a network's CNI configuration limits
 //! its pods. Individual addresses only have to be scanned if some network has such a limit.
 
-use super::Fill;
+use super::SubnetUsage;
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Subnet, address, merge, number, without};
 use berth_domain::id::{Generation, InterfaceName, Namespace, NetworkName, NodeId};
@@ -45,14 +45,14 @@ impl<'a> SubnetUse<'a> {
         // then.
         let stored = row.networks().iter().filter(|_| !ledger.is_recovering());
         let all: Vec<_> = stored
-            .map(|one| Occupancy::of(ledger, one, subnet))
+            .map(|ranges| Occupancy::of(ledger, ranges, subnet))
             .collect();
         let mut parts = BTreeMap::<_, Vec<_>>::new();
-        for one in all.iter().filter(|one| one.is_in_use(&all)) {
-            let networks = parts.entry(one.ranges.clone()).or_default();
-            networks.push(one.stored.network.clone());
+        for occupancy in all.iter().filter(|occupancy| occupancy.is_in_use(&all)) {
+            let networks = parts.entry(occupancy.ranges.clone()).or_default();
+            networks.push(occupancy.stored.network.clone());
         }
-        let pods: u128 = all.iter().map(|one| one.pods).sum();
+        let pods: u128 = all.iter().map(|occupancy| occupancy.pods).sum();
         Some(Self {
             ledger,
             excluded: &row.excluded,
@@ -67,9 +67,9 @@ impl<'a> SubnetUse<'a> {
     ///
     /// If all pods are limited to such ranges, the whole subnet is of little interest. It is then
     /// only included if it is fuller than each of the ranges.
-    pub(super) fn fills(&self, row: &Arc<VSwitch>) -> Vec<Fill> {
+    pub(super) fn fills(&self, row: &Arc<VSwitch>) -> Vec<SubnetUsage> {
         let usable = self.counts.size.saturating_sub(self.counts.excluded);
-        let whole = Fill {
+        let whole = SubnetUsage {
             vswitch: Arc::clone(row),
             subnet: self.subnet,
             ranges: Vec::new(),
@@ -79,7 +79,7 @@ impl<'a> SubnetUse<'a> {
         };
         let parts = self.parts.iter().filter_map(|(ranges, networks)| {
             let (size, used) = self.count(ranges.clone());
-            (size < usable).then(|| Fill {
+            (size < usable).then(|| SubnetUsage {
                 ranges: ranges.clone(),
                 networks: networks.clone(),
                 usable: size as f64,
@@ -87,7 +87,7 @@ impl<'a> SubnetUse<'a> {
                 ..whole.clone()
             })
         });
-        let mut fills: Vec<Fill> = parts.collect();
+        let mut fills: Vec<SubnetUsage> = parts.collect();
         let is_fullest = fills.iter().all(|part| part.percent() < whole.percent());
         if !self.is_limited || is_fullest || fills.len() < self.parts.len() {
             fills.push(whole);
@@ -124,7 +124,7 @@ impl<'a> Occupancy<'a> {
             stored,
             ranges: spans
                 .clone()
-                .map(|(first, last)| AddressRange::of(first, last))
+                .map(|(first, last)| AddressRange::from_numbers(first, last))
                 .collect(),
             pods: 0,
             has_claims: false,

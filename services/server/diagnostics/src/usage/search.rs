@@ -49,8 +49,8 @@ pub fn matches(
     let waiting = facts
         .waiting()
         .into_iter()
-        .filter(|one| has_none(&one.pod))
-        .map(|one| (one.pod.to_string(), one.wait.why));
+        .filter(|entry| has_none(&entry.pod))
+        .map(|entry| (entry.pod.to_string(), entry.wait.why));
     search.add(
         "pod",
         &mut waiting.filter(|(name, _)| words.are_in(&[name])),
@@ -117,7 +117,9 @@ impl Search<'_> {
             .enis()
             .filter_map(|row| Some((row.id.as_ref()?.to_string(), row.mac.as_ref()?.to_string())));
         self.add("eni", &mut enis.filter(|(_, mac)| digits(mac) == wanted));
-        let hosts = ledger.vswitches().flat_map(|row| ledger.strangers(row.id));
+        let hosts = ledger
+            .vswitches()
+            .flat_map(|row| ledger.answered_addresses(row.id));
         let hosts = hosts.filter(|(_, mac)| digits(&mac.to_string()) == wanted);
         self.add(
             "address",
@@ -142,10 +144,13 @@ impl Search<'_> {
         });
         self.add("vswitch", &mut vswitches.filter(has_words));
         let reservations = self.ledger.vswitches().flat_map(|row| row.reservations());
-        let reservations = reservations.map(|one| {
+        let reservations = reservations.map(|reservation| {
             (
-                one.range.first.to_string(),
-                format!("reserved for {}: {}", one.owner, one.comment),
+                reservation.range.first.to_string(),
+                format!(
+                    "reserved for {}: {}",
+                    reservation.owner, reservation.comment
+                ),
             )
         });
         self.add("address", &mut reservations.filter(has_words));

@@ -1,8 +1,8 @@
 //! Findings about subnets, quotas, servers, and addresses that are leaked or lost. These are not
 //! published as Kubernetes events.
 
-use super::Fill;
-use super::forecast::present;
+use super::SubnetUsage;
+use super::forecast::current_usage;
 use super::quotas::Limit;
 use crate::claims;
 use crate::finding::{Finding, Subject, with_acknowledgements};
@@ -35,7 +35,7 @@ const DISK_SHORT_BYTES: u64 = 2 << 30;
 const BEHIND_ENTRIES: u64 = 10_000;
 /// An allocation must be at least this old to be reported as leaked. A younger one may belong to a
 /// pod that the operator has not reported yet.
-const REPORTED_MS: u64 = 60_000;
+const LEAK_AGE_MIN_MS: u64 = 60_000;
 
 /// A replica's own TLS certificates, each with the name of the listener that uses it.
 pub type OwnCertificates = Vec<(&'static str, Certificates)>;
@@ -53,11 +53,15 @@ pub async fn list(
     let (backend, certificates) = (backend.clone(), certificates.clone());
     blocking(move || {
         let name = member_name(&ledger, status.member);
-        let mut all = own(&backend, &certificates, &name);
+        let mut all = findings_of_this_server(&backend, &certificates, &name);
         all.extend(members(&ledger, &status));
         all.extend(stale_backups(&backend, &ledger, &status));
         all.extend(clock_step(&ledger));
-        all.extend(forecasts.iter().filter_map(|one| running_out(one, &ledger)));
+        all.extend(
+            forecasts
+                .iter()
+                .filter_map(|forecast| running_out(forecast, &ledger)),
+        );
         all.extend(subnets(&ledger));
         all.extend(crate::recovery::findings(&ledger, &backend));
         all.extend(Limit::all(&ledger).iter().filter_map(quota));
@@ -105,31 +109,34 @@ fn running_out(forecast: &v1::Forecast, ledger: &Ledger) -> Option<Finding> {
             Subject::named("VSwitch", name),
             message,
         )
-        .about(part(forecast)),
+        .with_detail(part(forecast)),
     )
 }
 
 /// Returns the range or CIDR that a forecast is about, which distinguishes the findings of the same
 /// vSwitch.
-fn part(of: &v1::Forecast) -> &str {
-    of.ranges.first().unwrap_or(&of.cidr)
+fn part(forecast: &v1::Forecast) -> &str {
+    forecast.ranges.first().unwrap_or(&forecast.cidr)
 }
 
 /// Describes what a forecast is about, such as "10.0.3.0/24" or "the range 10.0.3.9-10.0.3.20 of
 /// network lan".
-fn subject(of: &v1::Forecast) -> String {
-    let networks = of.networks.join(", ");
-    match of.ranges.as_slice() {
-        [] => of.cidr.clone(),
+fn subject(forecast: &v1::Forecast) -> String {
+    let networks = forecast.networks.join(", ");
+    match forecast.ranges.as_slice() {
+        [] => forecast.cidr.clone(),
         [range] => format!("the range {range} of network {networks}"),
-        _ => format!("the part of {} that network {networks} may use", of.cidr),
+        _ => format!(
+            "the part of {} that network {networks} may use",
+            forecast.cidr
+        ),
     }
 }
 
 /// Returns advice on how to get more addresses. A cloud vSwitch cannot be enlarged, so it needs a
 /// second one.
-fn more_room(of: &v1::Forecast, row: &VSwitch) -> String {
-    if !of.ranges.is_empty() {
+fn more_room(forecast: &v1::Forecast, row: &VSwitch) -> String {
+    if !forecast.ranges.is_empty() {
         return "widen the range in the network's CNI configuration; Berth sees that with the network's next pod".to_owned();
     }
     if row.cloud.is_some() {
@@ -137,7 +144,7 @@ fn more_room(of: &v1::Forecast, row: &VSwitch) -> String {
                 NodePool object, run `berthctl pool set POOL` with --vswitch for each old and new vSwitch)"
             .to_owned();
     }
-    let widen = berthd_replica::failure::widen(&row.name);
+    let widen = berthd_replica::failure::advice_to_widen(&row.name);
     format!("{widen}, or add a vSwitch to its zone")
 }
 
@@ -148,7 +155,11 @@ pub fn member_name(ledger: &Ledger, id: u64) -> String {
         .map_or_else(|| id.to_string(), |row| row.name.to_string())
 }
 
-fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Finding> {
+fn findings_of_this_server(
+    backend: &Backend,
+    certificates: &OwnCertificates,
+    name: &str,
+) -> Vec<Finding> {
     let disk = backend.disk
         .free()
         .filter(|free| *free < DISK_SHORT_BYTES)
@@ -171,7 +182,7 @@ fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Fin
         Some(Finding::new(Reason::CertificateExpiring, Subject::named("Member", name),
             format!("this server's {listener} certificate expires in {hours} h; renew the file in tls_{listener}_cert, or check berth-operator's log \
              if it issues the certificates"),
-        ).about(listener))
+        ).with_detail(listener))
     });
     let authorities = certificates.iter().filter_map(|(listener, certificates)| {
         let (authority, end_s) = certificates.current().authority_end()?;
@@ -182,7 +193,7 @@ fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Fin
             date(end_ms)
         );
         (end_ms < now_wall_ms() + AUTHORITY_SOON.as_millis() as u64).then(|| {
-            Finding::new(Reason::AuthorityExpiring, Subject::named("Member", name), message).about(listener)
+            Finding::new(Reason::AuthorityExpiring, Subject::named("Member", name), message).with_detail(listener)
         })
     });
     expiring.chain(authorities).chain(disk).collect()
@@ -233,10 +244,10 @@ fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Finding> {
     status
         .members
         .iter()
-        .filter(|one| one.member != status.member)
-        .filter_map(|one| {
-            let (reason, message) = match status.commit.saturating_sub(one.matched) {
-                _ if !one.recent_active => (
+        .filter(|progress| progress.member != status.member)
+        .filter_map(|progress| {
+            let (reason, message) = match status.commit.saturating_sub(progress.matched) {
+                _ if !progress.recent_active => (
                     Reason::MemberSilent,
                     "this server is not responding to the leader; start it, or see `berthctl member replace --help` if it is lost for good"
                         .into(),
@@ -247,7 +258,7 @@ fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Finding> {
                 ),
                 _ => return None,
             };
-            Some(Finding::new(reason, Subject::named("Member", member_name(ledger, one.member)),
+            Some(Finding::new(reason, Subject::named("Member", member_name(ledger, progress.member)),
                 message,
             ))
         })
@@ -262,11 +273,11 @@ fn subnets(ledger: &Ledger) -> Vec<Finding> {
             message.into(),
         )];
     }
-    let full = Fill::all(ledger)
+    let full = SubnetUsage::all(ledger)
         .into_iter()
         .filter(|fill| fill.percent() >= f64::from(fill.warning_percent()));
     full.map(|fill| {
-        let now = present(&fill);
+        let now = current_usage(&fill);
         let (name, what, free) = (&fill.vswitch.name, subject(&now), fill.usable - fill.used);
         let message = format!(
             "{what} is {} % full, with {free} free; {}",
@@ -278,7 +289,7 @@ fn subnets(ledger: &Ledger) -> Vec<Finding> {
         } else {
             Reason::SubnetFull
         };
-        Finding::new(reason, Subject::named("VSwitch", name), message).about(part(&now))
+        Finding::new(reason, Subject::named("VSwitch", name), message).with_detail(part(&now))
     })
     .collect()
 }
@@ -293,7 +304,7 @@ fn quota(limit: &Limit) -> Option<Finding> {
         cluster: limit.quota.cluster.to_string(),
         ..Subject::named("Quota", &limit.quota.namespace)
     };
-    Some(Finding::new(reason, subject, limit.warning()?).about(limit.name))
+    Some(Finding::new(reason, subject, limit.warning()?).with_detail(limit.name))
 }
 
 fn holders(ledger: &Ledger) -> impl Iterator<Item = Finding> {
@@ -320,13 +331,13 @@ fn holders(ledger: &Ledger) -> impl Iterator<Item = Finding> {
 fn reservations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     let soon = now_wall_ms() + SOON.as_millis() as u64;
     ledger.vswitches().flat_map(move |row| {
-        row.reservations().iter().filter_map(move |one| {
-            let until = date(one.until_wall_ms.filter(|_| one.is_due(soon))?);
-            let (range, owner) = (&one.range, &one.owner);
+        row.reservations().iter().filter_map(move |reservation| {
+            let until = date(reservation.until_wall_ms.filter(|_| reservation.is_due(soon))?);
+            let (range, owner) = (&reservation.range, &reservation.owner);
             let message = format!(
                 "the reservation {range} of {owner} ends at {until}; to extend it, run `berthctl reservation set {range} --until TIME`"
             );
-            Some(Finding::new(Reason::ReservationEnding, Subject::named("VSwitch", &row.name), message).about(range))
+            Some(Finding::new(Reason::ReservationEnding, Subject::named("VSwitch", &row.name), message).with_detail(range))
         })
     })
 }
@@ -334,9 +345,9 @@ fn reservations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
 /// Returns the allocations of pods that no longer exist in Kubernetes. This only finds any on the
 /// leader, which has the operator's reports.
 fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a Allocation> {
-    let settled = now_wall_ms().saturating_sub(REPORTED_MS);
+    let settled = now_wall_ms().saturating_sub(LEAK_AGE_MIN_MS);
     let fact = |row: &Allocation| {
-        facts.of_claim(&ClaimName::of_pod(
+        facts.pod_of_claim(&ClaimName::of_pod(
             row.key.cluster.clone(),
             row.pod.namespace.clone(),
             row.pod.name.clone(),
@@ -360,7 +371,7 @@ fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a 
             .filter(|row| !fact.uid.is_empty() && !["", &fact.uid].contains(&row.pod.uid.as_str())),
         _ => None,
     });
-    missing.filter(|row| !facts.predate(&row.key.cluster, row.bound_wall_ms, now_wall_ms()))
+    missing.filter(|row| !facts.may_predate(&row.key.cluster, row.bound_wall_ms, now_wall_ms()))
 }
 
 fn leak(row: &Allocation) -> Finding {
@@ -371,5 +382,5 @@ fn leak(row: &Allocation) -> Finding {
         "the pod no longer exists in Kubernetes but still holds {address}; if its containers are gone from the node, run \
          `berthctl allocation release {address}`"
     );
-    Finding::new(Reason::AddressLeaked, Subject::holder(row), message).about(address)
+    Finding::new(Reason::AddressLeaked, Subject::holder(row), message).with_detail(address)
 }

@@ -3,7 +3,7 @@
 
 use super::Workloads;
 use crate::finding::{Finding, Subject};
-use berth_conventions::annotations::is_of_peer;
+use berth_conventions::annotations::is_from_other_ipam;
 use berth_conventions::reason::Reason;
 use berth_domain::id::{ClaimIdentity, ClaimKey};
 use berth_domain::row::{Claim, Policy};
@@ -56,8 +56,12 @@ impl Workloads<'_> {
             // Also check that no pod belongs to this workload. Claims written by release 0.6.0 lack
             // the workload's API group. If the workload is a custom resource, only its pods then
             // show that it still exists.
-            let is_its = |pod: &NamedPod| pod.fact.workload() == gone;
-            (!self.pods(&name.cluster, &name.namespace).iter().any(is_its)).then_some(gone)
+            let belongs_to_workload = |pod: &NamedPod| pod.fact.workload() == gone;
+            (!self
+                .pods(&name.cluster, &name.namespace)
+                .iter()
+                .any(belongs_to_workload))
+            .then_some(gone)
         };
         let last_workload = claim.owners().map_or("", |owners| owners.workload());
         let ends_by_itself = matches!(claim.policy, Policy::Delete | Policy::Ttl { .. });
@@ -70,11 +74,11 @@ impl Workloads<'_> {
             _ if ends_by_itself || !claim.had_a_holder() => None,
             ClaimIdentity::Vm(_) => self
                 .facts
-                .without_owner(name)
+                .owner_deleted_version(name)
                 .map(|_| "its virtual machine".into()),
             ClaimIdentity::IpamClaim(_) => self
                 .facts
-                .without_owner(name)
+                .owner_deleted_version(name)
                 .map(|_| "its IPAMClaim".into()),
             ClaimIdentity::Key(key) => {
                 // This claim is named by a key instead of a pod. Decide whether its owner is the
@@ -88,7 +92,7 @@ impl Workloads<'_> {
                 let gone = missing(if follows_workload { last_workload } else { "" })?;
                 (!self.is_asked_for(claim, key)).then_some(gone)
             }
-            _ if !matches!(self.facts.of_claim(name), Some(Lookup::Gone(_))) => None,
+            _ if !matches!(self.facts.pod_of_claim(name), Some(Lookup::Gone(_))) => None,
             // If no owner is recorded, derive it from the pod's name. It must be a StatefulSet,
             // because only those pods can have this release policy.
             _ if last_workload.is_empty() && claim.policy == Policy::OnScaleDown => {
@@ -104,10 +108,14 @@ impl Workloads<'_> {
     fn is_asked_for(&self, claim: &Claim, key: &ClaimKey) -> bool {
         let name = &claim.name;
         let mut pods = self.pods(&name.cluster, &name.namespace).iter();
-        pods.any(|pod| names(&pod.fact.annotations, claim, key))
-            || self.annotated(&name.cluster).iter().any(|one| {
-                one.namespace == name.namespace.as_str()
-                    && names(&annotations::read(one.pod_annotations.clone()), claim, key)
+        pods.any(|pod| mention_claim(&pod.fact.annotations, claim, key))
+            || self.annotated(&name.cluster).iter().any(|workload| {
+                workload.namespace == name.namespace.as_str()
+                    && mention_claim(
+                        &annotations::normalize(workload.pod_annotations.clone()),
+                        claim,
+                        key,
+                    )
             })
     }
 }
@@ -115,13 +123,13 @@ impl Workloads<'_> {
 /// Returns true if these annotations name the claim's key or address. The check is generous, so
 /// that a claim is not wrongly reported as orphaned. It accepts annotations for any interface, any
 /// position in a list, and the annotations of other IPAM plugins.
-fn names(annotations: &BTreeMap<String, String>, claim: &Claim, key: &ClaimKey) -> bool {
+fn mention_claim(annotations: &BTreeMap<String, String>, claim: &Claim, key: &ClaimKey) -> bool {
     let has_address = |list: AddressList| {
         let mut ranges = list.ranges().into_iter();
         ranges.any(|range| claim.addresses.iter().any(|at| range.contains(*at)))
     };
     annotations.iter().any(|(name, value)| {
-        let is_address = name.starts_with(ADDRESS_ANNOTATION) || is_of_peer(name);
+        let is_address = name.starts_with(ADDRESS_ANNOTATION) || is_from_other_ipam(name);
         is_address && AddressList::parse(value).is_ok_and(has_address)
             || name.starts_with(CLAIM_ANNOTATION) && value.eq_ignore_ascii_case(key.as_str())
     })

@@ -4,7 +4,7 @@
 use super::Workloads;
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
-use berth_domain::capacity::near::changes;
+use berth_domain::capacity::near::edit_distance;
 use berth_domain::pod_networking::Labels;
 use berth_domain::row::{Claim, ClaimTemplate};
 use berth_domain::workload::{is_same, split};
@@ -24,12 +24,14 @@ impl Workloads<'_> {
         if exists && row.selector.is_none() || !self.is_idle(row) {
             return None;
         }
-        let known = self.facts.workloads(&name.cluster, |one| {
-            one.namespace == name.namespace.as_str()
+        let known = self.facts.workloads(&name.cluster, |candidate| {
+            candidate.namespace == name.namespace.as_str()
         });
-        let would_match = |one: &WorkloadFact| {
-            row.selection()
-                .selects(&[&one.name], &Labels::from_iter(one.pod_labels.clone()))
+        let would_match = |candidate: &WorkloadFact| {
+            row.selection().selects(
+                &[&candidate.name],
+                &Labels::from_iter(candidate.pod_labels.clone()),
+            )
         };
         if known.iter().any(would_match) {
             return None;
@@ -39,7 +41,7 @@ impl Workloads<'_> {
         let is_known = |name: &str| {
             known
                 .iter()
-                .any(|one| one.name == name && !one.pod_labels.is_empty())
+                .any(|candidate| candidate.name == name && !candidate.pod_labels.is_empty())
         };
         let mut last_owners = self.slots(row).filter_map(Claim::owners);
         // Decide whether the template's labels are wrong. The operator does not watch every kind of
@@ -109,14 +111,16 @@ impl Workloads<'_> {
             })
         };
         let pods = self.pods(&row.name.cluster, &row.name.namespace).iter();
-        let all = pods
-            .map(|pod| pod.fact.workload())
-            .chain(known.iter().map(|one| one.name.as_str()));
+        let all = pods.map(|pod| pod.fact.workload()).chain(
+            known
+                .iter()
+                .map(|workload_fact| workload_fact.name.as_str()),
+        );
         // If the template names a ReplicaSet, compare the name of its Deployment instead. A
         // Deployment's pods count as belonging to the Deployment, not to its ReplicaSet.
         let parent = typed.rsplit_once('-').filter(|_| kind == "ReplicaSet");
         let typed = parent.map_or(typed, |(parent, _)| parent);
-        let measured = all.map(|workload| (changes(typed, split(workload).1), workload));
+        let measured = all.map(|workload| (edit_distance(typed, split(workload).1), workload));
         let near = measured.filter(|(typos, workload)| {
             *typos <= TYPOS_MAX && *typos < typed.len() && !has_template(workload)
         });

@@ -4,9 +4,9 @@ use berth_domain::command::{
 };
 use berth_domain::id::*;
 use berth_domain::row::{LabelSelector, Overflow, Policy};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berth_proto::v1::{self, facts_report::Report};
-use berthd_facts::{FENCED, Session};
+use berthd_facts::{OPERATOR_EPOCH_MIN, Session};
 use berthd_replica::samples::{self, add_pod, create_vswitch, ip, proposal, register_node};
 
 const WALL_MS: u64 = 1_000;
@@ -23,11 +23,11 @@ struct World {
 impl World {
     fn new() -> Self {
         let add = add_pod("c1", "n1", "db-0");
-        let facts = Facts::new(samples::still_clock());
+        let facts = Facts::new(samples::stopped_clock());
         facts.lead([]);
         let begin = v1::FactsBegin {
             cluster: add.key.cluster.to_string(),
-            epoch: FENCED,
+            epoch: OPERATOR_EPOCH_MIN,
             ..Default::default()
         };
         let mut world = Self {
@@ -35,9 +35,9 @@ impl World {
             session: facts.begin(&begin).ok(),
             facts,
             version: 0,
-            claim: ClaimName::of_sandbox(&add.key, &add.pod, OWNERS),
+            claim: ClaimName::of_sandbox(&add.key, &add.pod, V9),
         };
-        world.apply(Command::SetClusterVersion(SetClusterVersion { to: OWNERS }));
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to: V9 }));
         world.apply(create_vswitch("a", "10.0.0.0/24", 1_000).command);
         world.apply(register_node("n1", 0).command);
         world.namespace(false);

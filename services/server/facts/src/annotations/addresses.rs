@@ -22,9 +22,9 @@ fn count(ranges: &[AddressRange]) -> u128 {
 /// determines the prefix length.
 fn item(text: &str) -> Result<Vec<AddressRange>, parse::Error> {
     match parse::address(text) {
-        Ok(one) => Ok(vec![AddressRange {
-            first: one,
-            last: one,
+        Ok(single) => Ok(vec![AddressRange {
+            first: single,
+            last: single,
         }]),
         // Try the text as a range first, since a range may have spaces around its dash. If that
         // fails, treat the spaces as separators between items.
@@ -45,13 +45,14 @@ impl AddressList {
     pub fn parse(text: &str) -> Result<Self, String> {
         let is_padding = |c: char| c.is_whitespace() || matches!(c, '[' | ']' | '"');
         let items = text.split([',', ';', '\n']);
-        let items = items.map(|one| one.trim_matches(is_padding));
+        let items = items.map(|part| part.trim_matches(is_padding));
         let mut all = Vec::new();
-        for text in items.filter(|one| !one.is_empty()) {
+        for text in items.filter(|part| !part.is_empty()) {
             all.extend(item(text).map_err(|error| error.to_string())?);
         }
-        let (ipv4, ipv6): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| one.first.is_ipv4());
-        let families = [ipv4, ipv6].into_iter().filter(|one| !one.is_empty());
+        let (ipv4, ipv6): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|range| range.first.is_ipv4());
+        let families = [ipv4, ipv6].into_iter().filter(|ranges| !ranges.is_empty());
         let families: Vec<Vec<AddressRange>> = families.collect();
         match families.as_slice() {
             [] => Err("is empty; write an address, such as 10.0.3.7".to_owned()),
@@ -69,11 +70,11 @@ impl AddressList {
         self.families.first().map_or(0, |ranges| count(ranges))
     }
 
-    /// Returns the addresses for the pod with index `place`, with IPv4 first. Returns `None` if the
+    /// Returns the addresses for the pod with index `index`, with IPv4 first. Returns `None` if the
     /// list is too short.
-    pub fn nth(&self, place: u32) -> Option<Vec<IpAddr>> {
+    pub fn nth(&self, index: u32) -> Option<Vec<IpAddr>> {
         let of_family = |ranges: &Vec<AddressRange>| {
-            let mut left = u128::from(place);
+            let mut left = u128::from(index);
             ranges.iter().find_map(|range| {
                 let found = (left < range.size()).then(|| address(number(range.first) + left));
                 left = left.saturating_sub(range.size());

@@ -4,7 +4,7 @@
 //! An invalid value is passed on unchanged. It is then rejected later, just as if it had been
 //! written in Berth's own annotation.
 
-use super::{ADDRESS_ANNOTATION, Link, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
+use super::{ADDRESS_ANNOTATION, InterfaceAnnotation, Link, STATIC_ANNOTATION, VSWITCH_ANNOTATION};
 use berth_conventions::annotations::{
     CALICO, KUBE_OVN, SPIDERPOOL, TERWAY_NETWORKS, TERWAY_RESERVATION,
 };
@@ -16,7 +16,12 @@ type Annotations = BTreeMap<String, String>;
 /// Looks for an annotation of another IP address manager that means the same as Berth's annotation
 /// `known`. The annotation must apply to the interface `link`. `owner` is the pod's owner, such as
 /// "StatefulSet/db".
-pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str) -> Option<Said> {
+pub fn find_for_interface(
+    all: &Annotations,
+    known: &str,
+    link: Link<'_>,
+    owner: &str,
+) -> Option<InterfaceAnnotation> {
     let (name, value) = match known {
         ADDRESS_ANNOTATION => address(all, link),
         VSWITCH_ANNOTATION => spiderpool(all, link),
@@ -28,7 +33,7 @@ pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str)
         }),
         _ => None,
     }?;
-    Some(Said {
+    Some(InterfaceAnnotation {
         name: name.to_owned(),
         value,
         is_exact: true,
@@ -41,13 +46,14 @@ pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str)
 /// An annotation for the primary pod network is never applied to a secondary interface. Calico or
 /// kube-ovn may still be the main plugin, and the annotation is then meant for that plugin.
 fn address<'a>(all: &'a Annotations, link: Link<'_>) -> Option<(&'a str, String)> {
-    let is_main = link.is_of_cluster_network();
-    let is_for_it = |name: &str| match KUBE_OVN.iter().find_map(|end| name.strip_suffix(end)) {
+    let is_main = link.is_primary();
+    let applies_to_link = |name: &str| match KUBE_OVN.iter().find_map(|end| name.strip_suffix(end))
+    {
         None => is_main && CALICO.contains(&name),
         Some("ovn") => is_main,
         Some(_) => network(name) == Some(link.network),
     };
-    let (name, value) = all.iter().find(|(name, _)| is_for_it(name))?;
+    let (name, value) = all.iter().find(|(name, _)| applies_to_link(name))?;
     Some((name, value.clone()))
 }
 
@@ -65,30 +71,32 @@ pub(super) fn network(annotation: &str) -> Option<&str> {
 fn spiderpool(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String)> {
     let mut present = SPIDERPOOL.into_iter();
     let (name, text) = present.find_map(|name| Some((name, all.get(name)?)))?;
-    let Ok(said) = serde_json::from_str::<Value>(text) else {
+    let Ok(parsed) = serde_json::from_str::<Value>(text) else {
         return Some((name, text.clone()));
     };
     let interface = link.interface;
-    let entry = match said.as_array() {
-        None => {
-            Some(&said).filter(|one| one["interface"].as_str().is_none_or(|of| of == interface))
-        }
+    let entry = match parsed.as_array() {
+        None => Some(&parsed).filter(|entry| {
+            entry["interface"]
+                .as_str()
+                .is_none_or(|name| name == interface)
+        }),
         // An entry without an interface name gets Multus' default name for its position: eth0,
         // net1, net2 and so on.
-        Some(list) => { list.iter().enumerate() }.find_map(|(place, one)| {
+        Some(list) => { list.iter().enumerate() }.find_map(|(place, entry)| {
             let default = if place == 0 {
                 "eth0".to_owned()
             } else {
                 format!("net{place}")
             };
-            (one["interface"].as_str().unwrap_or(&default) == interface).then_some(one)
+            (entry["interface"].as_str().unwrap_or(&default) == interface).then_some(entry)
         }),
     }?;
     let pool = entry["ipv4"][0].as_str().or(entry["ipv6"][0].as_str());
     Some((name, pool.unwrap_or(text).trim().to_owned()))
 }
 
-fn is(value: &Value, word: &str) -> bool {
+fn equals_ignoring_case(value: &Value, word: &str) -> bool {
     value
         .as_str()
         .is_some_and(|text| text.trim().eq_ignore_ascii_case(word))
@@ -100,17 +108,20 @@ fn terway(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String)> {
             .get(TERWAY_RESERVATION)?
             .trim()
             .eq_ignore_ascii_case("true");
-        return (is_set && link.is_of_cluster_network())
-            .then(|| (TERWAY_RESERVATION, "ttl=5m".to_owned()));
+        return (is_set && link.is_primary()).then(|| (TERWAY_RESERVATION, "ttl=5m".to_owned()));
     };
-    let Ok(said) = serde_json::from_str::<Value>(text) else {
+    let Ok(parsed) = serde_json::from_str::<Value>(text) else {
         return Some((TERWAY_NETWORKS, text.clone()));
     };
-    let mut networks = said["podNetworks"].as_array()?.iter();
-    let own = networks.find(|one| is(&one["interface"], link.interface))?;
-    let allocation = Some(&own["allocationType"]).filter(|one| is(&one["type"], "Fixed"))?;
+    let mut networks = parsed["podNetworks"].as_array()?.iter();
+    let own =
+        networks.find(|network| equals_ignoring_case(&network["interface"], link.interface))?;
+    let allocation = Some(&own["allocationType"])
+        .filter(|allocation| equals_ignoring_case(&allocation["type"], "Fixed"))?;
     let policy = match allocation["releaseAfter"].as_str() {
-        Some(after) if is(&allocation["releaseStrategy"], "TTL") => format!("ttl={after}"),
+        Some(after) if equals_ignoring_case(&allocation["releaseStrategy"], "TTL") => {
+            format!("ttl={after}")
+        }
         _ => "never".to_owned(),
     };
     Some((TERWAY_NETWORKS, policy))
@@ -132,11 +143,11 @@ pub fn ignored_terway_fields<'a>(
     text: &str,
     interface: impl Fn(&str) -> Option<CloudIds<'a>>,
 ) -> Vec<String> {
-    let said: Value = serde_json::from_str(text).unwrap_or_default();
+    let parsed: Value = serde_json::from_str(text).unwrap_or_default();
     let mut ignored = Vec::new();
-    for entry in said["podNetworks"].as_array().into_iter().flatten() {
+    for entry in parsed["podNetworks"].as_array().into_iter().flatten() {
         let name = entry["interface"].as_str().unwrap_or_default().trim();
-        let Some(has) = interface(name) else {
+        let Some(actual) = interface(name) else {
             ignored.push(format!("the entry for the interface {name:?}"));
             continue;
         };
@@ -146,8 +157,8 @@ pub fn ignored_terway_fields<'a>(
             let is_met = match field.as_str() {
                 "interface" | "allocationType" => true,
                 "defaultRoute" => name == "eth0",
-                "vSwitchOptions" => has.vswitch.is_some_and(|id| ids.contains(id)),
-                "securityGroupIDs" => !ids.is_empty() && ids == has.groups,
+                "vSwitchOptions" => actual.vswitch.is_some_and(|id| ids.contains(id)),
+                "securityGroupIDs" => !ids.is_empty() && ids == actual.groups,
                 _ => false,
             };
             if !is_met && !is_default(value) {
@@ -165,7 +176,7 @@ fn is_default(value: &Value) -> bool {
         Value::Null | Value::Bool(false) => true,
         _ => ["", "Default", "ordered"]
             .iter()
-            .any(|word| is(value, word)),
+            .any(|word| equals_ignoring_case(value, word)),
     }
 }
 
@@ -245,7 +256,8 @@ mod tests {
             for (interface, expected) in [("eth0", on_eth0), ("net1", on_net1)] {
                 let mut key = key("c1");
                 key.interface = InterfaceName::new(interface).expect("a name");
-                let said = of_interface(&all, known, Link::of(&key), "StatefulSet/db");
+                let said =
+                    find_for_interface(&all, known, Link::from_attachment(&key), "StatefulSet/db");
                 let value = said.map(|said| said.value);
                 assert_eq!(value.as_deref(), expected, "{name} {interface}");
             }

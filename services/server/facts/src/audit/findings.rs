@@ -45,8 +45,8 @@ pub enum Object {
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Node(one) if one.sighting.user.is_empty() => write!(f, "a container")?,
-            Self::Node(one) => write!(f, "{}", one.sighting.user)?,
+            Self::Node(on_node) if on_node.sighting.user.is_empty() => write!(f, "a container")?,
+            Self::Node(on_node) => write!(f, "{}", on_node.sighting.user)?,
             Self::Status(pod) => write!(f, "pod {}/{}", pod.key.namespace, pod.key.name)?,
             Self::Annotation(pod) => write!(
                 f,
@@ -59,14 +59,14 @@ impl fmt::Display for Source {
 }
 
 impl Object {
-    fn of(user: &Source) -> Self {
+    fn from_user(user: &Source) -> Self {
         match user.pod() {
             Some(pod) => Self::Pod(pod.key.clone()),
             None => Self::Node(user.node().clone()),
         }
     }
 
-    fn holder(row: &Allocation) -> Option<Self> {
+    fn from_allocation(row: &Allocation) -> Option<Self> {
         let pod = PodKey {
             cluster: row.key.cluster.clone(),
             namespace: row.pod.namespace.clone(),
@@ -103,10 +103,10 @@ impl Object {
     }
 }
 
-fn about(user: &Source, reason: Reason, message: String) -> Finding {
+fn finding_about(user: &Source, reason: Reason, message: String) -> Finding {
     Finding {
         reason,
-        object: Object::of(user),
+        object: Object::from_user(user),
         contested: None,
         message,
     }
@@ -117,7 +117,7 @@ fn about(user: &Source, reason: Reason, message: String) -> Finding {
 /// A message about a pod hides the names of objects in other namespaces. So it can happen that no
 /// message has all the names. In that case, one more `Finding` is added for the vSwitch, so that
 /// administrators can see them.
-fn about_each(
+fn findings_about_each(
     ledger: &Ledger,
     address: IpAddr,
     reason: Reason,
@@ -134,7 +134,7 @@ fn about_each(
     all.dedup();
     if let Some(vswitch) = ledger.vswitch_containing(address) {
         let whole = finding(Object::VSwitch(vswitch.name.clone()));
-        if all.iter().all(|one| one.message != whole.message) {
+        if all.iter().all(|other| other.message != whole.message) {
             all.insert(0, whole);
         }
     }
@@ -151,7 +151,7 @@ pub(super) fn duplicate(
     let is_announced = |row: &Allocation| {
         ledger
             .vswitch(row.vswitch)
-            .is_some_and(|its| its.outside.is_announced())
+            .is_some_and(|vswitch| vswitch.outside.is_announced())
     };
     let remedy = if holder.is_some_and(|row| row.claim.is_some() || is_announced(row)) {
         "take the address off the other user, because outside hosts may rely on the pod's address"
@@ -175,9 +175,9 @@ pub(super) fn duplicate(
             "{address} is in use twice: Berth assigned it to {assigned}, but it is also used by {names}; {remedy}"
         )
     };
-    let mut objects: Vec<Object> = users.iter().copied().map(Object::of).collect();
-    objects.extend(holder.and_then(Object::holder));
-    about_each(ledger, address, Reason::DuplicateAddress, objects, message)
+    let mut objects: Vec<Object> = users.iter().copied().map(Object::from_user).collect();
+    objects.extend(holder.and_then(Object::from_allocation));
+    findings_about_each(ledger, address, Reason::DuplicateAddress, objects, message)
 }
 
 fn describe(ledger: &Ledger, row: &Allocation) -> String {
@@ -192,7 +192,7 @@ pub(super) fn unrecorded(address: IpAddr, user: &Source) -> Finding {
     let message = format!(
         "{user} still uses {address}, which the ledger has released, so other nodes may have no route to it; delete the pod"
     );
-    about(user, Reason::AddressNotRecorded, message)
+    finding_about(user, Reason::AddressNotRecorded, message)
 }
 
 pub(super) fn claim_in_use(
@@ -216,15 +216,15 @@ pub(super) fn claim_in_use(
             "{user} uses {address}, which {keeper} keeps; {remedy} before the claim's next pod starts"
         )
     };
-    let objects = vec![Object::of(user)];
-    about_each(ledger, address, Reason::ClaimInUse, objects, message)
+    let objects = vec![Object::from_user(user)];
+    findings_about_each(ledger, address, Reason::ClaimInUse, objects, message)
 }
 
 pub(super) fn wrong_annotation(address: IpAddr, user: &Source) -> Finding {
     let message = format!(
         "{user} claims {address}, which another pod holds, and no agent confirms that; correct the annotation, or delete the pod"
     );
-    about(user, Reason::NetworkStatusIgnored, message)
+    finding_about(user, Reason::NetworkStatusIgnored, message)
 }
 
 pub(super) fn over_limit(address: IpAddr, user: &Source, limit: Limit, count: usize) -> Finding {
@@ -239,7 +239,7 @@ pub(super) fn over_limit(address: IpAddr, user: &Source, limit: Limit, count: us
         "addresses that only this namespace's annotations name are not withheld ({count} in all), because {why}. One is {address} of \
          {user}. If the pods really have them, run `berthctl import pods`; otherwise delete the pods"
     );
-    about(user, Reason::NetworkStatusIgnored, message)
+    finding_about(user, Reason::NetworkStatusIgnored, message)
 }
 
 pub(super) fn withheld(vswitch: &VSwitch, address: IpAddr, user: &Source, count: usize) -> Finding {
@@ -294,8 +294,8 @@ pub(super) fn service_conflict(
              which keeps it; {READDRESS_SERVICE}"
         )
     };
-    let objects = Vec::from_iter(holder.and_then(|row| Object::holder(row)));
-    Some(about_each(
+    let objects = Vec::from_iter(holder.and_then(|row| Object::from_allocation(row)));
+    Some(findings_about_each(
         ledger,
         address,
         Reason::AddressConflict,

@@ -67,13 +67,13 @@ pub(super) struct Use {
     /// Whether the ledger most recently assigned the address to the pod in this report. `None` if
     /// the address has not been assigned since this report arrived.
     pub is_last_holder: Option<bool>,
-    pub credit: Credit,
+    pub credibility: Credibility,
 }
 
 /// How much the audit trusts a report that an address is in use. Reports from nodes are always
 /// `Believed`. Only reports from Kubernetes can have a lower level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Credit {
+pub(super) enum Credibility {
     Believed,
     /// Kubernetes reports the use, but the agent on the pod's node has not confirmed it. No other
     /// pod may get the address, but the use is not reported as a duplicate address.
@@ -88,25 +88,25 @@ pub(super) enum Credit {
 impl Scans {
     pub fn has_sandbox_with(&self, node: &NodeName, address: IpAddr) -> bool {
         let all = self.0.get(node).map_or(&[][..], Vec::as_slice);
-        let first = all.partition_point(|one| one.sighting.address < address);
+        let first = all.partition_point(|on_node| on_node.sighting.address < address);
         all[first..]
             .iter()
-            .take_while(|one| one.sighting.address == address)
-            .any(|one| !matches!(one.sighting.kind, Kind::Host | Kind::Lease))
+            .take_while(|on_node| on_node.sighting.address == address)
+            .any(|on_node| !matches!(on_node.sighting.kind, Kind::Host | Kind::Lease))
     }
 }
 
 impl Source {
     pub fn node(&self) -> &NodeName {
         match self {
-            Self::Node(one) => &one.node,
+            Self::Node(on_node) => &on_node.node,
             Self::Status(pod) | Self::Annotation(pod) => &pod.report.node,
         }
     }
 
     pub fn sighting(&self) -> Option<&Sighting> {
         match self {
-            Self::Node(one) => Some(&one.sighting),
+            Self::Node(on_node) => Some(&on_node.sighting),
             _ => None,
         }
     }
@@ -131,7 +131,7 @@ impl Source {
     }
 
     /// Returns the annotated pod if this report comes from a pod annotation, and `None` otherwise.
-    pub(crate) fn author(&self) -> Option<&PodKey> {
+    pub(crate) fn annotated_pod(&self) -> Option<&PodKey> {
         Some(&self.pod().filter(|_| self.is_annotation())?.key)
     }
 
@@ -148,8 +148,8 @@ impl Source {
     /// same node, or the same pod in Kubernetes.
     fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Node(one), Self::Node(other)) => {
-                one.node == other.node && one.sighting.sandbox == other.sighting.sandbox
+            (Self::Node(this), Self::Node(other)) => {
+                this.node == other.node && this.sighting.sandbox == other.sighting.sandbox
             }
             _ => self.pod().map(|pod| &pod.key) == other.pod().map(|pod| &pod.key),
         }
@@ -184,14 +184,20 @@ impl Index {
     /// an address that their namespace may not use.
     pub fn users(&self, address: IpAddr) -> impl Iterator<Item = &Source> {
         let uses = self.uses.get(&address).into_iter().flatten();
-        uses.filter(|one| matches!(one.credit, Credit::Believed | Credit::Doubted))
-            .map(|one| &one.source)
+        uses.filter(|usage| {
+            matches!(
+                usage.credibility,
+                Credibility::Believed | Credibility::Doubted
+            )
+        })
+        .map(|usage| &usage.source)
     }
 
     pub fn is_last_holder(&self, address: IpAddr, key: &PodKey) -> bool {
         let mut uses = self.uses.get(&address).into_iter().flatten();
-        uses.any(|one| {
-            one.is_last_holder == Some(true) && one.source.pod().is_some_and(|pod| pod.key == *key)
+        uses.any(|usage| {
+            usage.is_last_holder == Some(true)
+                && usage.source.pod().is_some_and(|pod| pod.key == *key)
         })
     }
 
@@ -203,36 +209,39 @@ impl Index {
     }
 
     /// Replaces the addresses that `node` has reported, but keeps the earlier entries for which
-    /// `stays` returns true. An unchanged entry costs only a comparison.
+    /// `should_keep` returns true. An unchanged entry costs only a comparison.
     pub fn set_node(
         &mut self,
         node: NodeName,
         mut sightings: Vec<Sighting>,
-        stays: impl Fn(&Sighting) -> bool,
+        should_keep: impl Fn(&Sighting) -> bool,
     ) {
-        let place = |one: &Sighting| (one.address, one.sandbox);
+        let sort_key = |sighting: &Sighting| (sighting.address, sighting.sandbox);
         let before = self.scans.0.remove(&node).unwrap_or_default();
         sightings.extend(
             before
                 .iter()
-                .map(|one| &one.sighting)
-                .filter(|one| stays(one))
+                .map(|on_node| &on_node.sighting)
+                .filter(|earlier| should_keep(earlier))
                 .cloned(),
         );
         sightings.truncate(NODE_SIGHTINGS_MAX);
-        sightings.sort_by_key(place);
-        sightings.dedup_by_key(|one| place(one));
+        sightings.sort_by_key(sort_key);
+        sightings.dedup_by_key(|sighting| sort_key(sighting));
         let mut before = before.into_iter().peekable();
         let mut after = Vec::with_capacity(sightings.len());
         let mut ended = Vec::new();
         for sighting in sightings {
-            while let Some(gone) = before.next_if(|one| place(&one.sighting) < place(&sighting)) {
+            while let Some(gone) =
+                before.next_if(|on_node| sort_key(&on_node.sighting) < sort_key(&sighting))
+            {
                 ended.push(gone);
             }
-            let earlier = before.next_if(|one| place(&one.sighting) == place(&sighting));
+            let earlier =
+                before.next_if(|on_node| sort_key(&on_node.sighting) == sort_key(&sighting));
             after.push(
                 earlier
-                    .filter(|one| one.sighting == sighting)
+                    .filter(|on_node| on_node.sighting == sighting)
                     .unwrap_or_else(|| {
                         let new = Arc::new(OnNode {
                             node: node.clone(),
@@ -285,11 +294,11 @@ impl Index {
     }
 
     /// Schedules `address` to be compared with the ledger in the next round.
-    pub(crate) fn mark(&mut self, address: IpAddr) {
+    pub(crate) fn schedule_comparison(&mut self, address: IpAddr) {
         self.due.insert(address);
     }
 
-    pub(crate) fn mark_vswitch(&mut self, vswitch: &VSwitch) {
+    pub(crate) fn schedule_vswitch_comparison(&mut self, vswitch: &VSwitch) {
         for subnet in vswitch.subnets() {
             let inside = self
                 .uses
@@ -326,7 +335,7 @@ impl Index {
             |known: &Source| known.is_host() && source.is_host() && known.node() == source.node();
         match uses
             .iter_mut()
-            .find(|one| one.source.is_same(&source) || is_same_host(&one.source))
+            .find(|usage| usage.source.is_same(&source) || is_same_host(&usage.source))
         {
             Some(known) => {
                 known.source = source;
@@ -337,19 +346,19 @@ impl Index {
                 was_recorded,
                 differs_since_ms: None,
                 is_last_holder: None,
-                credit: Credit::Believed,
+                credibility: Credibility::Believed,
             }),
         }
-        self.mark(address);
+        self.schedule_comparison(address);
     }
 
     fn remove(&mut self, address: IpAddr, source: &Source) {
         if let Some(uses) = self.uses.get_mut(&address) {
-            uses.retain(|one| !one.source.is_same(source));
+            uses.retain(|usage| !usage.source.is_same(source));
             if uses.is_empty() {
                 self.uses.remove(&address);
             }
         }
-        self.mark(address);
+        self.schedule_comparison(address);
     }
 }

@@ -7,9 +7,9 @@
 mod ranks;
 
 use super::findings::{self, Finding};
-use super::index::{Credit, Index, Pod, Scans, Source, Use};
+use super::index::{Credibility, Index, Pod, Scans, Source, Use};
 use super::reports::{Kind, Sighting};
-use super::witnesses::Witnesses;
+use super::witnesses::Reporters;
 use berth_domain::Ledger;
 use berth_domain::id::{NodeId, NodeName};
 use berth_domain::row::{AddressState, Allocation};
@@ -27,7 +27,7 @@ const REPORTED_AFTER_MS: u64 = 17_000;
 
 /// The result of comparing the reports about one address with the ledger.
 #[derive(Default)]
-pub(super) struct Judged {
+pub(super) struct AddressComparison {
     /// The reports that show the address in use, although the ledger has no record of that use. Pod
     /// statuses come first, because they name a pod. Node scans come next, and annotations last.
     pub users: Vec<Source>,
@@ -39,20 +39,20 @@ pub(super) struct Judged {
 
 struct Case<'a> {
     ledger: &'a Ledger,
-    witnesses: &'a Witnesses,
+    witnesses: &'a Reporters,
     scans: &'a Scans,
     address: IpAddr,
     holder: Option<&'a Allocation>,
     now_ms: u64,
 }
 
-pub(super) fn address(
+pub(super) fn compare_address(
     ledger: &Ledger,
-    witnesses: &Witnesses,
+    witnesses: &Reporters,
     address: IpAddr,
     index: &mut Index,
     now_ms: u64,
-) -> Judged {
+) -> AddressComparison {
     let (uses, scans) = index.uses_mut(address);
     let holder = ledger.holder(address).map(|row| &**row);
     if holder.is_none()
@@ -60,20 +60,20 @@ pub(super) fn address(
             .vswitch_containing(address)
             .is_none_or(|row| row.excludes(address))
     {
-        return Judged::default();
+        return AddressComparison::default();
     }
     if ledger.is_recovering() {
         // During a disaster recovery, the ledger lacks some pods, because their nodes have not
         // reported them yet. A use that is missing from the ledger may therefore be legitimate.
         // Count a use only if the node's agent has no record of it either, because Berth then
         // certainly did not assign it.
-        let mut sources = uses.iter().map(|one| &one.source);
+        let mut sources = uses.iter().map(|usage| &usage.source);
         let user = sources
-            .find(|one| matches!(one.kind(), Some(Kind::Foreign | Kind::Host)))
+            .find(|source| matches!(source.kind(), Some(Kind::Foreign | Kind::Host)))
             .cloned();
-        return Judged {
+        return AddressComparison {
             users: Vec::from_iter(user),
-            ..Judged::default()
+            ..AddressComparison::default()
         };
     }
     let case = Case {
@@ -86,28 +86,28 @@ pub(super) fn address(
     };
     for at in 0..uses.len() {
         let agrees = case.agrees(&uses[at], uses);
-        let one = &mut uses[at];
-        one.was_recorded |= agrees;
-        one.differs_since_ms = (!agrees).then(|| one.differs_since_ms.unwrap_or(now_ms));
+        let usage = &mut uses[at];
+        usage.was_recorded |= agrees;
+        usage.differs_since_ms = (!agrees).then(|| usage.differs_since_ms.unwrap_or(now_ms));
         if holder.is_some() {
-            one.is_last_holder = one.source.pod().map(|pod| case.is_holder(pod));
+            usage.is_last_holder = usage.source.pod().map(|pod| case.is_holder(pod));
         }
     }
     for at in 0..uses.len() {
-        uses[at].credit = case.credit(&uses[at], uses);
+        uses[at].credibility = case.credibility_of(&uses[at], uses);
     }
-    if uses.iter().all(|one| one.differs_since_ms.is_none()) {
-        return Judged::default();
+    if uses.iter().all(|usage| usage.differs_since_ms.is_none()) {
+        return AddressComparison::default();
     }
-    case.judge(uses)
+    case.evaluate_mismatches(uses)
 }
 
 impl Case<'_> {
-    fn agrees(&self, one: &Use, all: &[Use]) -> bool {
-        match &one.source {
+    fn agrees(&self, usage: &Use, all: &[Use]) -> bool {
+        match &usage.source {
             Source::Node(seen) => self.sandbox_agrees(&seen.node, &seen.sighting, all),
             Source::Status(pod) | Source::Annotation(pod) => {
-                self.is_holder(pod) || one.was_recorded && pod.report.is_terminating
+                self.is_holder(pod) || usage.was_recorded && pod.report.is_terminating
             }
         }
     }
@@ -141,7 +141,7 @@ impl Case<'_> {
                 // not know the sandbox but another agent does, rely on the other agent's report.
                 let is_known =
                     |other: &Sighting| other.sandbox == seen.sandbox && other.kind != Kind::Foreign;
-                let mut others = all.iter().filter_map(|one| one.source.sighting());
+                let mut others = all.iter().filter_map(|usage| usage.source.sighting());
                 seen.kind == Kind::Foreign && others.any(is_known)
                     || self.is_holders_sandbox(node, seen, all)
             }
@@ -158,9 +158,9 @@ impl Case<'_> {
         };
         let own = all
             .iter()
-            .filter(|one| self.is_node(holder.node, one.source.node()))
-            .filter_map(|one| one.source.sighting())
-            .find(|one| one.kind <= Kind::Released);
+            .filter(|usage| self.is_node(holder.node, usage.source.node()))
+            .filter_map(|usage| usage.source.sighting())
+            .find(|sighting| sighting.kind <= Kind::Released);
         // The sandbox ID is 0 in a report that was made after a restore. Such a report does not say
         // where on the node the address is, so assume that it matches the ledger.
         seen.sandbox == 0
@@ -182,11 +182,11 @@ impl Case<'_> {
         };
         let there = all
             .iter()
-            .filter(|one| self.is_node(holder.node, one.source.node()));
+            .filter(|usage| self.is_node(holder.node, usage.source.node()));
         let there = there
-            .filter_map(|one| one.source.sighting())
-            .filter(|one| one.kind <= Kind::Released);
-        match there.min_by_key(|one| (one.kind, one.sandbox)) {
+            .filter_map(|usage| usage.source.sighting())
+            .filter(|sighting| sighting.kind <= Kind::Released);
+        match there.min_by_key(|sighting| (sighting.kind, sighting.sandbox)) {
             Some(own) => own.sandbox == seen.sandbox,
             None => {
                 let session = self
@@ -215,62 +215,66 @@ impl Case<'_> {
         self.ledger.node(id).is_some_and(|row| row.name == *name)
     }
 
-    fn judge(&self, uses: &[Use]) -> Judged {
+    fn evaluate_mismatches(&self, uses: &[Use]) -> AddressComparison {
         let state = self.ledger.address_state(self.address);
         let is_cooling = matches!(state, Some(AddressState::Cooling { .. }));
-        let differing = || uses.iter().filter(|one| one.differs_since_ms.is_some());
-        let counts = |one: &&Use| {
-            let may_be_late = one.was_recorded || is_cooling;
-            let is_leaving = one
+        let differing = || uses.iter().filter(|usage| usage.differs_since_ms.is_some());
+        let counts = |usage: &&Use| {
+            let may_be_late = usage.was_recorded || is_cooling;
+            let is_leaving = usage
                 .source
                 .pod()
                 .is_some_and(|pod| pod.report.is_terminating);
             state == Some(AddressState::Foreign)
                 || !may_be_late
-                || self.is_repeated(one) && !is_leaving
+                || self.is_repeated(usage) && !is_leaving
         };
-        let is_young = |one: &Use| {
-            one.differs_since_ms
+        let is_young = |usage: &Use| {
+            usage
+                .differs_since_ms
                 .is_some_and(|since_ms| self.now_ms < since_ms + 2 * REPORTED_AFTER_MS)
         };
         let lasting =
-            differing().filter(|one| self.has_lasted(one) && self.may_be_second_user(one));
+            differing().filter(|usage| self.has_lasted(usage) && self.may_be_second_user(usage));
         let mut users: Vec<Source> = differing()
-            .filter(|one| one.credit != Credit::Refuted)
+            .filter(|usage| usage.credibility != Credibility::Refuted)
             .filter(counts)
-            .map(|one| one.source.clone())
+            .map(|usage| usage.source.clone())
             .collect();
-        users.sort_by_key(|one| (one.is_annotation(), one.pod().is_none()));
-        Judged {
+        users.sort_by_key(|user| (user.is_annotation(), user.pod().is_none()));
+        AddressComparison {
             users,
             findings: self.findings(&lasting.collect::<Vec<_>>(), uses),
             is_undecided: state != Some(AddressState::Foreign) && uses.iter().any(is_young),
         }
     }
 
-    fn is_repeated(&self, one: &Use) -> bool {
-        let Some(since_ms) = one.differs_since_ms else {
+    fn is_repeated(&self, usage: &Use) -> bool {
+        let Some(since_ms) = usage.differs_since_ms else {
             return false;
         };
-        match one.source.pod() {
+        match usage.source.pod() {
             Some(pod) => {
                 self.now_ms >= since_ms + KUBERNETES_LAG_MS
-                    && self.witnesses.cluster_heard_ms(&pod.key.cluster) >= since_ms + NODE_LAG_MS
+                    && self.witnesses.cluster_last_report_ms(&pod.key.cluster)
+                        >= since_ms + NODE_LAG_MS
             }
-            None => self.witnesses.node_heard_ms(one.source.node()) >= since_ms + NODE_LAG_MS,
+            None => {
+                self.witnesses.node_last_report_ms(usage.source.node()) >= since_ms + NODE_LAG_MS
+            }
         }
     }
 
-    fn has_lasted(&self, one: &Use) -> bool {
-        self.is_repeated(one)
-            && one
+    fn has_lasted(&self, usage: &Use) -> bool {
+        self.is_repeated(usage)
+            && usage
                 .differs_since_ms
                 .is_some_and(|since_ms| self.now_ms >= since_ms + REPORTED_AFTER_MS)
     }
 
-    fn may_be_second_user(&self, one: &Use) -> bool {
-        let Some(pod) = one.source.pod() else {
-            return one.source.kind() != Some(Kind::Lease);
+    fn may_be_second_user(&self, usage: &Use) -> bool {
+        let Some(pod) = usage.source.pod() else {
+            return usage.source.kind() != Some(Kind::Lease);
         };
         let claim = self
             .ledger
@@ -290,23 +294,23 @@ impl Case<'_> {
             .ledger
             .node_named(&pod.report.node)
             .is_some_and(|row| self.ledger.last_session(row.id).is_none());
-        has_no_agent || !one.was_recorded && claim.is_none()
+        has_no_agent || !usage.was_recorded && claim.is_none()
     }
 
     fn findings(&self, lasting: &[&Use], all: &[Use]) -> Vec<Finding> {
         let believed: Vec<&Source> = lasting
             .iter()
-            .filter(|one| one.credit == Credit::Believed)
-            .map(|one| &one.source)
+            .filter(|usage| usage.credibility == Credibility::Believed)
+            .map(|usage| &usage.source)
             .collect();
         let users = distinct_users(&believed);
         if users.len() + usize::from(self.holder.is_some()) > 1 {
             return findings::duplicate(self.ledger, self.address, self.holder, &users);
         }
         if self.holder.is_some() {
-            let wrong = lasting.iter().find(|one| one.source.is_annotation());
+            let wrong = lasting.iter().find(|usage| usage.source.is_annotation());
             return Vec::from_iter(
-                wrong.map(|one| findings::wrong_annotation(self.address, &one.source)),
+                wrong.map(|usage| findings::wrong_annotation(self.address, &usage.source)),
             );
         }
         // Report nothing if the address is used by a pod that was found during a disaster recovery
@@ -316,7 +320,7 @@ impl Case<'_> {
         }
         let is_ours = believed
             .iter()
-            .any(|one| matches!(one.kind(), Some(Kind::Assigned | Kind::Released)));
+            .any(|source| matches!(source.kind(), Some(Kind::Assigned | Kind::Released)));
         let Some(user) = users.first() else {
             return Vec::new();
         };
@@ -327,7 +331,7 @@ impl Case<'_> {
             return Vec::new();
         };
         let is_claims_pod =
-            |one: &Use| one.source.is_pod_of(&claim.name) && one.source.node() == user.node();
+            |usage: &Use| usage.source.is_pod_of(&claim.name) && usage.source.node() == user.node();
         if !user.is_host() && all.iter().any(is_claims_pod) {
             return Vec::new();
         }
@@ -341,29 +345,29 @@ impl Case<'_> {
 /// several nodes have the address on their own interfaces, they also count as one user. They may
 /// legitimately share it as a gateway address.
 fn distinct_users<'a>(sources: &[&'a Source]) -> Vec<&'a Source> {
-    let others = sources.iter().copied().filter(|one| !one.is_host());
+    let others = sources.iter().copied().filter(|source| !source.is_host());
     let (mut users, seen): (Vec<&Source>, Vec<&Source>) =
-        others.partition(|one| one.pod().is_some());
-    let sandbox = |one: &Source| one.sighting().map(|seen| seen.sandbox);
+        others.partition(|source| source.pod().is_some());
+    let sandbox = |source: &Source| source.sighting().map(|seen| seen.sandbox);
     let mut sandboxes = seen.clone();
-    users.sort_by_key(|one| one.is_annotation());
+    users.sort_by_key(|user| user.is_annotation());
     users.retain(|pod| {
-        let is_near = |one: &&Source| one.node() == pod.node();
+        let is_near = |source: &&Source| source.node() == pod.node();
         let own = sandboxes.iter().copied().find(is_near).and_then(sandbox);
-        sandboxes.retain(|one| sandbox(one) != own);
+        sandboxes.retain(|source| sandbox(source) != own);
         // Drop this pod if only its annotation claims the address, and its node's scan does not
         // back that up. That is the case if the scan found the address in some sandboxes, but those
         // all belong to other pods.
         own.is_some() || !pod.is_annotation() || !seen.iter().any(is_near)
     });
-    sandboxes.sort_by_key(|one| sandbox(one));
-    sandboxes.dedup_by_key(|one| sandbox(one));
+    sandboxes.sort_by_key(|source| sandbox(source));
+    sandboxes.dedup_by_key(|source| sandbox(source));
     users.extend(sandboxes);
     users.extend(
         sources
             .iter()
             .copied()
-            .find(|one| one.is_host() && sandbox(one) != Some(0)),
+            .find(|source| source.is_host() && sandbox(source) != Some(0)),
     );
     users
 }

@@ -32,7 +32,7 @@ struct Part {
 }
 
 #[derive(Clone, Copy)]
-struct Room {
+struct Capacity {
     size: u128,
     available: u128,
 }
@@ -40,7 +40,7 @@ struct Room {
 /// Counts the addresses that are withheld from other pods because one namespace's annotations name
 /// them.
 #[derive(Default)]
-struct Taken {
+struct BlockedCounts {
     /// The number of blocked IPv4 addresses, and the number of blocked IPv6 addresses. They are
     /// counted separately, because a quota counts a pair of one IPv4 and one IPv6 address as a
     /// single address.
@@ -56,8 +56,8 @@ pub(super) struct Limits<'a> {
     /// know yet. They count against the limit of every namespace. Otherwise a namespace could block
     /// another half of the subnet after each election.
     unexplained: BTreeMap<Part, u128>,
-    taken: BTreeMap<(ClusterName, Namespace), Taken>,
-    rooms: BTreeMap<Part, Room>,
+    taken: BTreeMap<(ClusterName, Namespace), BlockedCounts>,
+    rooms: BTreeMap<Part, Capacity>,
 }
 
 /// Returns how many more addresses the pod's namespace may get under its quota, which is never 0.
@@ -137,31 +137,35 @@ impl<'a> Limits<'a> {
         Ok(())
     }
 
-    fn taken_by(&mut self, pod: &PodKey) -> &mut Taken {
+    fn taken_by(&mut self, pod: &PodKey) -> &mut BlockedCounts {
         let namespace = (pod.cluster.clone(), pod.namespace.clone());
         self.taken.entry(namespace).or_default()
     }
 
-    fn room(&mut self, part: Part, address: IpAddr) -> &mut Room {
+    fn room(&mut self, part: Part, address: IpAddr) -> &mut Capacity {
         let ledger = self.ledger;
         self.rooms.entry(part).or_insert_with(|| {
             match ledger.vswitch(part.vswitch).zip(part.network) {
                 Some((vswitch, network)) => {
-                    Room::of_network(ledger, vswitch, network, part.is_ipv6)
+                    Capacity::of_network(ledger, vswitch, network, part.is_ipv6)
                 }
-                None => Room::of_subnet(ledger, part.vswitch, Family::of(address)),
+                None => Capacity::of_subnet(ledger, part.vswitch, Family::of(address)),
             }
         })
     }
 }
 
-impl Room {
+impl Capacity {
     fn of_subnet(ledger: &Ledger, vswitch: VSwitchId, family: Family) -> Self {
         let counts = ledger.counts(vswitch).unwrap_or_default();
         let counts = counts.family(family);
         Self {
-            size: counts.map_or(0, |one| one.size.saturating_sub(one.excluded)),
-            available: counts.map_or(0, |one| one.free + one.idle + one.cooling),
+            size: counts.map_or(0, |family_counts| {
+                family_counts.size.saturating_sub(family_counts.excluded)
+            }),
+            available: counts.map_or(0, |family_counts| {
+                family_counts.free + family_counts.idle + family_counts.cooling
+            }),
         }
     }
 
@@ -191,7 +195,7 @@ fn parts(ledger: &Ledger, address: IpAddr) -> Vec<Part> {
     };
     let networks = vswitch.networks().iter().enumerate();
     networks
-        .filter(|(_, one)| one.ranges.iter().any(|range| range.contains(address)))
+        .filter(|(_, network)| network.ranges.iter().any(|range| range.contains(address)))
         .map(|(index, _)| Some(index))
         .chain([None])
         .map(|network| Part {

@@ -58,7 +58,7 @@ impl Services {
     /// Recomputes which Service addresses lie in a vSwitch that Berth announces to the outside
     /// network. Returns all addresses that did so before this update or do so now. This audit round
     /// must compare all of them with the ledger.
-    pub fn follow(&mut self, ledger: &Ledger) -> Vec<IpAddr> {
+    pub fn refresh(&mut self, ledger: &Ledger) -> Vec<IpAddr> {
         let all = announced(ledger).flat_map(|row| self.inside(row).take(WITHHELD_MAX));
         let now = all
             .map(|(address, key)| (*address, Arc::clone(key)))

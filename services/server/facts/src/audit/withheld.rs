@@ -1,7 +1,7 @@
 //! Decides which addresses to withhold from pods because they are in use without an allocation, and
 //! when to free them again.
 
-use super::Verdict;
+use super::RoundOutcome;
 use super::findings::{self, Finding};
 use super::index::Source;
 use super::limits::{Limit, Limits};
@@ -12,7 +12,7 @@ use berth_domain::apply::ADDRESSES_MAX;
 use berth_domain::command::{Command, NoteForeign, Withhold};
 use berth_domain::id::{Revision, VSwitchId};
 use berth_domain::row::{AddressState, NO_NODE, Phase, VSwitch};
-use berth_domain::version::{AUDIT, CLOUD};
+use berth_domain::version::{V3, V7};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -79,9 +79,9 @@ impl User {
     /// Returns the pod or Service that claims the address, if the claim comes from a field that
     /// tenants can write. That is true of pod annotations and of Services. Returns `None` for
     /// reports from a node or the kubelet.
-    fn author(&self) -> Option<&PodKey> {
+    fn claimant(&self) -> Option<&PodKey> {
         match self {
-            Self::Reported(source) => source.author(),
+            Self::Reported(source) => source.annotated_pod(),
             Self::Service(key) => Some(key),
         }
     }
@@ -122,10 +122,10 @@ impl Withheld {
     /// Returns an address that a previous leader blocked, and that cannot be freed until all nodes
     /// and clusters have reported to this leader. Only addresses without a trustworthy user are
     /// considered. They have no known user, or only one that an annotation or a Service names.
-    pub(crate) fn awaiting_witness(&self, ledger: &Ledger) -> Option<IpAddr> {
+    pub(crate) fn address_awaiting_reports(&self, ledger: &Ledger) -> Option<IpAddr> {
         self.unconfirmed(ledger).find(|address| {
             self.user(*address)
-                .is_none_or(|user| user.author().is_some())
+                .is_none_or(|user| user.claimant().is_some())
         })
     }
 
@@ -226,7 +226,7 @@ impl Withheld {
             Some(AddressState::Foreign) => return false,
             _ if round.now_ms < entry.paused_until_ms => {}
             Some(AddressState::Lent { .. }) => round.lent.extend([address]),
-            _ if version >= AUDIT || is_free && version >= CLOUD => {
+            _ if version >= V7 || is_free && version >= V3 => {
                 round.withhold.entry(vswitch.id).or_default().push(address)
             }
             _ => {}
@@ -244,22 +244,27 @@ impl Withheld {
         address: IpAddr,
         users: Vec<User>,
     ) -> Option<User> {
-        if users.first()?.author().is_none() {
+        if users.first()?.claimant().is_none() {
             return users.into_iter().next();
         }
         let ledger = round.ledger;
         let limits = round.limits.get_or_insert_with(|| self.limits(ledger));
-        let former = self.user(address).and_then(User::author);
+        let former = self.user(address).and_then(User::claimant);
         if let Some(pod) = former {
             limits.count(pod, address, -1);
         }
         let mut refused = None;
         for user in users {
-            let pod = user.author()?;
+            let pod = user.claimant()?;
             let was_admitted = former == Some(pod) || self.is_inherited(address);
             match limits.admit(pod, address, was_admitted) {
                 Ok(()) => return Some(user),
-                Err(limit) => refused = user.source().map(|one| (one.clone(), limit)).or(refused),
+                Err(limit) => {
+                    refused = user
+                        .source()
+                        .map(|source| (source.clone(), limit))
+                        .or(refused)
+                }
             }
         }
         self.over_limit.insert(address, refused?);
@@ -272,7 +277,7 @@ impl Withheld {
             .filter(|address| self.user(*address).is_none());
         let mut limits = Limits::new(ledger, without_user);
         for (address, entry) in &self.entries {
-            if let Some(pod) = entry.user.as_ref().and_then(User::author) {
+            if let Some(pod) = entry.user.as_ref().and_then(User::claimant) {
                 limits.count(pod, *address, 1);
             }
         }
@@ -315,7 +320,9 @@ impl Withheld {
         }
         let mut by_namespace = BTreeMap::new();
         for (address, (user, limit)) in &self.over_limit {
-            let namespace = user.author().map(|pod| (&pod.cluster, &pod.namespace));
+            let namespace = user
+                .annotated_pod()
+                .map(|pod| (&pod.cluster, &pod.namespace));
             let (.., count) = by_namespace
                 .entry((namespace, *limit))
                 .or_insert((*address, user, 0));
@@ -352,11 +359,11 @@ impl<'a> Round<'a> {
         }
     }
 
-    pub fn verdict(self) -> Verdict {
+    pub fn into_outcome(self) -> RoundOutcome {
         let mut commands = Vec::new();
         for (&vswitch, addresses) in &self.withhold {
             commands.extend(addresses.chunks(ADDRESSES_MAX).map(|part| {
-                match self.ledger.version() >= AUDIT {
+                match self.ledger.version() >= V7 {
                     true => Command::Withhold(Withhold {
                         addresses: part.to_vec(),
                         returned_by: NO_NODE,
@@ -380,7 +387,7 @@ impl<'a> Round<'a> {
             };
             commands.extend(addresses.chunks(ADDRESSES_MAX).map(free));
         }
-        Verdict {
+        RoundOutcome {
             commands,
             lent: self.lent,
         }

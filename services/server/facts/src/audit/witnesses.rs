@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// An agent or operator counts as unresponsive if it has not reported for this long. That is a
 /// little more than two of an agent's session renewals, or three of the operator's heartbeats.
-const SILENT_AFTER_MS: u64 = 35_000;
+const UNRESPONSIVE_AFTER_MS: u64 = 35_000;
 
 /// The status of the reporter (usually the operator) that sends one Kubernetes cluster's state to
 /// the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Kubernetes {
+pub struct ReporterStatus {
     /// The time at which the reporter's list of objects was last known to be up to date. `None` if
     /// this leader has not received a list.
     pub heard_ms: Option<u64>,
@@ -45,11 +45,11 @@ pub struct Gap {
 /// Tracks when each source of the audit's reports (an agent, a CNI plugin or an operator) last
 /// reported.
 #[derive(Debug, Default)]
-pub(super) struct Witnesses {
+pub(super) struct Reporters {
     /// The time of the first audit round.
     pub began_ms: Option<u64>,
     pub session_ttl_ms: u64,
-    pub clusters: BTreeMap<ClusterName, Kubernetes>,
+    pub clusters: BTreeMap<ClusterName, ReporterStatus>,
     agents: BTreeMap<NodeName, Agent>,
     /// The nodes that have no agent, but have reported the lease files of the `host-local` plugin.
     plugins: BTreeSet<NodeName>,
@@ -57,23 +57,23 @@ pub(super) struct Witnesses {
 
 #[derive(Debug, Default)]
 struct Agent {
-    heard_ms: u64,
+    last_report_ms: u64,
     /// The time of the agent's last complete scan of its node.
     complete_ms: Option<u64>,
     /// The reason why the agent's last scan was incomplete. Empty if the scan was complete.
     incomplete: String,
 }
 
-impl Witnesses {
-    pub fn hear(&mut self, node: &NodeName, incomplete: String, now_ms: u64) {
+impl Reporters {
+    pub fn record_agent_report(&mut self, node: &NodeName, incomplete: String, now_ms: u64) {
         let agent = self.agents.entry(node.clone()).or_default();
         if incomplete.is_empty() {
             agent.complete_ms = Some(now_ms);
         }
-        (agent.heard_ms, agent.incomplete) = (now_ms, incomplete);
+        (agent.last_report_ms, agent.incomplete) = (now_ms, incomplete);
     }
 
-    pub(crate) fn hear_plugin(&mut self, node: &NodeName) {
+    pub(crate) fn record_plugin_report(&mut self, node: &NodeName) {
         self.plugins.insert(node.clone());
     }
 
@@ -91,8 +91,10 @@ impl Witnesses {
         removed
     }
 
-    pub(crate) fn node_heard_ms(&self, node: &NodeName) -> u64 {
-        self.agents.get(node).map_or(0, |agent| agent.heard_ms)
+    pub(crate) fn node_last_report_ms(&self, node: &NodeName) -> u64 {
+        self.agents
+            .get(node)
+            .map_or(0, |agent| agent.last_report_ms)
     }
 
     /// Returns the time at which the node's last complete scan arrived, or 0 if there was none.
@@ -101,7 +103,7 @@ impl Witnesses {
         agent.and_then(|agent| agent.complete_ms).unwrap_or(0)
     }
 
-    pub(crate) fn cluster_heard_ms(&self, cluster: &ClusterName) -> u64 {
+    pub(crate) fn cluster_last_report_ms(&self, cluster: &ClusterName) -> u64 {
         self.clusters
             .get(cluster)
             .map_or(u64::MAX, |source| source.heard_ms.unwrap_or(0))
@@ -110,14 +112,14 @@ impl Witnesses {
     /// Returns true if the node's agent has recently completed a scan of all network namespaces.
     pub(crate) fn is_scanned(&self, node: &NodeName, now_ms: u64) -> bool {
         let complete_ms = self.agents.get(node).and_then(|agent| agent.complete_ms);
-        complete_ms.is_some_and(|at_ms| now_ms <= at_ms + self.agent_patience_ms())
+        complete_ms.is_some_and(|at_ms| now_ms <= at_ms + self.agent_timeout_ms())
     }
 
     /// Returns true if all nodes and Kubernetes clusters have reported to this leader. Until then,
     /// the addresses that a previous leader blocked must stay blocked, because this leader may not
     /// have heard of their users yet.
-    pub(crate) fn have_all_spoken(&self, ledger: &Ledger, now_ms: u64) -> bool {
-        self.age_ms(None, now_ms) > SILENT_AFTER_MS
+    pub(crate) fn have_all_reported(&self, ledger: &Ledger, now_ms: u64) -> bool {
+        self.age_ms(None, now_ms) > UNRESPONSIVE_AFTER_MS
             && self.kubernetes_gaps(ledger, now_ms).is_empty()
             && self.overdue_node(ledger, now_ms).is_none()
     }
@@ -130,15 +132,15 @@ impl Witnesses {
             .clusters
             .values()
             .any(|source| source.heard_ms.is_some());
-        let has_spoken = |node: &Node| match ledger.last_session(node.id) {
+        let has_reported = |node: &Node| match ledger.last_session(node.id) {
             Some(_) => self
                 .agents
                 .get(&node.name)
                 .is_some_and(|agent| agent.complete_ms.is_some()),
             None => has_kubernetes || self.plugins.contains(&node.name),
         };
-        let silent = real_nodes(ledger).find(|node| !has_spoken(node))?;
-        (self.age_ms(None, now_ms) > SILENT_AFTER_MS).then(|| silent.name.clone())
+        let silent = real_nodes(ledger).find(|node| !has_reported(node))?;
+        (self.age_ms(None, now_ms) > UNRESPONSIVE_AFTER_MS).then(|| silent.name.clone())
     }
 
     pub fn gaps(&self, ledger: &Ledger, now_ms: u64) -> Vec<Gap> {
@@ -168,13 +170,13 @@ impl Witnesses {
     fn node_gap(&self, node: &NodeName, has_expired: bool, now_ms: u64) -> Option<Gap> {
         let agent = self.agents.get(node);
         let for_ms = self.age_ms(agent.and_then(|agent| agent.complete_ms), now_ms);
-        if for_ms <= self.agent_patience_ms() && !has_expired {
+        if for_ms <= self.agent_timeout_ms() && !has_expired {
             return None;
         }
         let why = match agent {
             Some(agent)
                 if !agent.incomplete.is_empty()
-                    && now_ms <= agent.heard_ms + self.agent_patience_ms() =>
+                    && now_ms <= agent.last_report_ms + self.agent_timeout_ms() =>
             {
                 &agent.incomplete
             }
@@ -192,7 +194,7 @@ impl Witnesses {
     }
 
     fn kubernetes_gaps(&self, ledger: &Ledger, now_ms: u64) -> Vec<Gap> {
-        let gap = |what: String, source: &Kubernetes| {
+        let gap = |what: String, source: &ReporterStatus| {
             let for_ms = self.age_ms(source.heard_ms.filter(|_| !source.lacks_addresses), now_ms);
             let why = match source.lacks_addresses {
                 true => "berth-operator is too old to report their addresses; upgrade it",
@@ -200,7 +202,7 @@ impl Witnesses {
                     "berth-operator does not report; check that it runs, and reaches the API server and Berth's servers"
                 }
             };
-            (for_ms > SILENT_AFTER_MS).then(|| Gap {
+            (for_ms > UNRESPONSIVE_AFTER_MS).then(|| Gap {
                 node: None,
                 what,
                 why: why.into(),
@@ -212,7 +214,7 @@ impl Witnesses {
         // cluster runs on Kubernetes, those reports are missing.
         if self.clusters.is_empty() && ledger.nodes().any(|node| node.joined || node.uid.is_some())
         {
-            return Vec::from_iter(gap("Kubernetes' pods".into(), &Kubernetes::default()));
+            return Vec::from_iter(gap("Kubernetes' pods".into(), &ReporterStatus::default()));
         }
         let expected = self
             .clusters
@@ -232,8 +234,8 @@ impl Witnesses {
             .map_or(0, |at_ms| now_ms.saturating_sub(at_ms))
     }
 
-    fn agent_patience_ms(&self) -> u64 {
-        SILENT_AFTER_MS.max(self.session_ttl_ms / 2)
+    fn agent_timeout_ms(&self) -> u64 {
+        UNRESPONSIVE_AFTER_MS.max(self.session_ttl_ms / 2)
     }
 }
 

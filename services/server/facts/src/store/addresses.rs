@@ -1,8 +1,8 @@
 //! Forwards the pod addresses reported by Kubernetes to the audit. Only the changes that the audit
 //! has not consumed yet are stored.
 
-use super::{FENCED, Facts};
-use crate::audit::{Audit, Kubernetes, PodKey, PodReport, has_own_kernel};
+use super::{Facts, OPERATOR_EPOCH_MIN};
+use crate::audit::{Audit, PodKey, PodReport, ReporterStatus, has_own_kernel};
 use berth_domain::address::parse;
 use berth_domain::id::{Namespace, NodeName, PodName};
 use berth_proto::v1;
@@ -19,22 +19,22 @@ pub(super) struct Addresses {
     changes: HashMap<(Namespace, PodName), Option<PodReport>>,
     /// True once the audit has read `changes` for the first time. Until then, `changes` contains
     /// all pods.
-    is_followed: bool,
+    was_read_by_audit: bool,
     is_unreported: bool,
 }
 
 impl Addresses {
-    pub(super) fn note(&mut self, key: (Namespace, PodName), pod: &v1::PodFact) {
+    pub(super) fn record_pod(&mut self, key: (Namespace, PodName), pod: &v1::PodFact) {
         self.is_unreported |= !pod.gone && pod.addresses.is_none();
         match report(pod) {
-            None if !self.is_followed => self.changes.remove(&key),
+            None if !self.was_read_by_audit => self.changes.remove(&key),
             report => self.changes.insert(key, report),
         };
     }
 }
 
 fn report(pod: &v1::PodFact) -> Option<PodReport> {
-    let said = pod
+    let addresses = pod
         .addresses
         .as_ref()
         .filter(|_| !pod.gone && !pod.no_address)?;
@@ -46,10 +46,10 @@ fn report(pod: &v1::PodFact) -> Option<PodReport> {
             .collect()
     };
     Some(PodReport {
-        node: NodeName::said(&pod.node).ok()?,
-        status: parsed(&said.status),
-        annotated: parsed(&said.annotated),
-        is_terminating: said.is_terminating,
+        node: NodeName::parse_lenient(&pod.node).ok()?,
+        status: parsed(&addresses.status),
+        annotated: parsed(&addresses.annotated),
+        is_terminating: addresses.is_terminating,
         has_own_kernel: has_own_kernel(&pod.unconfined),
     })
 }
@@ -57,7 +57,7 @@ fn report(pod: &v1::PodFact) -> Option<PodReport> {
 impl Facts {
     /// Passes all changes since the last call to `audit`. The store's lock is released before the
     /// audit processes them.
-    pub fn tell(&self, audit: &mut Audit) {
+    pub fn update_audit(&self, audit: &mut Audit) {
         let now_ms = self.now_ms();
         let (mut sources, mut lists) = (BTreeMap::new(), Vec::new());
         let mut services = BTreeMap::new();
@@ -71,27 +71,27 @@ impl Facts {
                 sources.extend(is_awaited.then(|| {
                     (
                         name.clone(),
-                        Kubernetes {
+                        ReporterStatus {
                             is_expected: true,
-                            ..Kubernetes::default()
+                            ..ReporterStatus::default()
                         },
                     )
                 }));
                 continue;
             };
-            let lacks_addresses = list.addresses.is_unreported && list.epoch >= FENCED;
+            let lacks_addresses = list.addresses.is_unreported && list.epoch >= OPERATOR_EPOCH_MIN;
             sources.insert(
                 name.clone(),
-                Kubernetes {
+                ReporterStatus {
                     heard_ms: cluster
                         .age
-                        .ms(now_ms)
+                        .age_ms(now_ms)
                         .map(|age_ms| now_ms.saturating_sub(age_ms)),
-                    is_expected: list.epoch >= FENCED,
+                    is_expected: list.epoch >= OPERATOR_EPOCH_MIN,
                     lacks_addresses,
                 },
             );
-            let is_whole = !std::mem::replace(&mut list.addresses.is_followed, true);
+            let is_whole = !std::mem::replace(&mut list.addresses.was_read_by_audit, true);
             let changes = std::mem::take(&mut list.addresses.changes);
             // If the operator is too old to report pod addresses, do not pass its list to the
             // audit. The audit would conclude that no addresses are in use, and free those that a

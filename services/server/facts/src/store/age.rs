@@ -2,7 +2,7 @@
 //! server last confirmed that it is up to date. The calculation never compares the clocks of two
 //! machines.
 
-use super::{Cluster, FENCED, Facts};
+use super::{Cluster, Facts, OPERATOR_EPOCH_MIN};
 use berth_domain::id::ClusterName;
 use berth_proto::v1::facts_report::Report;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use std::time::Duration;
 pub const AGE_EVERY: Duration = Duration::from_secs(3);
 /// An operator counts as live if its last report is at most this old. An operator that reports the
 /// age of its data does so every 2 s.
-const SILENT_AT_MOST_MS: u64 = 3_500;
+const LIVE_WITHIN_MS: u64 = 3_500;
 /// The longest time that a restarted operator needs to acquire its Lease. A longer silence is not
 /// treated as a restart, and the nodes then report the outdated Kubernetes state themselves.
 const RESTART_MS: u64 = 40_000;
 /// After the operator has sent a new full list of Kubernetes objects, the nodes need at most this
 /// long to apply it and report the result.
-const SPREAD_MS: u64 = 15_000;
+const PROPAGATION_MS: u64 = 15_000;
 
 /// Tracks when the API server last confirmed a cluster's reported state. The times are on this
 /// server's monotonic clock, and are negative if they predate the server's start.
@@ -55,18 +55,18 @@ impl Facts {
         let list = known
             .current
             .as_ref()
-            .filter(|_| known.speaks && known.coming.is_none())?;
+            .filter(|_| known.is_connected && known.incoming.is_none())?;
         let Some(at_ms) = known.age.latest_at_ms else {
-            return known.age.ms(now_ms);
+            return known.age.age_ms(now_ms);
         };
-        (now_ms <= list.heard_at_ms + SILENT_AT_MOST_MS)
+        (now_ms <= list.last_report_ms + LIVE_WITHIN_MS)
             .then(|| now_ms.saturating_sub_signed(at_ms))
     }
 
     /// Returns true if the cluster's reported state may date from before the wall-clock time
     /// `wall_ms`. The state may then not reflect an event at that time, and must not be used to
     /// report a problem with that event.
-    pub fn predate(&self, cluster: &ClusterName, wall_ms: u64, now_wall_ms: u64) -> bool {
+    pub fn may_predate(&self, cluster: &ClusterName, wall_ms: u64, now_wall_ms: u64) -> bool {
         let now_ms = self.now_ms();
         // Use the absolute difference, in case `wall_ms` is in the future. That happens if it came
         // from a previous leader whose clock ran ahead. Problems would otherwise stay hidden until
@@ -78,9 +78,9 @@ impl Facts {
     }
 
     /// Returns true if any cluster's reported state may date from before `at_ms`, a time on this
-    /// store's monotonic clock. Use this instead of [`Self::predate`] for questions about a node,
+    /// store's monotonic clock. Use this instead of [`Self::may_predate`] for questions about a node,
     /// because we do not know which cluster a node belongs to.
-    pub fn any_predate(&self, at_ms: u64) -> bool {
+    pub fn any_may_predate(&self, at_ms: u64) -> bool {
         let now_ms = self.now_ms();
         let ago_ms = now_ms.saturating_sub(at_ms);
         self.state()
@@ -98,8 +98,9 @@ impl Facts {
             .filter_map(|(_, known)| known.current.as_ref());
         lists.any(|list| {
             let is_away =
-                (SILENT_AT_MOST_MS..RESTART_MS).contains(&now_ms.saturating_sub(list.heard_at_ms));
-            list.epoch >= FENCED && (is_away || now_ms < list.synced_at_ms + SPREAD_MS)
+                (LIVE_WITHIN_MS..RESTART_MS).contains(&now_ms.saturating_sub(list.last_report_ms));
+            list.epoch >= OPERATOR_EPOCH_MIN
+                && (is_away || now_ms < list.synced_at_ms + PROPAGATION_MS)
         })
     }
 
@@ -116,7 +117,11 @@ impl Facts {
     /// Returns the time since the API server last confirmed the cluster's state. Returns `None` if
     /// the cluster has no complete list yet.
     pub fn age_ms(&self, cluster: &ClusterName) -> Option<u64> {
-        self.state().clusters.get(cluster)?.age.ms(self.now_ms())
+        self.state()
+            .clusters
+            .get(cluster)?
+            .age
+            .age_ms(self.now_ms())
     }
 }
 
@@ -124,9 +129,9 @@ impl Cluster {
     /// Returns true if the cluster's state was last confirmed more than `ago_ms` ago, or is still
     /// loading. A complete list that a user reported manually always counts as up to date.
     fn is_older_than(&self, ago_ms: u64, now_ms: u64) -> bool {
-        match (self.usable(now_ms), self.age.ms(now_ms)) {
+        match (self.usable(now_ms), self.age.age_ms(now_ms)) {
             (Ok(None), _) => false,
-            (_, Some(age_ms)) => self.epoch >= FENCED && age_ms > ago_ms,
+            (_, Some(age_ms)) => self.epoch >= OPERATOR_EPOCH_MIN && age_ms > ago_ms,
             (_, None) => true,
         }
     }
@@ -140,7 +145,7 @@ impl Age {
 
     /// Updates the confirmation times from a report. Call this only for the report that completes
     /// the list, and for later reports.
-    pub(super) fn take(&mut self, report: &Report, now_ms: u64) {
+    pub(super) fn apply_report(&mut self, report: &Report, now_ms: u64) {
         let now_ms = now_ms as i64;
         if let Report::Heartbeat(heartbeat) = report {
             let at_ms = heartbeat.confirmed_at_ms.map(|at_ms| at_ms.min(now_ms));
@@ -150,7 +155,7 @@ impl Age {
         self.confirmed_at_ms = self.reported_at_ms.or(Some(now_ms));
     }
 
-    pub(super) fn ms(&self, now_ms: u64) -> Option<u64> {
+    pub(super) fn age_ms(&self, now_ms: u64) -> Option<u64> {
         Some(now_ms.saturating_sub_signed(self.confirmed_at_ms?))
     }
 }

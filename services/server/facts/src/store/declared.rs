@@ -62,15 +62,17 @@ pub(super) struct Objects {
 /// Returns true if `claim` was created by an ADD at about the same time as a custom resource, or
 /// later. `created_wall_ms` is the creation time of that resource. The ADD may be up to one minute
 /// earlier.
-pub fn is_young(claim: &Claim, created_wall_ms: u64) -> bool {
+pub fn is_created_with_resource(claim: &Claim, created_wall_ms: u64) -> bool {
     claim.first_add_wall_ms != 0
         && claim.first_add_wall_ms.saturating_add(HEAD_START_MS) >= created_wall_ms
 }
 
 /// Returns true if the pod has `annotation` with this `value`, with or without an interface suffix.
-fn names(pod: &PodFact, annotation: &str, value: &str) -> bool {
+fn has_annotation_value(pod: &PodFact, annotation: &str, value: &str) -> bool {
     let mut all = pod.annotations.iter();
-    all.any(|(name, said)| name.starts_with(annotation) && said.trim().eq_ignore_ascii_case(value))
+    all.any(|(name, actual)| {
+        name.starts_with(annotation) && actual.trim().eq_ignore_ascii_case(value)
+    })
 }
 
 impl Declared {
@@ -96,7 +98,7 @@ impl Declared {
 
     /// Keeps the history of this object when it is reported again. If `before` is the same object
     /// in the same state, copies its timestamps and its list of newly created workloads.
-    fn follow(&mut self, before: &Self) {
+    fn inherit_from(&mut self, before: &Self) {
         if self.fact.state == before.fact.state
             && self.fact.created_wall_ms == before.fact.created_wall_ms
         {
@@ -130,9 +132,9 @@ impl Declared {
         };
         match (self.kind.as_str(), &self.claim) {
             (CLAIM, Some(ClaimIdentity::Pod(name))) => *name == pod.name,
-            (CLAIM, Some(ClaimIdentity::Interface(of))) => of.pod == pod.name,
+            (CLAIM, Some(ClaimIdentity::Interface(interface))) => interface.pod == pod.name,
             (CLAIM, Some(ClaimIdentity::Key(key))) => {
-                names(&pod.fact, CLAIM_ANNOTATION, key.as_str())
+                has_annotation_value(&pod.fact, CLAIM_ANNOTATION, key.as_str())
             }
             (CLAIM, Some(ClaimIdentity::Egress(_))) => {
                 let mut selector = self.pods.iter();
@@ -142,13 +144,15 @@ impl Declared {
             (TEMPLATE, _) => selection.may_select(&pod.name),
             (RULE, _) if self.pods.is_some() || self.namespaces.is_some() => {
                 let fits = |selector: &Option<LabelSelector>, labels| {
-                    selector.iter().all(|one| one.mismatch(labels).is_none())
+                    selector
+                        .iter()
+                        .all(|selector| selector.mismatch(labels).is_none())
                 };
                 !is_reported
                     || fits(&self.pods, &pod.fact.labels)
                         && fits(&self.namespaces, &pod.namespace_labels)
             }
-            (VSWITCH, _) => names(&pod.fact, VSWITCH_ANNOTATION, &self.name),
+            (VSWITCH, _) => has_annotation_value(&pod.fact, VSWITCH_ANNOTATION, &self.name),
             _ => false,
         }
     }
@@ -165,7 +169,7 @@ impl Declared {
 
     /// Returns a message that explains why this object is not in effect in the ledger, and how to
     /// fix that.
-    pub fn trouble(&self) -> String {
+    pub fn describe_problem(&self) -> String {
         let mut object = format!("{}.berth.io {}", self.kind.to_lowercase(), self.name);
         if !self.namespace.is_empty() {
             object += &format!(" --namespace {}", self.namespace);
@@ -194,7 +198,7 @@ impl fmt::Display for Declared {
 }
 
 impl Objects {
-    pub(super) fn take(&mut self, object: WorkloadFact, now_ms: u64) {
+    pub(super) fn apply_report(&mut self, object: WorkloadFact, now_ms: u64) {
         let key = (object.namespace.clone(), object.name.clone());
         self.applied.remove(&key);
         let before = self.unsettled.remove(&key);
@@ -213,7 +217,7 @@ impl Objects {
 
     /// Called when this list replaces the previous one (`before`). Carries over what was known
     /// about the objects that are pending, refused or terminating.
-    pub(super) fn follow(&mut self, before: Self) {
+    pub(super) fn inherit_from(&mut self, before: Self) {
         for (key, object) in before.unsettled {
             self.inherit(key, object);
         }
@@ -221,7 +225,7 @@ impl Objects {
 
     fn inherit(&mut self, key: Key, mut before: Arc<Declared>) {
         if let Some(object) = self.unsettled.get_mut(&key) {
-            Arc::make_mut(object).follow(&before);
+            Arc::make_mut(object).inherit_from(&before);
         } else if !before.newcomers.is_empty() && !self.applied.contains_key(&key) {
             Arc::make_mut(&mut before).is_gone = true;
             self.unsettled.insert(key, before);
@@ -233,7 +237,7 @@ impl Objects {
     ///
     /// This detects a reinstall that will lose such a resource. Helm sees that the terminating
     /// object still exists, and so does not create it again.
-    pub(super) fn note_workload(&mut self, workload: &Key, is_deleted: bool) {
+    pub(super) fn record_workload_change(&mut self, workload: &Key, is_deleted: bool) {
         self.unsettled.retain(|(namespace, _), object| {
             let is_near = namespace.is_empty() || *namespace == workload.0;
             if is_near && object.fact.state() == DeclaredState::Terminating {

@@ -1,7 +1,7 @@
 //! Distinguishes a node that is being removed on purpose from one that has failed. The result only
 //! affects which problems are reported. It does not prove that the node's pods have stopped.
 
-use super::list::{List, said};
+use super::list::{List, normalize_node_name};
 use super::{Facts, PodFact};
 use berth_domain::Ledger;
 use berth_domain::id::NodeName;
@@ -21,8 +21,8 @@ impl Facts {
     /// Stale Kubernetes state is used too, so that a restart of the operator does not change the
     /// answer.
     pub fn departure(&self, ledger: &Ledger, node: &str) -> Option<Departure> {
-        let name = said(node);
-        let row = NodeName::said(node)
+        let name = normalize_node_name(node);
+        let row = NodeName::parse_lenient(node)
             .ok()
             .and_then(|name| ledger.node_named(&name));
         let state = self.state();

@@ -7,7 +7,7 @@ use super::network::FailedSandbox;
 use super::pod_ips::PodIps;
 use super::sharded::ShardedMap;
 use super::vms::{self, Vms};
-use super::{FENCED, Lookup, PodFact, invalid};
+use super::{Lookup, OPERATOR_EPOCH_MIN, PodFact, invalid};
 use crate::annotations;
 use berth_conventions::annotations::TERWAY_ADDRESSES;
 use berth_conventions::nodes::UNSUPPORTED;
@@ -32,7 +32,7 @@ pub(super) struct List {
     /// The name that the reporter gave for itself.
     pub(super) source: String,
     pub(super) version: u64,
-    pub(super) heard_at_ms: u64,
+    pub(super) last_report_ms: u64,
     pub(super) pods: ShardedMap<(Namespace, PodName), Arc<PodFact>>,
     pub(super) addresses: Addresses,
     pub(super) pod_ips: PodIps,
@@ -111,13 +111,13 @@ impl List {
 
     /// Called when this list replaces the previous one (`before`). Carries over information that a
     /// fresh list lacks, such as which nodes were deleted and which pods have finished.
-    pub(super) fn follow(&mut self, before: Self) {
+    pub(super) fn inherit_from(&mut self, before: Self) {
         let gone = before.gone_nodes.into_iter();
         let gone = gone.filter(|name| !self.nodes.contains_key(name));
         self.gone_nodes.extend(gone.collect::<Vec<_>>());
         self.ended_pods.extend(before.ended_pods);
-        self.declared.follow(before.declared);
-        self.pod_ips.follow(before.pod_ips);
+        self.declared.inherit_from(before.declared);
+        self.pod_ips.inherit_from(before.pod_ips);
     }
 
     /// Returns true if the node no longer exists in Kubernetes. `is_ours` must return true for
@@ -137,14 +137,14 @@ impl List {
         namespace_labels(&self.namespaces, namespace)
     }
 
-    pub(super) fn take(&mut self, report: Report) -> Result<(), Failure> {
+    pub(super) fn apply_report(&mut self, report: Report) -> Result<(), Failure> {
         match report {
             Report::Pod(pod) => self.take_pod(pod),
             Report::Node(node) => {
                 if node.gone {
                     self.nodes_missing_ms = 0;
                 }
-                let name = said(&node.name);
+                let name = normalize_node_name(&node.name);
                 match node.gone {
                     true if self.gone_nodes.len() < FACTS_MAX => {
                         self.gone_nodes.insert(name.clone())
@@ -164,7 +164,7 @@ impl List {
                 )
             }
             Report::Workload(object) if object.declared.is_some() => {
-                self.declared.take(object, self.heard_at_ms);
+                self.declared.apply_report(object, self.last_report_ms);
                 Ok(())
             }
             Report::Workload(object) if object.network.is_some() => {
@@ -181,14 +181,14 @@ impl List {
                 finding: Some(finding),
                 ..
             }) => put(&mut self.findings, name, gone, finding),
-            Report::Workload(object) if vms::is_its_kind(&object) => self.vms.take(object),
+            Report::Workload(object) if vms::is_vm_object(&object) => self.vms.apply_report(object),
             Report::Workload(workload) => {
                 let key = (workload.namespace.clone(), workload.name.clone());
                 if !workload.gone {
                     self.set_parent(&key, &workload.owner);
                 }
                 if self.synced_at_ms > 0 && workload.gone == self.workloads.contains_key(&key) {
-                    self.declared.note_workload(&key, workload.gone);
+                    self.declared.record_workload_change(&key, workload.gone);
                 }
                 put(&mut self.workloads, key, workload.gone, workload)
             }
@@ -232,10 +232,10 @@ impl List {
     /// Normally, the kubelet reports that a pod has finished before Kubernetes deletes it. A forced
     /// deletion skips that step. In reports that a user sends manually, a deletion always means
     /// that the pod has finished.
-    fn note_end(&mut self, key: &(Namespace, PodName), uid: &str) {
+    fn record_pod_deletion(&mut self, key: &(Namespace, PodName), uid: &str) {
         let before = self.pods.get(key);
         let has_ended = before.is_some_and(|fact| fact.uid == uid && fact.no_address);
-        if !has_ended && self.epoch >= FENCED {
+        if !has_ended && self.epoch >= OPERATOR_EPOCH_MIN {
             if before.is_some() {
                 // The pod was deleted while it was still running, so remove any earlier record that
                 // it had finished. Such a record can exist if a restore of etcd brought the pod
@@ -255,12 +255,13 @@ impl List {
             .map_err(|error| invalid("pod.namespace", error.to_string()))?;
         let name =
             PodName::new(&pod.name).map_err(|error| invalid("pod.name", error.to_string()))?;
-        self.addresses.note((namespace.clone(), name.clone()), &pod);
+        self.addresses
+            .record_pod((namespace.clone(), name.clone()), &pod);
         let mut requests = Vec::from_iter(pod.requests);
         requests.sort();
         let shown = pod.addresses.unwrap_or_default();
         let mut fact = PodFact {
-            is_terways: pod.annotations.contains_key(TERWAY_ADDRESSES),
+            is_from_terway: pod.annotations.contains_key(TERWAY_ADDRESSES),
             addresses: shown
                 .status
                 .iter()
@@ -270,9 +271,9 @@ impl List {
             grace_ends_wall_ms: shown.grace_ends_wall_ms,
             created_wall_ms: shown.created_wall_ms,
             uid: pod.uid,
-            node: said(&pod.node),
+            node: normalize_node_name(&pod.node),
             labels: Arc::new(pod.labels.into_iter().collect()),
-            annotations: annotations::read(pod.annotations),
+            annotations: annotations::normalize(pod.annotations),
             owner: pod.owner,
             owner_group: pod.owner_group,
             parent: String::new(),
@@ -286,15 +287,15 @@ impl List {
         };
         let key = (namespace, name);
         if pod.gone {
-            self.note_end(&key, &fact.uid);
+            self.record_pod_deletion(&key, &fact.uid);
         }
-        self.follow_owner(&key, pod.gone, &mut fact);
+        self.resolve_parent(&key, pod.gone, &mut fact);
         if self.synced_at_ms > 0
             && fact.owner.is_empty()
             && pod.gone == self.pods.contains_key(&key)
         {
             let bare = (pod.namespace, format!("Pod/{}", pod.name));
-            self.declared.note_workload(&bare, pod.gone);
+            self.declared.record_workload_change(&bare, pod.gone);
         }
         self.schedule(&key, pod.gone, &fact);
         let fact = Arc::new(fact);
@@ -305,8 +306,8 @@ impl List {
 
 /// Normalizes a node name to the form in which Berth compares names. Kubernetes already uses this
 /// form, but manual reports may not.
-pub(super) fn said(node: &str) -> String {
-    NodeName::said(node).map_or_else(|_| node.to_owned(), |name| name.to_string())
+pub(super) fn normalize_node_name(node: &str) -> String {
+    NodeName::parse_lenient(node).map_or_else(|_| node.to_owned(), |name| name.to_string())
 }
 
 pub(super) fn namespace_labels(
@@ -314,8 +315,9 @@ pub(super) fn namespace_labels(
     namespace: &Namespace,
 ) -> Labels {
     let fact = all.get(namespace.as_str());
-    let said = fact.into_iter().flat_map(|fact| fact.labels.clone());
-    said.chain([(NAMESPACE_NAME.to_owned(), namespace.to_string())])
+    let reported = fact.into_iter().flat_map(|fact| fact.labels.clone());
+    reported
+        .chain([(NAMESPACE_NAME.to_owned(), namespace.to_string())])
         .collect()
 }
 

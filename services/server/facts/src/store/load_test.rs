@@ -8,7 +8,10 @@ impl Facts {
     /// Returns the sorted names of the clusters whose reporter currently has an open stream.
     pub fn reporting_clusters(&self) -> Vec<String> {
         let state = self.state();
-        let open = state.clusters.iter().filter(|(_, known)| known.speaks);
+        let open = state
+            .clusters
+            .iter()
+            .filter(|(_, known)| known.is_connected);
         let mut names: Vec<_> = open.map(|(name, _)| name.to_string()).collect();
         names.sort();
         names
@@ -33,7 +36,7 @@ impl FactsState {
         };
         self.clusters.insert(name.clone(), awaited);
         self.clusters.retain(|name, known| {
-            !name.is_load_test() || known.speaks || known.expected_until_ms > Some(now_ms)
+            !name.is_load_test() || known.is_connected || known.expected_until_ms > Some(now_ms)
         });
     }
 }

@@ -29,13 +29,13 @@ impl List {
         let key = (fact.namespace, fact.name);
         let before = self.failed_sandboxes.remove(&key);
         if !fact.gone && self.failed_sandboxes.len() < FACTS_MAX {
-            let since_ms = before.map_or(self.heard_at_ms, |one| one.since_ms);
+            let since_ms = before.map_or(self.last_report_ms, |failure| failure.since_ms);
             let message = fact.sandbox_failure.unwrap_or_default();
             self.failed_sandboxes.insert(
                 key,
                 FailedSandbox {
                     since_ms,
-                    last_ms: self.heard_at_ms,
+                    last_ms: self.last_report_ms,
                     message,
                 },
             );
@@ -74,7 +74,8 @@ impl Facts {
     pub fn has_other_network(&self, cluster: &ClusterName) -> bool {
         let state = self.state();
         let known = state.clusters.get(cluster);
-        let beside = known.and_then(|it| it.current.as_ref()?.network.as_ref()?.beside.as_ref());
+        let beside =
+            known.and_then(|known| known.current.as_ref()?.network.as_ref()?.beside.as_ref());
         beside.is_some_and(|beside| !beside.cidrs.is_empty())
     }
 
@@ -97,7 +98,7 @@ impl Facts {
         let until_ms = if must_repeat {
             failure.last_ms
         } else {
-            list.heard_at_ms
+            list.last_report_ms
         };
         (until_ms >= failure.since_ms + for_ms).then(|| failure.message.clone())
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// The maximum number of entries in each map of recorded pods, nodes and claims. A full map is
 /// simply cleared. That is safe, because the data is only used for diagnostics and never for
 /// decisions.
-const NOTED_MAX: usize = 20_000;
+const MAX_ENTRIES: usize = 20_000;
 
 /// The maximum number of characters stored of an annotation's value. This is enough for a list of
 /// addresses, and the values of unknown annotations are never shown.
@@ -24,16 +24,16 @@ const VALUE_CHARS_MAX: usize = 1_024;
 /// A pod or node no longer counts as waiting once its last refused request is this old. If it were
 /// still waiting, it would have tried again. A kubelet retries within this time, and an agent
 /// retries every five seconds.
-const WAITS_MS: u64 = 300_000;
+const WAIT_EXPIRY_MS: u64 = 300_000;
 
 /// Identifies a pod by its cluster, namespace and name.
-pub(super) type Place = (ClusterName, Namespace, PodName);
+pub(super) type PodLocator = (ClusterName, Namespace, PodName);
 
 /// The annotations and refusals that the leader has seen in requests from pods and nodes, across
 /// all clusters.
 #[derive(Default)]
 pub(super) struct Observed {
-    pods: HashMap<Place, ObservedPod>,
+    pods: HashMap<PodLocator, ObservedPod>,
     nodes: HashMap<NodeName, Wait>,
     claims: HashMap<ClaimName, Wait>,
 }
@@ -66,7 +66,7 @@ pub struct Wait {
 
 impl Wait {
     fn new(uid: Option<PodUid>, failure: &Failure, now_ms: u64, before: Option<Self>) -> Self {
-        let is_same = |before: &Self| before.uid == uid && now_ms <= before.at_ms + WAITS_MS;
+        let is_same = |before: &Self| before.uid == uid && now_ms <= before.at_ms + WAIT_EXPIRY_MS;
         let since_ms = { before.filter(is_same) }.map_or(now_ms, |before| before.since_ms);
         Self {
             uid,
@@ -79,8 +79,10 @@ impl Wait {
 
     /// Returns true if these refusals should be reported. They must have a reason to report, and
     /// must have begun at least `for_ms` ago. The latest one must also be recent.
-    fn lasts(&self, for_ms: u64, now_ms: u64) -> bool {
-        self.reason.is_some() && now_ms >= self.since_ms + for_ms && now_ms <= self.at_ms + WAITS_MS
+    fn is_worth_reporting(&self, for_ms: u64, now_ms: u64) -> bool {
+        self.reason.is_some()
+            && now_ms >= self.since_ms + for_ms
+            && now_ms <= self.at_ms + WAIT_EXPIRY_MS
     }
 }
 
@@ -88,7 +90,7 @@ impl Wait {
 
 impl Observed {
     /// Records the annotations that the container runtime sent with a pod's ADD.
-    pub(super) fn say(
+    pub(super) fn record_annotations(
         &mut self,
         cluster: &ClusterName,
         pod: &PodIdentity,
@@ -103,44 +105,52 @@ impl Observed {
             annotations: annotations.iter().map(short).collect(),
             ..PodFact::default()
         };
-        self.of(cluster, pod).fact = Arc::new(fact);
+        self.pod_entry(cluster, pod).fact = Arc::new(fact);
     }
 
     /// Records that a pod's ADD is waiting or was refused, and why.
-    pub(super) fn wait(
+    pub(super) fn record_pod_failure(
         &mut self,
         cluster: &ClusterName,
         pod: &PodIdentity,
         (failure, now_ms): (&Failure, u64),
     ) {
-        let heard = self.of(cluster, pod);
-        let before = heard.waits.take();
-        heard.waits = Some(Wait::new(Some(pod.uid.clone()), failure, now_ms, before));
+        let observed = self.pod_entry(cluster, pod);
+        let before = observed.waits.take();
+        observed.waits = Some(Wait::new(Some(pod.uid.clone()), failure, now_ms, before));
     }
 
     /// Records why a node's agent was refused a session. If `why` is `None`, the agent now has a
     /// session and the record is removed.
-    pub(super) fn node(&mut self, node: &NodeName, why: Option<&Failure>, now_ms: u64) {
+    pub(super) fn record_node_failure(
+        &mut self,
+        node: &NodeName,
+        why: Option<&Failure>,
+        now_ms: u64,
+    ) {
         let before = self.nodes.remove(node);
         if let Some(failure) = why {
             let wait = Wait::new(None, failure, now_ms, before);
-            room(&mut self.nodes, node).insert(node.clone(), wait);
+            clear_if_full(&mut self.nodes, node).insert(node.clone(), wait);
         }
     }
 
     /// Records that an ADD which referred to the claim `name` was refused.
-    pub(super) fn claim(&mut self, name: ClaimName, failure: &Failure, now_ms: u64) {
-        room(&mut self.claims, &name).insert(name, Wait::new(None, failure, now_ms, None));
+    pub(super) fn record_claim_failure(&mut self, name: ClaimName, failure: &Failure, now_ms: u64) {
+        clear_if_full(&mut self.claims, &name).insert(name, Wait::new(None, failure, now_ms, None));
     }
 
     pub(super) fn refused_claims(&self, now_ms: u64) -> Vec<(ClaimName, Wait)> {
-        let lately = self.claims.iter().filter(|(_, wait)| wait.lasts(0, now_ms));
+        let lately = self
+            .claims
+            .iter()
+            .filter(|(_, wait)| wait.is_worth_reporting(0, now_ms));
         lately
             .map(|(name, wait)| (name.clone(), wait.clone()))
             .collect()
     }
 
-    pub(super) fn waits(&self, place: &Place) -> Option<&Wait> {
+    pub(super) fn waits(&self, place: &PodLocator) -> Option<&Wait> {
         self.pods.get(place)?.waits.as_ref()
     }
 
@@ -149,10 +159,10 @@ impl Observed {
         &self,
         for_ms: u64,
         now_ms: u64,
-    ) -> impl Iterator<Item = (&Place, &Wait)> {
+    ) -> impl Iterator<Item = (&PodLocator, &Wait)> {
         let waits =
             { self.pods.iter() }.filter_map(|(place, pod)| Some((place, pod.waits.as_ref()?)));
-        waits.filter(move |(_, wait)| wait.lasts(for_ms, now_ms))
+        waits.filter(move |(_, wait)| wait.is_worth_reporting(for_ms, now_ms))
     }
 
     /// Returns the nodes that have been refused a session for at least `for_ms`.
@@ -161,32 +171,38 @@ impl Observed {
         for_ms: u64,
         now_ms: u64,
     ) -> impl Iterator<Item = (&NodeName, &Wait)> {
-        { self.nodes.iter() }.filter(move |(_, wait)| wait.lasts(for_ms, now_ms))
+        { self.nodes.iter() }.filter(move |(_, wait)| wait.is_worth_reporting(for_ms, now_ms))
     }
 
     /// Returns the pods for which the container runtime has sent annotations with an ADD.
     pub(super) fn pods(&self) -> Vec<NamedPod> {
         let no_labels = Arc::default();
-        let said = { self.pods.iter() }.filter(|(_, heard)| !heard.fact.annotations.is_empty());
-        let named = said.map(|((cluster, namespace, name), heard)| NamedPod {
+        let annotated =
+            { self.pods.iter() }.filter(|(_, observed)| !observed.fact.annotations.is_empty());
+        let named = annotated.map(|((cluster, namespace, name), observed)| NamedPod {
             cluster: cluster.clone(),
             namespace: namespace.clone(),
             name: name.clone(),
-            fact: Arc::clone(&heard.fact),
+            fact: Arc::clone(&observed.fact),
             namespace_labels: Arc::clone(&no_labels),
         });
         named.collect()
     }
 
-    fn of(&mut self, cluster: &ClusterName, pod: &PodIdentity) -> &mut ObservedPod {
+    fn pod_entry(&mut self, cluster: &ClusterName, pod: &PodIdentity) -> &mut ObservedPod {
         let place = (cluster.clone(), pod.namespace.clone(), pod.name.clone());
-        room(&mut self.pods, &place).entry(place).or_default()
+        clear_if_full(&mut self.pods, &place)
+            .entry(place)
+            .or_default()
     }
 }
 
-fn room<'a, K: Eq + Hash, V>(noted: &'a mut HashMap<K, V>, key: &K) -> &'a mut HashMap<K, V> {
-    if noted.len() >= NOTED_MAX && !noted.contains_key(key) {
-        noted.clear();
+fn clear_if_full<'a, K: Eq + Hash, V>(
+    entries: &'a mut HashMap<K, V>,
+    key: &K,
+) -> &'a mut HashMap<K, V> {
+    if entries.len() >= MAX_ENTRIES && !entries.contains_key(key) {
+        entries.clear();
     }
-    noted
+    entries
 }

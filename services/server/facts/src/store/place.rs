@@ -21,7 +21,7 @@ const TYPE_LABELS: [&str; 2] = [TYPE_LABEL, "beta.kubernetes.io/instance-type"];
 
 /// The fields of a Kubernetes Node object that are needed to register the node with Berth.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodePlace {
+pub struct NodeRegistrationDetails {
     /// The zone in the Node's labels.
     pub zone: Option<Zone>,
     /// The name of the pool that the node should join. It comes from the Node's `berth.io/pool`
@@ -60,13 +60,13 @@ impl Facts {
 
     /// Returns the registration details from the node's Node object. Searches all clusters whose
     /// reported state is usable.
-    pub fn place(&self, name: &NodeName) -> Option<NodePlace> {
+    pub fn node_registration_details(&self, name: &NodeName) -> Option<NodeRegistrationDetails> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
         let lists = state.real_clusters().map(|(_, known)| known);
         let mut lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
         let node = lists.find_map(|list| list.nodes.get(name.as_str()));
-        node.map(|node| NodePlace::of(node, state.default_pool.as_ref()))
+        node.map(|node| NodeRegistrationDetails::from_node(node, state.default_pool.as_ref()))
     }
 
     /// Returns the internal and external addresses in the node's Node object.
@@ -95,17 +95,17 @@ impl Facts {
 
 // === impl NodePlace ===
 
-impl NodePlace {
-    fn of(node: &v1::NodeFact, default_pool: Option<&String>) -> Self {
+impl NodeRegistrationDetails {
+    fn from_node(node: &v1::NodeFact, default_pool: Option<&String>) -> Self {
         let label = |keys: &[&str]| keys.iter().find_map(|key| node.labels.get(*key)).cloned();
-        let is_said = |said: &String| !said.is_empty();
-        let pool = label(&[POOL_LABEL]).filter(is_said);
+        let is_set = |value: &String| !value.is_empty();
+        let pool = label(&[POOL_LABEL]).filter(is_set);
         Self {
             zone: label(&ZONE_LABELS).and_then(|zone| Zone::new(&zone).ok()),
             has_pool_label: pool.is_some(),
             pool: pool.or_else(|| default_pool.cloned()),
             address: node.addresses.iter().find_map(|text| text.parse().ok()),
-            instance_type: label(&TYPE_LABELS).filter(is_said),
+            instance_type: label(&TYPE_LABELS).filter(is_set),
             uid: NodeUid::new(&node.uid).ok(),
             instance: instance(&node.provider_id),
             boot: BootId::new(&node.boot_id)

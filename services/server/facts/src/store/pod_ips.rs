@@ -72,8 +72,12 @@ impl PodIps {
 
     /// Returns the pod's state `fact`, leaving out any addresses that other pods have since taken
     /// over.
-    pub(super) fn owned(&self, key: &PodKey, mut fact: Arc<PodFact>) -> Arc<PodFact> {
-        let owns = |address: &IpAddr| self.owner(*address).is_some_and(|one| one.pod == *key);
+    pub(super) fn with_owned_addresses_only(
+        &self,
+        key: &PodKey,
+        mut fact: Arc<PodFact>,
+    ) -> Arc<PodFact> {
+        let owns = |address: &IpAddr| self.owner(*address).is_some_and(|owner| owner.pod == *key);
         if !fact.pod_ips().iter().all(owns) {
             let own = fact.addresses.iter().copied().filter(owns).collect();
             Arc::make_mut(&mut fact).addresses = own;
@@ -82,7 +86,7 @@ impl PodIps {
     }
 
     /// Carries over the previous owners of addresses from the index that this one replaces.
-    pub(super) fn follow(&mut self, before: Self) {
+    pub(super) fn inherit_from(&mut self, before: Self) {
         self.ended = before.ended;
     }
 
@@ -95,9 +99,9 @@ impl PodIps {
         // Drop terminating pods other than the current owner. They get no new sandbox, so they can
         // never own the address again.
         let owner = pods.pop();
-        pods.retain(|one| !one.fact.is_terminating);
+        pods.retain(|entry| !entry.fact.is_terminating);
         pods.extend(owner);
-        let ended = former.filter(|former| !pods.iter().any(|one| one.pod == former.pod));
+        let ended = former.filter(|former| !pods.iter().any(|entry| entry.pod == former.pod));
         if !pods.is_empty() {
             pods.shrink_to_fit();
             self.shown.insert(address, pods);
@@ -119,10 +123,10 @@ impl List {
                 kept.extend(staying.map(|_| *address));
                 ended.extend(self.pod_ips.edit(*address, |pods| match staying {
                     Some(fact) => {
-                        let own = pods.iter_mut().filter(|one| one.pod == *key);
-                        own.for_each(|one| one.fact = Arc::clone(fact));
+                        let own = pods.iter_mut().filter(|entry| entry.pod == *key);
+                        own.for_each(|entry| entry.fact = Arc::clone(fact));
                     }
-                    None => pods.retain(|one| one.pod != *key),
+                    None => pods.retain(|entry| entry.pod != *key),
                 }));
             }
         }
@@ -131,7 +135,11 @@ impl List {
             // cases: a full list arrives in no particular order, and a terminating pod's report may
             // be late. In those cases, sort so that the newest running pod owns the address.
             let is_unordered = !self.is_synced || fact.is_terminating;
-            for address in fact.pod_ips().iter().filter(|one| !kept.contains(one)) {
+            for address in fact
+                .pod_ips()
+                .iter()
+                .filter(|address| !kept.contains(address))
+            {
                 ended.extend(self.pod_ips.edit(*address, |pods| {
                     pods.push(PodIp {
                         address: *address,
@@ -140,8 +148,8 @@ impl List {
                         until_wall_ms: 0,
                     });
                     if is_unordered {
-                        pods.sort_by_key(|one| {
-                            (!one.fact.is_terminating, one.fact.created_wall_ms)
+                        pods.sort_by_key(|entry| {
+                            (!entry.fact.is_terminating, entry.fact.created_wall_ms)
                         });
                     }
                 }));
@@ -150,13 +158,13 @@ impl List {
         if self
             .network
             .as_ref()
-            .is_some_and(|one| one.beside.is_some())
+            .is_some_and(|network| network.beside.is_some())
         {
             let until_wall_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
             let all = &mut self.pod_ips.ended;
-            all.extend(ended.into_iter().map(|one| PodIp {
+            all.extend(ended.into_iter().map(|entry| PodIp {
                 until_wall_ms,
-                ..one
+                ..entry
             }));
             all.drain(..all.len().saturating_sub(ENDED_MAX));
         }
@@ -164,14 +172,14 @@ impl List {
 
     /// Returns the pods whose status shows any of this pod's addresses. One of them may become the
     /// address's owner when this pod changes.
-    pub(super) fn rivals(&self, key: &PodKey) -> impl Iterator<Item = PodKey> {
+    pub(super) fn pods_sharing_addresses(&self, key: &PodKey) -> impl Iterator<Item = PodKey> {
         let addresses = self
             .pods
             .get(key)
             .into_iter()
             .flat_map(|fact| fact.pod_ips());
         let showing = addresses.filter_map(|address| self.pod_ips.shown.get(address));
-        showing.flatten().map(|one| one.pod.clone())
+        showing.flatten().map(|entry| entry.pod.clone())
     }
 }
 
@@ -183,19 +191,25 @@ impl Facts {
         Some(list.pod_ips.owner(address)?.pod.clone())
     }
 
-    /// Returns the past and present owners of each address for which `wants` returns true. The
+    /// Returns the past and present owners of each address for which `is_wanted` returns true. The
     /// owners of one address are in chronological order.
-    pub fn pod_ips(&self, wants: impl Fn(IpAddr) -> bool) -> Vec<(ClusterName, PodIp)> {
+    pub fn pod_ips(&self, is_wanted: impl Fn(IpAddr) -> bool) -> Vec<(ClusterName, PodIp)> {
         let state = self.state();
         let mut found = Vec::new();
         for (cluster, known) in state.real_clusters() {
             let Some(List { pod_ips, .. }) = &known.current else {
                 continue;
             };
-            let ended = pod_ips.ended.iter().filter(|one| wants(one.address));
-            let shown = pod_ips.shown.iter().filter(|(address, _)| wants(**address));
+            let ended = pod_ips
+                .ended
+                .iter()
+                .filter(|entry| is_wanted(entry.address));
+            let shown = pod_ips
+                .shown
+                .iter()
+                .filter(|(address, _)| is_wanted(**address));
             let all = ended.chain(shown.filter_map(|(_, pods)| pods.last()));
-            found.extend(all.map(|one| (cluster.clone(), one.clone())));
+            found.extend(all.map(|entry| (cluster.clone(), entry.clone())));
         }
         found
     }

@@ -94,8 +94,8 @@ impl Journal {
     ///
     /// While a full list is being received, its reports are ignored. When the list is complete, all
     /// objects are marked as changed.
-    pub(super) fn note(&mut self, cluster: &ClusterName, report: &Report, known: &Cluster) {
-        if known.coming.is_some() != matches!(report, Report::Synced(_)) {
+    pub(super) fn record(&mut self, cluster: &ClusterName, report: &Report, known: &Cluster) {
+        if known.incoming.is_some() != matches!(report, Report::Synced(_)) {
             return;
         }
         let names = self.clusters.entry(cluster.clone()).or_default();
@@ -104,17 +104,20 @@ impl Journal {
             Report::Pod(pod) => {
                 let (namespace, name) = (Namespace::new(&pod.namespace), PodName::new(&pod.name));
                 if let Some(key) = namespace.ok().zip(name.ok()) {
-                    names
-                        .pods
-                        .extend(known.current.iter().flat_map(|list| list.rivals(&key)));
+                    names.pods.extend(
+                        known
+                            .current
+                            .iter()
+                            .flat_map(|list| list.pods_sharing_addresses(&key)),
+                    );
                     names.pods.insert(key);
                 }
             }
-            Report::Namespace(one) => drop(names.namespaces.replace(one.name.clone())),
-            Report::NetworkPolicy(one) => drop(
+            Report::Namespace(object) => drop(names.namespaces.replace(object.name.clone())),
+            Report::NetworkPolicy(object) => drop(
                 names
                     .policies
-                    .replace((one.namespace.clone(), one.name.clone())),
+                    .replace((object.namespace.clone(), object.name.clone())),
             ),
             // Wake the reader for other reports too. The report may be about a node that is waiting
             // for its rules, or may make stale state usable again.
@@ -194,7 +197,7 @@ impl Facts {
     pub fn take_policy_changes(&self) -> Vec<PolicyChanges> {
         let mut state = self.state();
         let journal = state.policy_journal.as_mut();
-        let changed = journal.map(|one| std::mem::take(&mut one.clusters));
+        let changed = journal.map(|journal| std::mem::take(&mut journal.clusters));
         let changes = changed
             .into_iter()
             .flatten()
@@ -241,7 +244,9 @@ impl Facts {
     ) -> Option<(Arc<PodFact>, Option<Labels>)> {
         let state = self.state();
         let list = state.policy_list(cluster)?;
-        let fact = list.pod_ips.owned(key, Arc::clone(list.pods.get(key)?));
+        let fact = list
+            .pod_ips
+            .with_owned_addresses_only(key, Arc::clone(list.pods.get(key)?));
         Some((fact, list.labels(key.0.as_str())))
     }
 
@@ -303,11 +308,17 @@ impl List {
     fn changes(&self, cluster: ClusterName, names: Names) -> PolicyChanges {
         let is_complete = names.is_new_list;
         let namespaces = select(&self.namespaces, names.namespaces, is_complete).into_iter();
-        let labelled =
-            namespaces.map(|(name, fact)| (name, fact.map(|one| one.labels.into_iter().collect())));
+        let labelled = namespaces.map(|(name, fact)| {
+            (
+                name,
+                fact.map(|namespace| namespace.labels.into_iter().collect()),
+            )
+        });
         let mut pods = select(&self.pods, names.pods, is_complete);
         for (key, fact) in &mut pods {
-            *fact = fact.take().map(|fact| self.pod_ips.owned(key, fact));
+            *fact = fact
+                .take()
+                .map(|fact| self.pod_ips.with_owned_addresses_only(key, fact));
         }
         PolicyChanges {
             cluster,

@@ -26,7 +26,7 @@ impl Facts {
             .flat_map(|list| list.nodes.iter())
             .filter_map(|(name, node)| {
                 Some(SchedulingNode {
-                    name: NodeName::said(name).ok()?,
+                    name: NodeName::parse_lenient(name).ok()?,
                     is_ready: node.ready,
                     is_supported: is_supported(node),
                     has_zone_label: node.labels.contains_key(ZONE_LABEL),
@@ -34,7 +34,7 @@ impl Facts {
                 })
             });
         let mut nodes: Vec<_> = nodes.collect();
-        nodes.sort_by(|one, other| one.name.cmp(&other.name));
+        nodes.sort_by(|left, right| left.name.cmp(&right.name));
         nodes
     }
 

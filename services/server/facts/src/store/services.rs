@@ -12,7 +12,7 @@ mod log;
 
 pub(crate) use log::Log;
 
-use super::list::{FACTS_MAX, said};
+use super::list::{FACTS_MAX, normalize_node_name};
 use super::place::ZONE_LABEL;
 use super::{Facts, invalid};
 use crate::annotations;
@@ -34,7 +34,7 @@ type PodKey = (String, String);
 
 #[derive(Default)]
 pub(super) struct Services {
-    coming: Option<Listing>,
+    incoming: Option<Listing>,
     /// The change logs that nodes watch. `None` if the last complete list did not include Services.
     /// Dropping the logs closes their channels, which makes the watchers wait for new logs.
     current: Option<Logs>,
@@ -138,7 +138,7 @@ impl Facts {
 
 impl Services {
     pub(super) fn begin(&mut self, reports_services: bool) {
-        self.coming = Some(Listing {
+        self.incoming = Some(Listing {
             reports_services,
             ..Listing::default()
         });
@@ -158,10 +158,10 @@ impl Services {
         }
     }
 
-    pub(super) fn take(&mut self, report: &Report) -> Result<(), Failure> {
-        let count = match (&mut self.coming, &mut self.current) {
+    pub(super) fn apply_report(&mut self, report: &Report) -> Result<(), Failure> {
+        let count = match (&mut self.incoming, &mut self.current) {
             (Some(_), _) if matches!(report, Report::Synced(_)) => {
-                let listing = self.coming.take();
+                let listing = self.incoming.take();
                 match listing.filter(|listing| listing.reports_services) {
                     Some(listing) => self.current.get_or_insert_default().replace(listing),
                     None => self.current = None,
@@ -169,19 +169,19 @@ impl Services {
                 return Ok(());
             }
             (Some(listing), _) if listing.reports_services => {
-                Change::of(report)
+                Change::from_report(report)
                     .into_iter()
-                    .for_each(|one| listing.apply(one));
-                note_external(&mut listing.external, report);
+                    .for_each(|change| listing.apply(change));
+                update_external_addresses(&mut listing.external, report);
                 listing.objects.len()
             }
             (None, Some(logs)) => {
-                Change::of(report)
+                Change::from_report(report)
                     .into_iter()
-                    .for_each(|one| logs.apply(one));
-                note_external(&mut logs.external, report);
+                    .for_each(|change| logs.apply(change));
+                update_external_addresses(&mut logs.external, report);
                 if let Report::Pod(pod) = report
-                    && let Some(log) = logs.by_node.get(&said(&pod.node))
+                    && let Some(log) = logs.by_node.get(&normalize_node_name(&pod.node))
                 {
                     log.send_modify(|_| ());
                 }
@@ -198,7 +198,7 @@ impl Services {
     }
 }
 
-fn note_external(all: &mut ExternalAddresses, report: &Report) {
+fn update_external_addresses(all: &mut ExternalAddresses, report: &Report) {
     let Report::Service(service) = report else {
         return;
     };
@@ -266,7 +266,11 @@ impl Logs {
             let now = opt_out.as_ref();
             now.is_some_and(|now| (&now.node, &now.key) == (&before.node, &before.key))
         };
-        if let Some(before) = self.opt_outs.remove(&pod).filter(|one| !is_same_pod(one)) {
+        if let Some(before) = self
+            .opt_outs
+            .remove(&pod)
+            .filter(|before| !is_same_pod(before))
+        {
             let log = self.by_node.entry(before.node).or_default();
             log.send_if_modified(|log| log.set(before.key, None));
         }
@@ -279,7 +283,7 @@ impl Logs {
 }
 
 impl Change {
-    fn of(report: &Report) -> Option<Self> {
+    fn from_report(report: &Report) -> Option<Self> {
         let (key, gone, entry) = match report {
             Report::Service(service) => (
                 Key::Service(service.namespace.clone(), service.name.clone()),
@@ -293,7 +297,7 @@ impl Change {
             ),
             Report::Node(fact) => {
                 let node = ServiceNode {
-                    name: said(&fact.name),
+                    name: normalize_node_name(&fact.name),
                     gone: false,
                     addresses: fact.addresses.clone(),
                     zone: fact.labels.get(ZONE_LABEL).cloned().unwrap_or_default(),
@@ -303,7 +307,7 @@ impl Change {
             }
             Report::Pod(pod) => {
                 let key = (pod.namespace.clone(), pod.name.clone());
-                return Some(Self::Pod(key, OptOut::of(pod)));
+                return Some(Self::Pod(key, OptOut::from_pod(pod)));
             }
             _ => return None,
         };
@@ -317,11 +321,11 @@ impl OptOut {
     ///
     /// A pod on the host network cannot opt out. It shares the node's network namespace, so the
     /// node's translation always applies to it.
-    fn of(pod: &PodFact) -> Option<Self> {
+    fn from_pod(pod: &PodFact) -> Option<Self> {
         if pod.gone || pod.no_address || pod.node.is_empty() {
             return None;
         }
-        let annotations = annotations::read(pod.annotations.clone());
+        let annotations = annotations::normalize(pod.annotations.clone());
         let reason = match annotations::socket_services(&annotations) {
             Ok(Some(true)) => return None,
             Ok(Some(false)) => format!(
@@ -340,7 +344,7 @@ impl OptOut {
             reason,
         };
         Some(Self {
-            node: said(&pod.node),
+            node: normalize_node_name(&pod.node),
             key: Key::OptOut(pod.namespace.clone(), pod.name.clone(), pod.uid.clone()),
             entry: entry(|update| update.opt_outs.push(message)),
         })

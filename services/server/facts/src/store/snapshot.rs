@@ -19,7 +19,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    fn of(cluster: &ClusterName, list: &List) -> Self {
+    fn new(cluster: &ClusterName, list: &List) -> Self {
         Self {
             cluster: cluster.clone(),
             nodes: list.nodes.clone(),
@@ -62,21 +62,21 @@ impl Facts {
     ///
     /// Also returns the pods that Kubernetes has not reported, if a container runtime has sent
     /// their annotations with an ADD. `fits` is not applied to those.
-    pub fn asking(&self, fits: impl Fn(&PodFact) -> bool) -> Vec<NamedPod> {
-        self.asking_where(fits, |_| true)
+    pub fn pods_needing_address(&self, fits: impl Fn(&PodFact) -> bool) -> Vec<NamedPod> {
+        self.pods_needing_address_where(fits, |_| true)
     }
 
-    /// Like [`Self::asking`], but also filters the reported pods with `keeps`. That filter is more
+    /// Like [`Self::pods_needing_address`], but also filters the reported pods with `keeps`. That filter is more
     /// expensive than `fits`, but has access to the pod's namespace.
-    pub fn asking_where(
+    pub fn pods_needing_address_where(
         &self,
         fits: impl Fn(&PodFact) -> bool,
         keeps: impl Fn(&NamedPod) -> bool,
     ) -> Vec<NamedPod> {
         let lists = self.usable_snapshots();
         let reported = lists.iter().flat_map(|list| list.pods(&fits)).filter(keeps);
-        let heard = self.state().heard.pods().into_iter();
-        let unreported = heard.filter(|pod| !lists.iter().any(|list| list.has(pod)));
+        let observed = self.state().observed.pods().into_iter();
+        let unreported = observed.filter(|pod| !lists.iter().any(|list| list.has(pod)));
         reported.chain(unreported).collect()
     }
 
@@ -98,7 +98,7 @@ impl Facts {
         let lists = self.usable_snapshots();
         let own = lists.iter().filter(|list| list.cluster == *cluster);
         let pods = own.flat_map(|list| list.pods.iter());
-        pods.filter(|((of, _), _)| of == namespace)
+        pods.filter(|((pod_namespace, _), _)| pod_namespace == namespace)
             .map(|((_, name), fact)| (name.clone(), Arc::clone(fact)))
             .collect()
     }
@@ -114,7 +114,7 @@ impl Facts {
     pub(super) fn snapshot(&self, cluster: &ClusterName) -> Option<Snapshot> {
         let state = self.state();
         let list = state.clusters.get(cluster)?.current.as_ref()?;
-        Some(Snapshot::of(cluster, list))
+        Some(Snapshot::new(cluster, list))
     }
 
     fn usable_snapshots(&self) -> Vec<Snapshot> {
@@ -122,7 +122,7 @@ impl Facts {
         let state = self.state();
         let usable = state
             .real_clusters()
-            .filter_map(|(name, known)| Some(Snapshot::of(name, known.usable(now_ms).ok()??)));
+            .filter_map(|(name, known)| Some(Snapshot::new(name, known.usable(now_ms).ok()??)));
         usable.collect()
     }
 }

@@ -15,12 +15,15 @@ impl Facts {
         let Some(list) = known.and_then(|known| known.current.as_ref()) else {
             return Vec::new();
         };
-        let is_silent = |name: &str| match list.nodes.get(name) {
+        let is_unreachable = |name: &str| match list.nodes.get(name) {
             Some(node) => !node.ready && !node.reports_not_ready,
             None => list.gone_nodes.contains(name),
         };
-        let silent = list.scheduled.iter().filter(|(node, _)| is_silent(node));
-        let keys = silent.flat_map(|(_, pods)| pods);
+        let unreachable = list
+            .scheduled
+            .iter()
+            .filter(|(node, _)| is_unreachable(node));
+        let keys = unreachable.flat_map(|(_, pods)| pods);
         keys.filter_map(|key| Some((key, list.pods.get(key)?)))
             .map(|((namespace, name), fact)| NamedPod {
                 cluster: cluster.clone(),

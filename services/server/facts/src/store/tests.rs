@@ -293,14 +293,14 @@ fn a_deleted_node_is_told_from_an_unknown_one() {
         .expect("taken");
     assert!(matches!(
         kubelet(&world, "worker-1"),
-        Kubelet::There { is_ready: true, .. }
+        Kubelet::Present { is_ready: true, .. }
     ));
     assert_eq!(kubelet(&world, "worker-2"), Kubelet::Gone);
     world
         .say(&mut session, node("worker-1", true))
         .expect("taken");
     assert_eq!(kubelet(&world, "worker-1"), Kubelet::Gone);
-    assert_eq!(kubelet(&world, "worker-2"), Kubelet::Unsaid);
+    assert_eq!(kubelet(&world, "worker-2"), Kubelet::Unknown);
     // The source begins anew, and has nothing to name.
     let mut session = world.begin(2).expect("begins");
     world
@@ -308,7 +308,7 @@ fn a_deleted_node_is_told_from_an_unknown_one() {
         .expect("taken");
     assert_eq!(kubelet(&world, "worker-1"), Kubelet::Gone);
     world.clock.advance(30_001);
-    assert_eq!(kubelet(&world, "worker-1"), Kubelet::Unsaid);
+    assert_eq!(kubelet(&world, "worker-1"), Kubelet::Unknown);
 }
 
 /// Promise: rules and findings do not see the pods of virtual and Windows nodes, even if those were reported before their nodes.
@@ -338,7 +338,7 @@ fn pods_of_unsupported_nodes_are_left_out() {
     }
     let synced = Report::Synced(v1::FactsSynced {});
     world.say(&mut session, synced).expect("taken");
-    let pods = world.facts.asking(|_| true);
+    let pods = world.facts.pods_needing_address(|_| true);
     assert!(pods.iter().map(|pod| pod.name.as_str()).eq(["linux"]));
 }
 
@@ -419,14 +419,16 @@ fn a_restore_of_etcd_heals() {
     if let Report::Pod(fact) = &mut ended {
         fact.no_address = true;
     }
-    let mut session = world.begin(FENCED + 2).expect("begins");
+    let mut session = world.begin(OPERATOR_EPOCH_MIN + 2).expect("begins");
     for report in [ended, Report::Synced(v1::FactsSynced {}), pod("job", true)] {
         world.say(&mut session, report).expect("taken");
     }
     assert!(world.facts.has_ended(&cluster, &identity));
-    assert!(world.begin(FENCED).is_err());
+    assert!(world.begin(OPERATOR_EPOCH_MIN).is_err());
     world.clock.advance(STALE_AFTER_MS + 1);
-    let mut session = world.begin(FENCED).expect("the other is silent");
+    let mut session = world
+        .begin(OPERATOR_EPOCH_MIN)
+        .expect("the other is silent");
     world.say(&mut session, pod("job", false)).expect("taken");
     // The second is a deletion by force.
     for report in [Report::Synced(v1::FactsSynced {}), pod("job", true)] {
@@ -465,19 +467,19 @@ fn a_load_test_says_nothing_about_real_nodes() {
 #[test]
 fn facts_predate_what_came_after_them() {
     let cluster = ClusterName::new("one").expect("a name");
-    for epoch in [FENCED, 1] {
+    for epoch in [OPERATOR_EPOCH_MIN, 1] {
         let mut world = World::leading();
-        assert!(!world.facts.predate(&cluster, 0, 0));
+        assert!(!world.facts.may_predate(&cluster, 0, 0));
         let mut session = world.begin(epoch).expect("begins");
-        assert!(world.facts.predate(&cluster, 0, 60_000));
+        assert!(world.facts.may_predate(&cluster, 0, 60_000));
         world
             .say(&mut session, Report::Synced(v1::FactsSynced {}))
             .expect("taken");
         world.clock.advance(10_000);
-        assert!(!world.facts.predate(&cluster, 49_000, 60_000));
+        assert!(!world.facts.may_predate(&cluster, 49_000, 60_000));
         assert_eq!(
-            world.facts.predate(&cluster, 51_000, 60_000),
-            epoch == FENCED
+            world.facts.may_predate(&cluster, 51_000, 60_000),
+            epoch == OPERATOR_EPOCH_MIN
         );
     }
 }
@@ -529,7 +531,7 @@ fn a_pod_follows_its_job() {
 #[test]
 fn a_restart_is_short() {
     let mut world = World::leading();
-    let mut session = world.begin(FENCED).expect("begins");
+    let mut session = world.begin(OPERATOR_EPOCH_MIN).expect("begins");
     world
         .say(&mut session, Report::Synced(v1::FactsSynced {}))
         .expect("taken");

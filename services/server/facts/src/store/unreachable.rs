@@ -24,16 +24,16 @@ impl Facts {
         let lists = state
             .real_clusters()
             .filter_map(|(_, known)| known.usable(now_ms).ok().flatten());
-        let fresh = lists.filter(|list| now_ms <= list.heard_at_ms + FRESH_MS);
+        let fresh = lists.filter(|list| now_ms <= list.last_report_ms + FRESH_MS);
         let mut nodes = fresh.filter_map(|list| list.nodes.get(name)).peekable();
         nodes.peek().is_some() && nodes.all(condition)
     }
 
     /// Returns true if the cluster's reported state is up to date. The API server must have
     /// confirmed it recently, and also later than the wall-clock time `after_wall_ms`.
-    pub fn are_current(&self, cluster: &ClusterName, after_wall_ms: u64) -> bool {
+    pub fn is_current_since(&self, cluster: &ClusterName, after_wall_ms: u64) -> bool {
         self.age_ms(cluster).is_some_and(|ms| ms <= CURRENT_MS)
-            && !self.predate(cluster, after_wall_ms, self.inner.clock.wall_ms())
+            && !self.may_predate(cluster, after_wall_ms, self.inner.clock.wall_ms())
     }
 
     /// Returns true if the terminating pod's grace period has ended.

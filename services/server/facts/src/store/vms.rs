@@ -38,7 +38,7 @@ pub enum Object {
     Known(Arc<WorkloadFact>, FactsVersion),
 }
 
-pub(super) fn is_its_kind(fact: &WorkloadFact) -> bool {
+pub(super) fn is_vm_object(fact: &WorkloadFact) -> bool {
     [VM, INSTANCE, MIGRATION, IPAM_CLAIM]
         .iter()
         .any(|kind| fact.name.starts_with(kind))
@@ -47,7 +47,7 @@ pub(super) fn is_its_kind(fact: &WorkloadFact) -> bool {
 /// Returns true if `report` shows that a migrating virtual machine has arrived at its target, or
 /// that its migration has failed. The leader must then handle the migration immediately, because
 /// the virtual machine receives no packets until it does.
-pub(super) fn moves_a_guest(report: &Report) -> bool {
+pub(super) fn ends_a_migration(report: &Report) -> bool {
     let Report::Workload(WorkloadFact {
         instance: Some(instance),
         ..
@@ -64,7 +64,7 @@ pub(super) fn moves_a_guest(report: &Report) -> bool {
 // === impl Vms ===
 
 impl Vms {
-    pub(super) fn take(&mut self, fact: WorkloadFact) -> Result<(), Failure> {
+    pub(super) fn apply_report(&mut self, fact: WorkloadFact) -> Result<(), Failure> {
         let key = (fact.namespace.clone(), fact.name.clone());
         if fact.gone {
             self.0.remove(&key);
@@ -132,8 +132,10 @@ impl Facts {
             .vms
             .0
             .range((namespace.to_string(), MIGRATION.to_owned())..);
-        from.take_while(|((of, name), _)| of == namespace.as_str() && name.starts_with(MIGRATION))
-            .any(|(_, fact)| fact.migrates == vm)
+        from.take_while(|((object_namespace, name), _)| {
+            object_namespace == namespace.as_str() && name.starts_with(MIGRATION)
+        })
+        .any(|(_, fact)| fact.migrates == vm)
     }
 
     /// Checks whether the virtual machine or IPAMClaim that owns a claim has been deleted. If so,
@@ -142,7 +144,7 @@ impl Facts {
     /// A virtual machine counts as deleted only if both its VirtualMachine and its
     /// VirtualMachineInstance are gone. Either can exist alone: a stopped machine has no instance,
     /// and an instance can be created without a VirtualMachine.
-    pub fn without_owner(&self, name: &ClaimName) -> Option<FactsVersion> {
+    pub fn owner_deleted_version(&self, name: &ClaimName) -> Option<FactsVersion> {
         let gone = |kind, object: &PodName| match self.object(
             (&name.cluster, &name.namespace),
             kind,
@@ -152,7 +154,9 @@ impl Facts {
             _ => None,
         };
         match &name.identity {
-            ClaimIdentity::Vm(of) => gone(VM, &of.vm).and(gone(INSTANCE, &of.vm)),
+            ClaimIdentity::Vm(interface) => {
+                gone(VM, &interface.vm).and(gone(INSTANCE, &interface.vm))
+            }
             ClaimIdentity::IpamClaim(object) => gone(IPAM_CLAIM, object),
             _ => None,
         }
@@ -161,13 +165,20 @@ impl Facts {
     /// Records why a pod's ADD was refused, so that the reason can later be shown in the status of
     /// the pod's IPAMClaim. Does nothing unless the pod references an IPAMClaim for the same
     /// network and virtual machine.
-    pub fn note_ipam_claim(&self, key: &AttachmentKey, pod: &PodIdentity, failure: &Failure) {
+    pub fn record_ipam_claim_refusal(
+        &self,
+        key: &AttachmentKey,
+        pod: &PodIdentity,
+        failure: &Failure,
+    ) {
         if let Some(name) = self
             .ipam_claim_of(key, pod)
             .filter(|_| failure.event_reason().is_some())
         {
             let now_ms = self.now_ms();
-            self.state().heard.claim(name, failure, now_ms);
+            self.state()
+                .observed
+                .record_claim_failure(name, failure, now_ms);
         }
     }
 
@@ -182,8 +193,9 @@ impl Facts {
             return None;
         };
         let claim = object.ipam_claim.as_ref()?;
-        let is_its = claim.vm.is_empty() || fact.owner.strip_prefix(INSTANCE) == Some(&claim.vm);
-        (is_its && claim.network == key.network.as_str()).then_some(ClaimName {
+        let is_same_vm =
+            claim.vm.is_empty() || fact.owner.strip_prefix(INSTANCE) == Some(&claim.vm);
+        (is_same_vm && claim.network == key.network.as_str()).then_some(ClaimName {
             cluster: key.cluster.clone(),
             namespace: pod.namespace.clone(),
             identity: ClaimIdentity::IpamClaim(PodName::new(name).ok()?),
@@ -193,6 +205,6 @@ impl Facts {
     /// Returns the IPAMClaims whose pods were recently refused an address, each with the reason.
     pub fn refused_ipam_claims(&self) -> Vec<(ClaimName, super::observed::Wait)> {
         let now_ms = self.now_ms();
-        self.state().heard.refused_claims(now_ms)
+        self.state().observed.refused_claims(now_ms)
     }
 }

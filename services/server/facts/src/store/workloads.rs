@@ -2,7 +2,7 @@
 //! workload or namespace has been deleted.
 
 use super::list::List;
-use super::{FENCED, FRESH_MS, Facts, PodFact};
+use super::{FRESH_MS, Facts, OPERATOR_EPOCH_MIN, PodFact};
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Namespace, Owners, PodIdentity, PodName};
 use berth_domain::pod_networking::Labels;
@@ -75,7 +75,7 @@ impl List {
     /// contains all Deployments and StatefulSets, because the operator cannot run without
     /// permission to read them.
     fn has_all(&self, kind: &str) -> bool {
-        self.epoch >= FENCED && matches!(kind, "Deployment" | "StatefulSet")
+        self.epoch >= OPERATOR_EPOCH_MIN && matches!(kind, "Deployment" | "StatefulSet")
             || self.workload("", &format!("{kind}/")).is_some()
     }
 
@@ -95,7 +95,7 @@ impl List {
 
     /// Sets `fact.parent` (the owner of the pod's owner), and updates the index of each Job's pods.
     /// Must be called before `fact` replaces the pod's stored state.
-    pub(super) fn follow_owner(
+    pub(super) fn resolve_parent(
         &mut self,
         pod: &(Namespace, PodName),
         gone: bool,
@@ -179,7 +179,7 @@ impl Facts {
     /// Returns the owners of the pod with exactly this UID, in the form that the ledger stores.
     /// Returns `None` for a mirror pod, whose owner is a Node rather than a workload.
     pub fn owners(&self, cluster: &ClusterName, pod: &PodIdentity) -> Option<Owners> {
-        let fact = self.last_of(cluster, pod)?;
+        let fact = self.last_known_pod(cluster, pod)?;
         if fact.owner.is_empty() || fact.owner.starts_with("Node/") {
             None
         } else if fact.parent.is_empty() || !fact.owner_group.is_empty() {
@@ -229,7 +229,7 @@ impl Facts {
         self.read_list(cluster, |list| {
             if list.workload(namespace, name).is_some() {
                 None
-            } else if list.epoch >= FENCED && !list.namespaces.contains_key(namespace) {
+            } else if list.epoch >= OPERATOR_EPOCH_MIN && !list.namespaces.contains_key(namespace) {
                 Some(format!("namespace {namespace}"))
             } else {
                 list.has_all(workload::split(name).0)
@@ -251,7 +251,10 @@ impl Facts {
     ) -> Vec<WorkloadFact> {
         let all = self.read_list(cluster, |list| Some(list.workloads.clone()));
         let all = all.unwrap_or_default();
-        all.values().filter(|one| fits(one)).cloned().collect()
+        all.values()
+            .filter(|workload| fits(workload))
+            .cloned()
+            .collect()
     }
 
     fn read_list<T>(

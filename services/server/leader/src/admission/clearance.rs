@@ -8,7 +8,7 @@
 //! The command is first tried on a copy of the ledger. This way, no node loses an address for a
 //! command that would be refused anyway.
 
-use super::{AdmissionGate, Requester, return_of};
+use super::{AdmissionGate, Requester, return_command};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::apply::{SETTLE_MS, settled_at_ms};
@@ -44,8 +44,10 @@ impl Clearance {
         own_cooling: &BTreeSet<IpAddr>,
         cause: &Proposal,
     ) -> Option<Reclaim> {
-        if let Some(returned) = return_of(copy, address) {
-            try_on(copy, step_of(cause, returned), 0)?.result.ok()?;
+        if let Some(returned) = return_command(copy, address) {
+            try_on(copy, proposal_on_behalf_of(cause, returned), 0)?
+                .result
+                .ok()?;
             self.lent.push(address);
         }
         let (node, wait_ms) = match copy.address_state(address)? {
@@ -67,7 +69,7 @@ impl Clearance {
         // stays on the ENI.
         let answer = try_on(
             copy,
-            step_of(cause, Command::Reclaim(reclaim.clone())),
+            proposal_on_behalf_of(cause, Command::Reclaim(reclaim.clone())),
             wait_ms,
         )?;
         answer.result.is_ok().then_some(reclaim)
@@ -92,8 +94,11 @@ impl AdmissionGate {
         proposal: Proposal,
         timeout_ms: u64,
     ) -> Result<Answer, Failure> {
-        let addresses = named(&proposal.command).to_vec();
-        let Some(mut copy) = self.copy_if_in_the_way(addresses.clone()).await? else {
+        let addresses = requested_addresses(&proposal.command).to_vec();
+        let Some(mut copy) = self
+            .copy_ledger_if_reclaim_needed(addresses.clone())
+            .await?
+        else {
             return self.dispatcher.propose(proposal, timeout_ms).await;
         };
         let revision = copy.revision();
@@ -112,10 +117,10 @@ impl AdmissionGate {
         let mut reclaims: Vec<_> = addresses
             .iter()
             .filter_map(|at| clearance.clear(&mut copy, *at, &own_cooling, &proposal))
-            .map(|reclaim| step_of(&proposal, Command::Reclaim(reclaim)))
+            .map(|reclaim| proposal_on_behalf_of(&proposal, Command::Reclaim(reclaim)))
             .collect();
-        for note in self.unknown_among(&copy, &addresses).await {
-            let step = step_of(&proposal, Command::NoteForeign(note));
+        for note in self.unblock_commands(&copy, &addresses).await {
+            let step = proposal_on_behalf_of(&proposal, Command::NoteForeign(note));
             try_on(&mut copy, step.clone(), 0);
             reclaims.push(step);
         }
@@ -139,8 +144,11 @@ impl AdmissionGate {
     /// After such a loss, an address can still be assigned to a detached ENI although the ledger
     /// has no claim for it. Berth blocks these addresses. If one of them is in `addresses`, the
     /// caller is re-creating the lost claim and may have the address.
-    async fn unknown_among(&self, ledger: &Ledger, addresses: &[IpAddr]) -> Vec<NoteForeign> {
-        if !addresses.iter().any(|at| may_be_unknown(ledger, *at)) {
+    async fn unblock_commands(&self, ledger: &Ledger, addresses: &[IpAddr]) -> Vec<NoteForeign> {
+        if !addresses
+            .iter()
+            .any(|at| may_belong_to_lost_claim(ledger, *at))
+        {
             return Vec::new();
         }
         let Ok(Ok(Some((mut audit, _)))) = self.dispatcher.router.ask(LastAudit).await else {
@@ -164,34 +172,35 @@ impl AdmissionGate {
     /// - a node has pre-allocated,
     /// - was released too recently to be reused, or
     /// - may be blocked because its claim was lost with the servers' data.
-    async fn copy_if_in_the_way(
+    async fn copy_ledger_if_reclaim_needed(
         &self,
         addresses: Vec<IpAddr>,
     ) -> Result<Option<Box<Ledger>>, Failure> {
         if addresses.is_empty() {
             return Ok(None);
         }
-        let look = move |ledger: &Ledger| {
-            let is_in_the_way = |at: &IpAddr| {
+        let query = move |ledger: &Ledger| {
+            let needs_reclaim = |at: &IpAddr| {
                 let phase = Phase::of(ledger.address_state(*at).as_ref());
-                matches!(phase, Phase::Idle | Phase::Cooling) || may_be_unknown(ledger, *at)
+                matches!(phase, Phase::Idle | Phase::Cooling)
+                    || may_belong_to_lost_claim(ledger, *at)
             };
             addresses
                 .iter()
-                .any(is_in_the_way)
+                .any(needs_reclaim)
                 .then(|| Box::new(ledger.clone()))
         };
-        self.reads.read(look).await
+        self.reads.read(query).await
     }
 }
 
-fn may_be_unknown(ledger: &Ledger, address: IpAddr) -> bool {
+fn may_belong_to_lost_claim(ledger: &Ledger, address: IpAddr) -> bool {
     ledger.last_loss().is_some() && ledger.address_state(address) == Some(AddressState::Foreign)
 }
 
 /// Returns the specific addresses that a command asks for. The slice is empty for most kinds of
 /// command.
-pub(super) fn named(command: &Command) -> &[IpAddr] {
+pub(super) fn requested_addresses(command: &Command) -> &[IpAddr] {
     match command {
         Command::CreateClaim(create) | Command::CreateClaimForAdd(create) => &create.addresses,
         Command::MoveClaim(moved) => &moved.addresses,
@@ -217,7 +226,7 @@ fn requester(ledger: &Ledger, command: &Command) -> Option<Requester> {
 
 /// Wraps `command` in a proposal with the same principal and trace ID as `cause`, but without its
 /// request ID.
-fn step_of(cause: &Proposal, command: Command) -> Proposal {
+fn proposal_on_behalf_of(cause: &Proposal, command: Command) -> Proposal {
     request::proposal(&cause.principal, cause.trace_id, None, command)
 }
 

@@ -33,7 +33,7 @@ impl AdmissionGate {
         let command = self
             .reads
             .read(move |ledger| match wanted.vswitch(ledger.vswitches()) {
-                Some(row) => Ok(grown(row, &wanted).map(Command::SetVSwitch)),
+                Some(row) => Ok(resize_command(row, &wanted).map(Command::SetVSwitch)),
                 None => new_vswitch(ledger, &network, &wanted)
                     .map(|new| new.map(Command::CreateVSwitch)),
             });
@@ -42,7 +42,7 @@ impl AdmissionGate {
         };
         self.auditor.wait_for_other_nodes(request).await;
         let (verb, tag) = match &command {
-            Command::CreateVSwitch(create) => ("created", managed(&create.name)),
+            Command::CreateVSwitch(create) => ("created", managed_tag_command(&create.name)),
             _ => ("resized", None),
         };
         match (self.propose_for(request, verb, command).await?.result, tag) {
@@ -113,7 +113,7 @@ fn reserve(row: &VSwitch, network: &NetworkName, gateway: IpAddr) -> Option<Comm
     }))
 }
 
-fn managed(name: &VSwitchName) -> Option<Command> {
+fn managed_tag_command(name: &VSwitchName) -> Option<Command> {
     let (key, value) = (
         TagKey::new(MANAGED_TAG.0).ok()?,
         TagValue::new(MANAGED_TAG.1).ok()?,
@@ -130,13 +130,13 @@ fn managed(name: &VSwitchName) -> Option<Command> {
 /// Returns the command that enlarges the vSwitch to the subnets in the CNI configuration. Returns
 /// `None` if the vSwitch is already large enough, or if this configuration is not allowed to resize
 /// it.
-fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
-    let wider = |its: Subnet| {
-        let mut own = definition.subnets.iter().map(|one| one.subnet.cidr);
-        let cidr = own
-            .find(|cidr| cidr.contains(&its.cidr))
-            .unwrap_or(its.cidr);
-        Subnet { cidr, ..its }
+fn resize_command(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
+    let wider = |current: Subnet| {
+        let mut defined_cidrs = definition.subnets.iter().map(|defined| defined.subnet.cidr);
+        let cidr = defined_cidrs
+            .find(|cidr| cidr.contains(&current.cidr))
+            .unwrap_or(current.cidr);
+        Subnet { cidr, ..current }
     };
     // Keep the old subnet's network and broadcast addresses excluded. Running pods still have the
     // old prefix length, so they do not treat these as ordinary addresses.
@@ -180,18 +180,18 @@ fn new_vswitch(
             "{key} is {cidr}, but no vSwitch has that subnet; create one with `berthctl vswitch create NAME --cidr {cidr}`"
         )));
     };
-    let of = |family| {
+    let subnet_of_family = |family| {
         definition
             .subnets
             .iter()
             .map(DefinedSubnet::with_default_gateway)
-            .find(|one| one.family() == family)
+            .find(|subnet| subnet.family() == family)
     };
     Ok(Some(CreateVSwitch {
         name,
         zone: Zone::new("").expect("allowed"), // the empty text is one of those allowed
-        ipv4: of(Family::V4),
-        ipv6: of(Family::V6),
+        ipv4: subnet_of_family(Family::V4),
+        ipv6: subnet_of_family(Family::V6),
         exclusions: Vec::new(),
         cooling_ms: COOLING_MS,
         kind: NetworkKind::Routed,

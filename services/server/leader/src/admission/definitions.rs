@@ -29,11 +29,11 @@ const REMEDIES_MAX: usize = 4;
 
 /// The key of a cached network definition. It includes the namespace, because networks in two
 /// namespaces can have the same name.
-pub type Place = (ClusterName, NetworkName, Namespace);
+pub type DefinitionKey = (ClusterName, NetworkName, Namespace);
 
 /// Maps each network to the IPAM settings (subnets and ranges) sent with its last successful ADD.
 #[derive(Debug, Default)]
-pub struct Definitions(Mutex<BTreeMap<Place, Arc<Definition>>>);
+pub struct Definitions(Mutex<BTreeMap<DefinitionKey, Arc<Definition>>>);
 
 enum Remedy {
     None,
@@ -43,7 +43,7 @@ enum Remedy {
     DropLimits,
 }
 
-fn place(request: &Allocate) -> Place {
+fn definition_key(request: &Allocate) -> DefinitionKey {
     let key = &request.key;
     (
         key.cluster.clone(),
@@ -52,25 +52,28 @@ fn place(request: &Allocate) -> Place {
     )
 }
 
-fn is_in(row: &Allocation, (cluster, network, namespace): &Place) -> bool {
+fn is_in(row: &Allocation, (cluster, network, namespace): &DefinitionKey) -> bool {
     row.key.network == *network && row.pod.namespace == *namespace && row.key.cluster == *cluster
 }
 
 // === impl Definitions ===
 
 impl Definitions {
-    pub(super) fn note(&self, request: &Allocate) {
+    pub(super) fn record(&self, request: &Allocate) {
         let mut known = self.known();
         match &request.definition {
-            Some(one) if known.len() < DEFINITIONS_MAX || known.contains_key(&place(request)) => {
-                known.insert(place(request), Arc::clone(one));
+            Some(definition)
+                if known.len() < DEFINITIONS_MAX
+                    || known.contains_key(&definition_key(request)) =>
+            {
+                known.insert(definition_key(request), Arc::clone(definition));
             }
-            None if !known.is_empty() => drop(known.remove(&place(request))),
+            None if !known.is_empty() => drop(known.remove(&definition_key(request))),
             _ => {}
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<Place, Arc<Definition>>> {
+    fn known(&self) -> MutexGuard<'_, BTreeMap<DefinitionKey, Arc<Definition>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -78,7 +81,7 @@ impl Definitions {
 impl AdmissionGate {
     /// Returns the IPAM settings (subnets and ranges) of each network for which this replica has
     /// handled an ADD.
-    pub fn definitions(&self) -> BTreeMap<Place, Arc<Definition>> {
+    pub fn definitions(&self) -> BTreeMap<DefinitionKey, Arc<Definition>> {
         self.definitions.known().clone()
     }
 
@@ -141,14 +144,14 @@ impl AdmissionGate {
             | Failure::OutOfRange { field: FIELD, .. } => {}
             _ => return Ok(Remedy::None),
         }
-        let (place, definition) = (place(request), Arc::clone(definition));
-        let look = move |ledger: &Ledger| {
+        let (place, definition) = (definition_key(request), Arc::clone(definition));
+        let query = move |ledger: &Ledger| {
             (
-                has_outgrown(ledger, &place, &definition),
+                has_pods_outside_ranges(ledger, &place, &definition),
                 warm_addresses(ledger, &definition),
             )
         };
-        let (has_outgrown, warm) = self.scan(look).await?;
+        let (has_outgrown, warm) = self.scan(query).await?;
         if has_outgrown {
             return Ok(Remedy::DropLimits);
         }
@@ -179,26 +182,29 @@ impl AdmissionGate {
         // The cache may hold a network with the same name in another namespace. Count that as a
         // conflict only on our network's first ADD. Later, the cached entry may just be an older
         // version of the same configuration.
-        let is_new = !self.definitions.known().contains_key(&place(request));
-        let is_rival = |(place, other): &(&Place, &Arc<Definition>)| {
+        let is_new = !self
+            .definitions
+            .known()
+            .contains_key(&definition_key(request));
+        let is_conflicting = |(place, other): &(&DefinitionKey, &Arc<Definition>)| {
             (is_new || place.1 != request.key.network)
                 && other.network_name != definition.network_name
                 && other.overlaps(definition)
         };
-        let rivals: Vec<Place> = {
+        let conflicting: Vec<DefinitionKey> = {
             let known = self.definitions.known();
             known
                 .iter()
-                .filter(is_rival)
+                .filter(is_conflicting)
                 .map(|(place, _)| place.clone())
                 .collect()
         };
-        if rivals.is_empty() {
+        if conflicting.is_empty() {
             return Ok(None);
         }
         let living = self.scan(move |ledger| {
             let mut rows = ledger.allocations_unordered();
-            let row = rows.find(|row| rivals.iter().any(|place| is_in(row, place)))?;
+            let row = rows.find(|row| conflicting.iter().any(|place| is_in(row, place)))?;
             Some(row.key.network.clone())
         });
         Ok(living.await?.map(|other| format!(
@@ -233,11 +239,11 @@ impl AdmissionGate {
     /// that it does not delay other requests.
     async fn scan<R: Send + 'static>(
         &self,
-        look: impl FnOnce(&Ledger) -> R + Send + 'static,
+        query: impl FnOnce(&Ledger) -> R + Send + 'static,
     ) -> Result<R, Failure> {
         let ledger = self.reads.read_stale(|ledger, _| ledger.clone()).await?;
-        let looked = tokio::task::spawn_blocking(move || look(&ledger)).await;
-        looked.map_err(|_| Failure::Unavailable {
+        let result = tokio::task::spawn_blocking(move || query(&ledger)).await;
+        result.map_err(|_| Failure::Unavailable {
             reason: "the check of the network's existing pods was interrupted; try again".into(),
         })
     }
@@ -246,7 +252,11 @@ impl AdmissionGate {
 /// Returns true if the network has pods whose dynamic addresses lie outside its configured ranges.
 /// Only addresses assigned by an older Berth version count, because that version ignored the
 /// ranges.
-fn has_outgrown(ledger: &Ledger, (cluster, network, _): &Place, definition: &Definition) -> bool {
+fn has_pods_outside_ranges(
+    ledger: &Ledger,
+    (cluster, network, _): &DefinitionKey,
+    definition: &Definition,
+) -> bool {
     let is_outside = |row: &Arc<Allocation>| {
         (&row.key.cluster, &row.key.network) == (cluster, network)
             && row.claim.is_none()
@@ -263,7 +273,7 @@ fn has_outgrown(ledger: &Ledger, (cluster, network, _): &Place, definition: &Def
 fn warm_addresses(ledger: &Ledger, definition: &Definition) -> Vec<IpAddr> {
     let vswitch = definition.vswitch(ledger.vswitches());
     let vswitch = vswitch
-        .filter(|row| definition.limits().is_some() || definition.other_subnet(row).is_some());
+        .filter(|row| definition.limits().is_some() || definition.subnet_mismatch(row).is_some());
     let addresses = vswitch.into_iter().flat_map(|row| ledger.addresses(row.id));
     let warm = addresses.filter_map(|(address, state)| match state {
         _ if !definition.allows(address) => None,

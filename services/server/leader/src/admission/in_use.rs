@@ -12,7 +12,7 @@ use std::net::IpAddr;
 /// A pod or claim in another namespace than the request's is not named. A request without a
 /// namespace does not come from a tenant, so it always gets the name.
 pub fn in_use(ledger: &Ledger, address: IpAddr, request: &Allocate) -> Option<Refusal> {
-    let mut refusal = ledger.in_use(address)?;
+    let mut refusal = ledger.in_use_error(address)?;
     let pod = ledger.holder(address);
     let claim = ledger.claim_with(address);
     let owner = pod

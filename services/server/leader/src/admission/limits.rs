@@ -2,7 +2,7 @@
 
 use crate::disk::Disk;
 use berthd_replica::failure::Failure;
-use berthd_replica::history::BEHIND_MAX;
+use berthd_replica::history::BACKLOG_MAX;
 use berthd_replica::history::Progress;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -70,7 +70,7 @@ impl Limiter {
             if let Some(free_bytes) = disk.low() {
                 return Err(Failure::DiskLow { free_bytes });
             }
-            if history.behind() > BEHIND_MAX {
+            if history.behind() > BACKLOG_MAX {
                 return Err(busy(
                     "too many changes are waiting to be written to the history on disk",
                 ));
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn a_low_disk_refuses_what_takes_room() {
         let (limiter, disk) = (Limiter::default(), Disk::default());
-        disk.note(10, true);
+        disk.record(10, true);
         let refused = limiter
             .admit(Effort::Allocate, 5_000, &disk, &history())
             .expect_err("low");
@@ -127,7 +127,7 @@ mod tests {
                 .admit(Effort::Release, 5_000, &disk, &history())
                 .is_ok()
         );
-        disk.note(1_000, false);
+        disk.record(1_000, false);
         assert!(
             limiter
                 .admit(Effort::Allocate, 5_000, &disk, &history())
@@ -154,7 +154,7 @@ mod tests {
     #[test]
     fn a_late_history_refuses_what_makes_more() {
         let (limiter, disk, history) = (Limiter::default(), Disk::default(), history());
-        history.add(BEHIND_MAX + 1);
+        history.add(BACKLOG_MAX + 1);
         assert!(matches!(
             limiter.admit(Effort::Allocate, 5_000, &disk, &history),
             Err(Failure::Busy {
@@ -167,7 +167,7 @@ mod tests {
                 .admit(Effort::Release, 5_000, &disk, &history)
                 .is_ok()
         );
-        history.reach(Revision(9), 2);
+        history.record_durable(Revision(9), 2);
         assert!(
             limiter
                 .admit(Effort::Allocate, 5_000, &disk, &history)

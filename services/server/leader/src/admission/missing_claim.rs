@@ -10,7 +10,7 @@
 use super::{AdmissionGate, Requester};
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Family};
-use berth_domain::choose::{complete_sets, listed};
+use berth_domain::choose::{addresses_in_ranges, complete_sets};
 use berth_domain::command::{Command, CreateClaim};
 use berth_domain::id::{ClaimIdentity, ClaimName};
 use berth_domain::outcome::Refusal;
@@ -45,11 +45,13 @@ impl AdmissionGate {
         timeout_ms: u64,
     ) -> Result<(), Failure> {
         let command = match claim.name.identity {
-            ClaimIdentity::Slot { number, .. } => self.for_slot(&claim.name, number).await?,
+            ClaimIdentity::Slot { number, .. } => {
+                self.slot_claim_command(&claim.name, number).await?
+            }
             _ => {
                 let named = claim.clone();
-                let look = move |ledger: &Ledger| with_other_family(ledger, named);
-                Some(Command::CreateClaimForAdd(self.reads.read(look).await??))
+                let query = move |ledger: &Ledger| with_other_family(ledger, named);
+                Some(Command::CreateClaimForAdd(self.reads.read(query).await??))
             }
         };
         let Some(command) = command else {
@@ -76,17 +78,21 @@ impl AdmissionGate {
 
     /// Returns the command that re-creates the claim for slot `number` of a claim template, or
     /// `None` if the template no longer exists.
-    async fn for_slot(&self, slot: &ClaimName, number: u32) -> Result<Option<Command>, Failure> {
+    async fn slot_claim_command(
+        &self,
+        slot: &ClaimName,
+        number: u32,
+    ) -> Result<Option<Command>, Failure> {
         let name = slot.template();
-        let look = move |ledger: &Ledger| ledger.claim_template(&name?).cloned();
-        let Some(template) = self.reads.read(look).await? else {
+        let query = move |ledger: &Ledger| ledger.claim_template(&name?).cloned();
+        let Some(template) = self.reads.read(query).await? else {
             return Ok(None);
         };
         let own_cooling = self
             .own_cooling(&Requester::Template(template.clone()), &template.ranges)
             .await?;
-        let look = move |ledger: &Ledger| choose(ledger, &template, number, &own_cooling);
-        match self.reads.read(look).await? {
+        let query = move |ledger: &Ledger| choose(ledger, &template, number, &own_cooling);
+        match self.reads.read(query).await? {
             None => Err(exhausted(&slot.identity)),
             command => Ok(command),
         }
@@ -128,10 +134,10 @@ fn choose(
     own_cooling: &BTreeSet<IpAddr>,
 ) -> Option<Command> {
     let vswitch = ledger.vswitch(template.vswitch)?;
-    let at_its_place: Vec<_> = Family::ALL
+    let preferred: Vec<_> = Family::ALL
         .into_iter()
         .filter_map(|family| {
-            listed(&template.ranges, family)
+            addresses_in_ranges(&template.ranges, family)
                 .take(number as usize + 1)
                 .last()
         })
@@ -140,13 +146,13 @@ fn choose(
             last: at,
         })
         .collect();
-    let out_of = |ranges: &[AddressRange]| {
+    let choose_from = |ranges: &[AddressRange]| {
         complete_sets(ledger, vswitch, ranges, own_cooling, vec![Vec::new()]).ok()
     };
     Some(Command::CreateClaim(CreateClaim {
         name: template.name.slot(number),
         vswitch: vswitch.id,
-        addresses: out_of(&at_its_place).or_else(|| out_of(&template.ranges))?,
+        addresses: choose_from(&preferred).or_else(|| choose_from(&template.ranges))?,
         policy: template.policy,
         security_groups: template.security_groups.clone(),
     }))

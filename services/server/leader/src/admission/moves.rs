@@ -58,18 +58,23 @@ impl AdmissionGate {
     /// Returns true if the list has only pods that `kubectl drain` leaves on a node: DaemonSet pods
     /// and static pods. Pods that Kubernetes has already deleted are ignored.
     pub(crate) fn is_drained(&self, pods: &[Arc<Allocation>]) -> bool {
-        let stays = |owner: &str| owner.starts_with("DaemonSet/") || owner.starts_with("Node/");
+        let survives_drain =
+            |owner: &str| owner.starts_with("DaemonSet/") || owner.starts_with("Node/");
         pods.iter().all(|row| {
             let fact = self
                 .reads
                 .pod_facts(&row.key.cluster, &row.pod.namespace, &row.pod.name);
-            matches!(fact, Lookup::Known(fact, _) if stays(&fact.owner))
+            matches!(fact, Lookup::Known(fact, _) if survives_drain(&fact.owner))
                 || self.reads.pod_deleted_at(row).is_some()
         })
     }
 
     pub(super) async fn check_move(&self, request: &Allocate) -> Result<(), Failure> {
-        match self.moves.get(&request.node).filter(|one| one.is_pending) {
+        match self
+            .moves
+            .get(&request.node)
+            .filter(|node_move| node_move.is_pending)
+        {
             // Box this rare case, so that it does not enlarge the future of every other ADD.
             Some(pending) => Box::pin(self.refuse_if_drained(request, pending.node)).await,
             None => Ok(()),
@@ -77,12 +82,12 @@ impl AdmissionGate {
     }
 
     async fn refuse_if_drained(&self, request: &Allocate, node: NodeId) -> Result<(), Failure> {
-        let look = move |ledger: &Ledger| {
+        let query = move |ledger: &Ledger| {
             ledger
                 .node(node)
                 .map(|_| Vec::from_iter(ledger.node_allocations(node).cloned()))
         };
-        let Some(pods) = self.reads.read(look).await? else {
+        let Some(pods) = self.reads.read(query).await? else {
             return Ok(());
         };
         let is_running = pods
@@ -91,12 +96,12 @@ impl AdmissionGate {
         if is_running || !self.is_drained(&pods) {
             return Ok(());
         }
-        let is_neighbour = |row: &Arc<Allocation>| {
+        let is_same_namespace = |row: &Arc<Allocation>| {
             row.key.cluster == request.key.cluster && row.pod.namespace == request.pod.namespace
         };
         let until = if pods.is_empty() {
             "within 30 s".to_owned()
-        } else if pods.iter().all(is_neighbour) {
+        } else if pods.iter().all(is_same_namespace) {
             format!("once you have deleted these pods: {}", pod_names(&pods))
         } else {
             // Do not name pods of other namespaces, because this message appears in an event in the
@@ -112,7 +117,7 @@ impl AdmissionGate {
         });
         self.reads
             .facts()
-            .note_refusal(&request.key.cluster, &request.pod, &failure);
+            .record_refusal(&request.key.cluster, &request.pod, &failure);
         Err(failure)
     }
 }

@@ -13,12 +13,12 @@ use crate::dispatch::TakenBack;
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Family};
 use berth_domain::apply::{ADDRESSES_MAX, SETTLE_MS, settled_at_ms};
-use berth_domain::choose::listed;
+use berth_domain::choose::addresses_in_ranges;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimIdentity, ClaimName, Revision, WorkloadName};
-use berth_domain::lending::may_be_of;
+use berth_domain::lending::may_belong_to;
 use berth_domain::row::{AddressState, Allocation, Change, Claim, ClaimTemplate, NO_NODE};
-use berth_domain::version::OVERLAY;
+use berth_domain::version::V6;
 use berthd_facts::Lookup;
 use berthd_facts::annotations::{self, CLAIM_ANNOTATION};
 use berthd_replica::failure::Failure;
@@ -49,7 +49,7 @@ struct LastHolder {
 }
 
 impl Requester {
-    fn was(&self, last: &LastHolder) -> bool {
+    fn was_last_holder(&self, last: &LastHolder) -> bool {
         let claim = last.claim.as_ref().map(|row| &row.name);
         match self {
             Self::Claim(name) => {
@@ -61,13 +61,13 @@ impl Requester {
                 // The previous claim may have been created for an address in a pod's annotation.
                 // Let a named claim in the same namespace take over that address, because the pod
                 // will use the named claim from now on.
-                let is_its_heir = claim.is_some_and(|last| {
+                let is_successor = claim.is_some_and(|last| {
                     matches!(&last.identity, ClaimIdentity::Key(key) if key.address().is_some())
                         && matches!(name.identity, ClaimIdentity::Key(_))
                         && last.cluster == name.cluster
                         && last.namespace == name.namespace
                 });
-                claim == Some(name) || is_its_pod || is_its_heir
+                claim == Some(name) || is_its_pod || is_successor
             }
             Self::Template(row) => claim.and_then(ClaimName::template).as_ref() == Some(&row.name),
         }
@@ -88,22 +88,22 @@ impl AdmissionGate {
             return Ok(own);
         }
         let ranges = ranges.to_vec();
-        let look = move |ledger: &Ledger| {
+        let query = move |ledger: &Ledger| {
             let all = Family::ALL
                 .into_iter()
-                .flat_map(|family| listed(&ranges, family));
+                .flat_map(|family| addresses_in_ranges(&ranges, family));
             let cooling = all.filter(|at| settled_at_ms(ledger, *at).is_some());
             (
                 cooling.take(ADDRESSES_MAX).collect::<Vec<_>>(),
                 ledger.revision(),
             )
         };
-        let (cooling, revision) = self.reads.read(look).await?;
+        let (cooling, revision) = self.reads.read(query).await?;
         for address in cooling {
             if self
                 .last_holder(address, revision)
                 .await
-                .is_some_and(|last| requester.was(&last))
+                .is_some_and(|last| requester.was_last_holder(&last))
             {
                 own.insert(address);
             }
@@ -118,7 +118,7 @@ impl AdmissionGate {
     /// - another pod used the address last,
     /// - the pod's old sandbox may still be running, or
     /// - waiting for the old sandbox's interface to disappear would take until after `end`.
-    pub(super) async fn take_own(
+    pub(super) async fn reclaim_own_address(
         &self,
         address: IpAddr,
         requests: &[Allocate],
@@ -128,7 +128,7 @@ impl AdmissionGate {
             self.end_superseded(address, request).await;
         }
         let cooling = self.reads.read(move |ledger| {
-            let at_ms = settled_at_ms(ledger, address).filter(|_| ledger.version() >= OVERLAY)?;
+            let at_ms = settled_at_ms(ledger, address).filter(|_| ledger.version() >= V6)?;
             let wait_ms = at_ms.saturating_sub(ledger.ledger_time_ms());
             Some((
                 ledger.vswitch_containing(address)?.id,
@@ -141,7 +141,7 @@ impl AdmissionGate {
         let last = timeout_at(end, self.last_holder(address, revision))
             .await
             .ok()??;
-        if settled >= end || !requests.iter().any(|one| self.is_own(one, &last)) {
+        if settled >= end || !requests.iter().any(|request| self.is_own(request, &last)) {
             return None;
         }
         sleep_until(settled).await;
@@ -156,7 +156,7 @@ impl AdmissionGate {
         let asked = request.clone();
         let holder = self
             .reads
-            .read(move |ledger| superseded(ledger, address, &asked))
+            .read(move |ledger| superseded_allocation(ledger, address, &asked))
             .await;
         let Ok(Some(holder)) = holder else {
             return;
@@ -185,7 +185,7 @@ impl AdmissionGate {
     /// period protects the next user of the address.
     async fn last_holder(&self, address: IpAddr, revision: Revision) -> Option<LastHolder> {
         let end = self
-            .newest(Subject::Address(address), 1, revision)
+            .newest_events(Subject::Address(address), 1, revision)
             .await?
             .pop()?;
         let sandbox = end.changes.iter().find_map(|change| match change {
@@ -202,7 +202,7 @@ impl AdmissionGate {
                 namespace: row.pod.namespace.clone(),
                 name: row.pod.name.clone(),
             };
-            earlier = self.newest(pod, POD_EVENTS_MAX, revision).await?;
+            earlier = self.newest_events(pod, POD_EVENTS_MAX, revision).await?;
         }
         let mut changes = end
             .changes
@@ -231,7 +231,7 @@ impl AdmissionGate {
         (!is_short && !is_overridden && !is_unconfirmed).then_some(LastHolder { sandbox, claim })
     }
 
-    async fn newest(
+    async fn newest_events(
         &self,
         subject: Subject,
         limit: usize,
@@ -259,17 +259,19 @@ impl AdmissionGate {
     /// request would create again.
     fn is_own(&self, request: &Allocate, last: &LastHolder) -> bool {
         let is_its_claim = |name: &ClaimName| {
-            let said = request.annotations.as_ref().and_then(|all| {
-                annotations::of_interface(
+            let claim_annotation = request.annotations.as_ref().and_then(|all| {
+                annotations::find_for_interface(
                     all,
                     CLAIM_ANNOTATION,
-                    annotations::Link::of(&request.key),
+                    annotations::Link::from_attachment(&request.key),
                 )
             });
             let is_named = match &name.identity {
                 ClaimIdentity::Key(key) => {
                     key.address().is_some()
-                        || said.is_some_and(|said| said.value.eq_ignore_ascii_case(key.as_str()))
+                        || claim_annotation.is_some_and(|claim_annotation| {
+                            claim_annotation.value.eq_ignore_ascii_case(key.as_str())
+                        })
                 }
                 _ => name.pod() == Some(&request.pod.name),
             };
@@ -291,30 +293,43 @@ impl AdmissionGate {
     /// same owner.
     fn is_same_pod(&self, request: &Allocate, last: &Allocation) -> bool {
         let (cluster, pod) = (&request.key.cluster, &request.pod);
-        let is_near = *cluster == last.key.cluster && pod.namespace == last.pod.namespace;
+        let is_same_namespace = *cluster == last.key.cluster && pod.namespace == last.pod.namespace;
         let is_replaced = || match self.reads.pod_facts(cluster, &pod.namespace, &pod.name) {
             Lookup::Known(fact, _) if fact.owner.starts_with("Deployment/") => {
-                WorkloadName::new(&fact.owner).is_ok_and(|owner| may_be_of(&owner, &last.pod.name))
+                WorkloadName::new(&fact.owner)
+                    .is_ok_and(|owner| may_belong_to(&owner, &last.pod.name))
             }
             _ => false,
         };
-        is_near && !pod.name.as_str().is_empty() && (pod.name == last.pod.name || is_replaced())
+        is_same_namespace
+            && !pod.name.as_str().is_empty()
+            && (pod.name == last.pod.name || is_replaced())
     }
 }
 
 /// Returns the allocation that holds `address` if the request replaces it. For that, the allocation
 /// must belong to an older sandbox of the same pod, on the same node and interface. It must also
 /// have no claim.
-fn superseded(ledger: &Ledger, address: IpAddr, request: &Allocate) -> Option<Arc<Allocation>> {
-    let holder = ledger
-        .holder(address)
-        .filter(|_| ledger.version() >= OVERLAY)?;
-    let (own, its) = (&request.key, &*holder.key);
+fn superseded_allocation(
+    ledger: &Ledger,
+    address: IpAddr,
+    request: &Allocate,
+) -> Option<Arc<Allocation>> {
+    let holder = ledger.holder(address).filter(|_| ledger.version() >= V6)?;
+    let (request_key, holder_key) = (&request.key, &*holder.key);
     let is_same_place = ledger.node_named(&request.node)?.id == holder.node
-        && (&own.cluster, &own.network, &own.interface)
-            == (&its.cluster, &its.network, &its.interface);
+        && (
+            &request_key.cluster,
+            &request_key.network,
+            &request_key.interface,
+        ) == (
+            &holder_key.cluster,
+            &holder_key.network,
+            &holder_key.interface,
+        );
     let is_same_pod = !request.pod.uid.as_str().is_empty() && request.pod == holder.pod;
     let is_older = holder.boot != request.boot || holder.invoked_at_ms < request.invoked_at_ms;
-    let is_gone = is_same_place && is_same_pod && is_older && own.container != its.container;
+    let is_gone =
+        is_same_place && is_same_pod && is_older && request_key.container != holder_key.container;
     (is_gone && holder.claim.is_none()).then(|| Arc::clone(holder))
 }

@@ -7,7 +7,7 @@ use berth_domain::address::{AddressRange, without};
 use berth_domain::command::{Command, Note, NoteVSwitch};
 use berth_domain::id::{Namespace, NetworkName, NodeName, VSwitchId};
 use berth_domain::row::{NetworkRanges, VSwitch};
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use berthd_replica::definition::Definition;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated};
@@ -54,7 +54,9 @@ impl AdmissionGate {
         let end = Instant::now() + Duration::from_millis(request.deadline_ms / 2);
         let allocated = self.allocate_defined(request, definition).await;
         let name = match &allocated {
-            Ok(done) if news(request, definition, &done.vswitch).is_some() => &done.vswitch.name,
+            Ok(done) if changed_ranges(request, definition, &done.vswitch).is_some() => {
+                &done.vswitch.name
+            }
             Err(Failure::RangeFull { vswitch, .. } | Failure::Cooling { vswitch, .. }) => vswitch,
             _ => return allocated,
         };
@@ -62,7 +64,7 @@ impl AdmissionGate {
         let stored = async {
             let row = self.reads.read_stale(move |ledger, _| {
                 let row = ledger.vswitch_named(&name);
-                row.filter(|_| ledger.version() >= AUDIT).cloned()
+                row.filter(|_| ledger.version() >= V7).cloned()
             });
             match row.await? {
                 Some(row) => self.store_ranges(request, definition, &row).await,
@@ -83,7 +85,7 @@ impl AdmissionGate {
     ) -> Result<(), Failure> {
         let (network, namespace) = (request.key.network.clone(), request.pod.namespace.clone());
         let writer = (row.id, network, namespace, request.node.clone());
-        let new = news(request, definition, row);
+        let new = changed_ranges(request, definition, row);
         let Some(new) = new.filter(|new| self.recent_ranges.insert(writer, &new.ranges)) else {
             return Ok(());
         };
@@ -103,10 +105,14 @@ impl AdmissionGate {
 
 /// Returns the ranges that the vSwitch should store for this network, or `None` if the stored
 /// ranges are already up to date.
-fn news(request: &Allocate, definition: &Definition, row: &VSwitch) -> Option<NetworkRanges> {
+fn changed_ranges(
+    request: &Allocate,
+    definition: &Definition,
+    row: &VSwitch,
+) -> Option<NetworkRanges> {
     let narrows = |ranges: &[AddressRange]| {
         let spans = row.subnets().map(|subnet| subnet.span());
-        let whole = spans.map(|(first, last)| AddressRange::of(first, last));
+        let whole = spans.map(|(first, last)| AddressRange::from_numbers(first, last));
         ranges.iter().all(|range| row.contains(range.first))
             && !without(without(whole.collect(), ranges), &row.excluded).is_empty()
     };

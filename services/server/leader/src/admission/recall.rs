@@ -21,20 +21,20 @@ impl AdmissionGate {
     /// An agent without an open session cannot be asked. The call then succeeds, and the ledger
     /// decides whether the node can be removed.
     pub async fn recall_from_node(&self, node: NodeId) -> Result<(), Failure> {
-        let look = move |ledger: &Ledger| {
+        let query = move |ledger: &Ledger| {
             let name = ledger.node(node)?.name.clone();
             let has_pods = ledger.node_allocations(node).next().is_some();
-            let speaks = ledger.open_session(node).is_some();
+            let has_session = ledger.open_session(node).is_some();
             let lent = ledger
-                .node_standing(node)
+                .node_unbound_addresses(node)
                 .filter(|(_, state)| is_lent(state));
-            (speaks && !has_pods).then_some((Of::To(name), lent.count()))
+            (has_session && !has_pods).then_some((Of::To(name), lent.count()))
         };
-        let found = self.reads.read(look).await?;
+        let found = self.reads.read(query).await?;
         self.recall(found)
     }
 
-    /// Prepares to remove addresses from a vSwitch. `goes` returns true for each address to be
+    /// Prepares to remove addresses from a vSwitch. `is_removed` returns true for each address to be
     /// removed.
     ///
     /// If some of them are lent to agents, asks the agents to return them, and fails until they
@@ -42,11 +42,11 @@ impl AdmissionGate {
     pub async fn recall_from_vswitch(
         &self,
         vswitch: VSwitchId,
-        goes: impl Fn(IpAddr) -> bool + Send + 'static,
+        is_removed: impl Fn(IpAddr) -> bool + Send + 'static,
     ) -> Result<(), Failure> {
-        let look = move |ledger: &Ledger| {
+        let query = move |ledger: &Ledger| {
             let (mut lent, mut is_used) = (0, false);
-            for (_, state) in ledger.addresses(vswitch).filter(|(at, _)| goes(*at)) {
+            for (_, state) in ledger.addresses(vswitch).filter(|(at, _)| is_removed(*at)) {
                 lent += usize::from(is_lent(&state));
                 is_used |= matches!(
                     state,
@@ -55,7 +55,7 @@ impl AdmissionGate {
             }
             (!is_used).then_some((Of::Of(vswitch), lent))
         };
-        let found = self.reads.read(look).await?;
+        let found = self.reads.read(query).await?;
         self.recall(found)
     }
 
@@ -65,11 +65,11 @@ impl AdmissionGate {
     /// An agent without an open session cannot be asked, so its addresses are skipped. The ledger
     /// then decides whether the caller's change is allowed.
     pub async fn recall_addresses(&self, mut addresses: Vec<IpAddr>) -> Result<(), Failure> {
-        let look = move |ledger: &Ledger| {
-            addresses.retain(|at| return_of(ledger, *at).is_some());
+        let query = move |ledger: &Ledger| {
+            addresses.retain(|at| return_command(ledger, *at).is_some());
             addresses
         };
-        let lent = self.reads.read(look).await?;
+        let lent = self.reads.read(query).await?;
         for address in &lent {
             self.sessions.recall(Of::Named(*address));
         }
@@ -84,10 +84,10 @@ impl AdmissionGate {
     }
 
     fn recall(&self, found: Option<(Of, usize)>) -> Result<(), Failure> {
-        let Some((of, count)) = found.filter(|(_, count)| *count > 0) else {
+        let Some((scope, count)) = found.filter(|(_, count)| *count > 0) else {
             return Ok(());
         };
-        self.sessions.recall(of);
+        self.sessions.recall(scope);
         Err(Failure::Unavailable {
             reason: match count {
                 1 => format!("a node's agent still holds one warm address for new pods; {HINT}"),
@@ -99,7 +99,7 @@ impl AdmissionGate {
 
 /// Builds the command with which an agent would return this lent address. Returns `None` if the
 /// address is not lent, or if its agent has no open session.
-pub fn return_of(ledger: &Ledger, address: IpAddr) -> Option<Command> {
+pub fn return_command(ledger: &Ledger, address: IpAddr) -> Option<Command> {
     let AddressState::Lent { node, since, .. } = ledger.address_state(address)? else {
         return None;
     };

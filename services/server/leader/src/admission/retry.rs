@@ -46,7 +46,7 @@ impl AdmissionGate {
         };
         if create.addresses.is_empty()
             && let Some((Outcome::Claim { addresses, .. }, _)) = self
-                .answered_before(&proposal.principal, &proposal.request_id)
+                .earlier_outcome(&proposal.principal, &proposal.request_id)
                 .await?
         {
             let first = addresses.first().copied();
@@ -65,7 +65,7 @@ impl AdmissionGate {
 
     /// Returns the outcome of an earlier request with this ID, together with the current revision.
     /// Returns `None` if the ledger has no record of such a request.
-    pub async fn answered_before(
+    pub async fn earlier_outcome(
         &self,
         principal: &Principal,
         request_id: &RequestId,

@@ -35,11 +35,11 @@ impl AdmissionGate {
             _ => return Ok(()),
         };
         let command = command.clone();
-        let look = move |ledger: &Ledger, _: &_| {
-            let ranges = wanted(ledger, &command)?;
+        let query = move |ledger: &Ledger, _: &_| {
+            let ranges = required_ranges(ledger, &command)?;
             Some((spare_holder(ledger, &ranges)?, ranges))
         };
-        if let Some((holder, ranges)) = self.reads.read_stale(look).await? {
+        if let Some((holder, ranges)) = self.reads.read_stale(query).await? {
             self.dispatcher.router.deliver(VacateAddresses(ranges));
             *text = format!("{subject}{holder}");
         }
@@ -49,7 +49,7 @@ impl AdmissionGate {
 
 /// Returns the address ranges that the command needs to be free: those it claims, reserves or
 /// removes from a vSwitch.
-fn wanted(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRange>> {
+fn required_ranges(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRange>> {
     Some(match command {
         Command::SetVSwitch(set) => {
             let (first, last) = ledger.vswitch_named(&set.name)?.ipv4?.span();
@@ -70,7 +70,7 @@ fn wanted(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRange>> {
             Note::Reserve(reservation) => vec![reservation.range],
             _ => return None,
         },
-        other => clearance::named(other)
+        other => clearance::requested_addresses(other)
             .iter()
             .map(|at| AddressRange {
                 first: *at,

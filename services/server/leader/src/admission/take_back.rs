@@ -22,14 +22,14 @@ use tokio::time::{Instant, timeout_at};
 const TAKEN_BACK_MAX: usize = 4;
 
 impl AdmissionGate {
-    /// Runs an allocation by calling `ask` with the remaining time in milliseconds. If it fails
+    /// Runs an allocation by calling `attempt` with the remaining time in milliseconds. If it fails
     /// because a requested address is taken or a claim is missing, reclaims the address or creates
     /// the claim, and tries again.
-    pub(super) async fn taking_back<T, F>(
+    pub(super) async fn allocate_with_reclaim<T, F>(
         &self,
         requests: &[Allocate],
         mut deadline_ms: u64,
-        ask: impl Fn(u64) -> F,
+        attempt: impl Fn(u64) -> F,
     ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -37,7 +37,7 @@ impl AdmissionGate {
         let end = Instant::now() + Duration::from_millis(deadline_ms);
         let mut kept = Vec::new();
         loop {
-            let mut answer = ask(deadline_ms).await;
+            let mut answer = attempt(deadline_ms).await;
             let needed = answer.as_ref().err().and_then(Failure::needed_claim);
             if let Some((claim, request)) = needed.cloned().zip(requests.first()) {
                 let created = Box::pin(self.create_missing(&claim, request, deadline_ms));
@@ -45,7 +45,7 @@ impl AdmissionGate {
                     Err(_) => return answer,
                     Ok(Err(failure)) => answer = Err(failure),
                     Ok(Ok(())) => {
-                        deadline_ms = left_ms(end);
+                        deadline_ms = remaining_ms(end);
                         continue;
                     }
                 }
@@ -53,26 +53,26 @@ impl AdmissionGate {
             // Check whether the ADD failed because an address is taken. This only happens for an
             // address named by the request or the pod's annotation; otherwise the node's actor
             // picks another address itself.
-            let address = answer.as_ref().err().and_then(Failure::taken);
+            let address = answer.as_ref().err().and_then(Failure::taken_address);
             let Some((address, request)) = address.zip(requests.first()) else {
                 return answer;
             };
             if kept.len() >= TAKEN_BACK_MAX {
-                return Err(self.who_has(address, request).await);
+                return Err(self.address_in_use_error(address, request).await);
             }
             self.recall_addresses(vec![address]).await?;
             let mut taken = self.take_back(address, end).await;
             if taken.is_none() {
-                taken = self.take_own(address, requests, end).await;
+                taken = self.reclaim_own_address(address, requests, end).await;
             }
             if taken.is_none() {
                 taken = self.auditor.free_for_pod(address, request, end).await;
             }
             match taken {
                 Some(taken) => kept.push(taken),
-                None => return Err(self.who_has(address, request).await),
+                None => return Err(self.address_in_use_error(address, request).await),
             }
-            deadline_ms = left_ms(end);
+            deadline_ms = remaining_ms(end);
         }
     }
 
@@ -85,7 +85,7 @@ impl AdmissionGate {
         timeout_ms: u64,
     ) -> Result<Answer, Failure> {
         let end = Instant::now() + Duration::from_millis(timeout_ms);
-        let names_addresses = !clearance::named(&proposal.command).is_empty();
+        let names_addresses = !clearance::requested_addresses(&proposal.command).is_empty();
         let mut kept = Vec::new();
         let mut tries = 0;
         loop {
@@ -137,7 +137,7 @@ impl AdmissionGate {
     }
 
     /// Returns the error that explains why the request could not get `address`.
-    async fn who_has(&self, address: IpAddr, request: &Allocate) -> Failure {
+    async fn address_in_use_error(&self, address: IpAddr, request: &Allocate) -> Failure {
         let request = request.clone();
         match self
             .reads
@@ -153,7 +153,7 @@ impl AdmissionGate {
     }
 }
 
-fn left_ms(end: Instant) -> u64 {
+fn remaining_ms(end: Instant) -> u64 {
     let left = end.saturating_duration_since(Instant::now());
     u64::try_from(left.as_millis()).unwrap_or(u64::MAX)
 }

@@ -33,7 +33,7 @@ impl AdmissionGate {
         let command = command.clone();
         let fenced = self
             .reads
-            .read(move |ledger| fenced(ledger, &command))
+            .read(move |ledger| fenced_allocations(ledger, &command))
             .await?;
         let sessions = &self.sessions;
         for (session, generation) in &fenced {
@@ -59,7 +59,7 @@ impl AdmissionGate {
 ///
 /// Only includes allocations that are fenced: their node's agent has an open session, and blocks
 /// their addresses if that session ends.
-fn fenced(ledger: &Ledger, command: &Command) -> Vec<(SessionEpoch, Generation)> {
+fn fenced_allocations(ledger: &Ledger, command: &Command) -> Vec<(SessionEpoch, Generation)> {
     let ended: Vec<&Arc<Allocation>> = match command {
         Command::Release(release) => ledger.allocation(&release.key).into_iter().collect(),
         Command::RemoveNode(remove) => ledger.node_allocations(remove.node).collect(),

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// The longest time that an ADD waits for the operator's first full report of the Kubernetes state.
 const FACTS_WITHIN: Duration = Duration::from_secs(5);
 /// How often to check whether the operator's first report has arrived.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long to wait for agents to report the addresses of new containers. Agents check for new
 /// containers every second, and report them immediately.
 const REPORTED_WITHIN: Duration = Duration::from_millis(1_500);
@@ -32,10 +32,11 @@ impl Auditor {
     /// that something else already uses.
     ///
     /// This check is the audit's only cost for an ordinary ADD.
-    pub(crate) fn delays(&self, request: &Allocate) -> bool {
+    pub(crate) fn must_delay(&self, request: &Allocate) -> bool {
         let shared = self.state();
         shared.is_running
-            && (!shared.compared.contains(&request.key.network) || shared.bars(&request.offered))
+            && (!shared.compared.contains(&request.key.network)
+                || shared.blocks_any(&request.offered))
     }
 
     /// Waits until the request's network has been audited, for at most half of the request's
@@ -55,7 +56,7 @@ impl Auditor {
         );
         drop(timeout(wait_max, round).await);
         request.deadline_ms -= began.elapsed().min(wait_max).as_millis() as u64;
-        if self.state().bars(&request.offered) {
+        if self.state().blocks_any(&request.offered) {
             request.offered.clear();
         }
     }
@@ -65,10 +66,10 @@ impl Auditor {
         if is_compared() {
             return;
         }
-        let look = self.reads.read_stale(|ledger, _| {
+        let query = self.reads.read_stale(|ledger, _| {
             (!ledger.is_recovering()).then(|| ledger.allocations_len() == 0)
         });
-        let Ok(Some(is_new_cluster)) = look.await else {
+        let Ok(Some(is_new_cluster)) = query.await else {
             return;
         };
         // Wait for the operator's report only if no address is allocated yet. A cluster with pods
@@ -152,7 +153,7 @@ impl Auditor {
     async fn wait_for_facts(&self, within: Duration) {
         let end = Instant::now() + within;
         while self.reads.facts().is_loading() && Instant::now() < end {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -3,7 +3,7 @@
 //! A request is refused only if the cloud's data contradicts it. A fully specified request still
 //! succeeds if the cloud is unreachable, or if Berth's access key cannot see an instance.
 
-use super::{CloudQueries, NoAnswer, Patience};
+use super::{CloudQueries, LookupLimits, NoAnswer};
 use berth_cloud::Call;
 use berth_cloud::error::Cause;
 use berth_cloud::id::{InstanceId, SecurityGroupId, VpcId};
@@ -30,9 +30,9 @@ impl CloudQueries {
     ) -> Result<Option<CloudVSwitch>, Failure> {
         self.reads.require_leader()?;
         let patience = if is_needed {
-            Patience::NEED
+            LookupLimits::NEED
         } else {
-            Patience::CHECK
+            LookupLimits::CHECK
         };
         let why = match self.vswitch(id.as_str(), patience).await {
             Ok(Some(found)) => return Ok(Some(found)),
@@ -50,7 +50,9 @@ impl CloudQueries {
                 Err(invalid("cloud_id", reason))
             }
             _ if !is_needed => Ok(None),
-            NoAnswer::Failed(error) if !error.cause.may_pass() => Err(invalid("cloud_id", reason)),
+            NoAnswer::Failed(error) if !error.cause.is_transient() => {
+                Err(invalid("cloud_id", reason))
+            }
             NoAnswer::NoCloud => Err(invalid(
                 "cloud_id",
                 reason + ", or give the zone and the CIDR",
@@ -65,7 +67,7 @@ impl CloudQueries {
         let named = self.reads.facts().instances();
         let known = self.reads.read(move |ledger| {
             let oldest = ledger.vswitches().find(|row| row.cloud.is_some());
-            (sample(ledger, named), oldest.cloned())
+            (sample_instances(ledger, named), oldest.cloned())
         });
         let (instances, oldest) = known.await?;
         let vpcs = self.vpcs_of(instances).await;
@@ -93,16 +95,19 @@ impl CloudQueries {
             return Vec::new();
         }
         match self
-            .describe(Call::DescribeInstances { instances }, Patience::CHECK)
+            .describe(Call::DescribeInstances { instances }, LookupLimits::CHECK)
             .await
         {
-            Ok(Body::Instances(shown)) => shown.into_iter().filter_map(|one| one.vpc).collect(),
+            Ok(Body::Instances(shown)) => shown
+                .into_iter()
+                .filter_map(|instance| instance.vpc)
+                .collect(),
             _ => Vec::new(),
         }
     }
 
     async fn vpc_of(&self, row: &VSwitch) -> Option<VpcId> {
-        let found = self.vswitch(row.cloud.as_ref()?.as_str(), Patience::NODE);
+        let found = self.vswitch(row.cloud.as_ref()?.as_str(), LookupLimits::NODE);
         Some(found.await.ok()??.vpc)
     }
 
@@ -159,12 +164,12 @@ impl CloudQueries {
             vpc: Some(vpc.clone()),
             page: None,
         };
-        let Ok(Body::SecurityGroups(page)) = self.describe(call, Patience::CHECK).await else {
+        let Ok(Body::SecurityGroups(page)) = self.describe(call, LookupLimits::CHECK).await else {
             return None;
         };
         let missing = groups
             .iter()
-            .find(|id| page.items.iter().all(|one| one.id != **id))?;
+            .find(|id| page.items.iter().all(|group| group.id != **id))?;
         Some(format!(
             "the cloud has no security group {missing} in {vpc}, the VPC of vSwitch {}; check the id",
             vswitch.name
@@ -174,11 +179,13 @@ impl CloudQueries {
     /// Checks a node that an administrator registers in a pool: its zone, instance type and VPC
     /// must match what the cloud reports for the instance.
     pub async fn check_instance(&self, node: &RegisterNode) -> Result<(), Failure> {
-        let shown = self.instance(node.identity.as_str(), Patience::CHECK).await;
+        let shown = self
+            .instance(node.identity.as_str(), LookupLimits::CHECK)
+            .await;
         let (Some(pool), Ok(Some(instance))) = (node.pool, shown) else {
             return Ok(());
         };
-        for (field, said, real) in [
+        for (field, declared, real) in [
             ("zone", node.zone.as_str(), instance.zone.as_str()),
             (
                 "instance_type",
@@ -186,9 +193,9 @@ impl CloudQueries {
                 instance.instance_type.as_str(),
             ),
         ] {
-            if said != real {
+            if declared != real {
                 let reason = format!(
-                    "{said:?} does not match the cloud, which reports {real} for instance {}; register the node with that value, or check \
+                    "{declared:?} does not match the cloud, which reports {real} for instance {}; register the node with that value, or check \
                      its --identity",
                     instance.id
                 );
@@ -206,18 +213,20 @@ impl CloudQueries {
         instance: &Instance,
         pool: NodePoolId,
     ) -> Result<Option<String>, Failure> {
-        let look = move |ledger: &Ledger| Some(rows(ledger, &ledger.node_pool(pool)?.vswitches));
-        let (Some(own), Some(mut vswitches)) = (&instance.vpc, self.reads.read(look).await?) else {
+        let query = move |ledger: &Ledger| Some(rows(ledger, &ledger.node_pool(pool)?.vswitches));
+        let (Some(instance_vpc), Some(mut vswitches)) =
+            (&instance.vpc, self.reads.read(query).await?)
+        else {
             return Ok(None);
         };
         vswitches.retain(|row| row.zone.as_str() == instance.zone.as_str());
         let mut mismatch = None;
         for row in vswitches {
-            let Some(vpc) = self.vpc_of(&row).await.filter(|vpc| vpc != own) else {
+            let Some(vpc) = self.vpc_of(&row).await.filter(|vpc| vpc != instance_vpc) else {
                 return Ok(None);
             };
             mismatch = Some(format!(
-                "instance {} is in VPC {own}, but the pool's vSwitch {} is in {vpc}; use a pool with a vSwitch of {own} in zone {}",
+                "instance {} is in VPC {instance_vpc}, but the pool's vSwitch {} is in {vpc}; use a pool with a vSwitch of {instance_vpc} in zone {}",
                 instance.id, row.name, row.zone
             ));
         }
@@ -234,7 +243,7 @@ fn rows(ledger: &Ledger, ids: &[VSwitchId]) -> Vec<Arc<VSwitch>> {
 /// Selects a sample of instances, few enough to fetch their VPCs with a single cloud call. It takes
 /// one registered node from each pool, followed by the Kubernetes nodes that are not registered
 /// yet.
-fn sample(ledger: &Ledger, named: Vec<NodeIdentity>) -> Vec<InstanceId> {
+fn sample_instances(ledger: &Ledger, named: Vec<NodeIdentity>) -> Vec<InstanceId> {
     let waiting = named
         .iter()
         .filter(|id| ledger.node_identified(id).is_none());

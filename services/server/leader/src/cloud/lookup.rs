@@ -35,7 +35,7 @@ pub enum NoAnswer {
 /// How long a caller waits for a cloud lookup, and the maximum age of a cached result that it
 /// accepts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct LookupLimits {
     wait: Duration,
     max_age: Duration,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Lookups(Mutex<Vec<(Call, Slot)>>);
 
 // === impl Patience ===
 
-impl Patience {
+impl LookupLimits {
     /// Limits for an optional check, where the command continues if the cloud does not reply in
     /// time.
     pub const CHECK: Self = Self::seconds(2, 0);
@@ -79,7 +79,11 @@ impl CloudQueries {
         answer.map_or(Err(NoAnswer::Silent), body)
     }
 
-    pub(super) async fn describe(&self, call: Call, patience: Patience) -> Result<Body, NoAnswer> {
+    pub(super) async fn describe(
+        &self,
+        call: Call,
+        patience: LookupLimits,
+    ) -> Result<Body, NoAnswer> {
         let mut slot = self.slot(call, patience.max_age);
         let wait = patience.wait.max(Duration::from_millis(PERIODS.lookup_ms));
         let filled = timeout(wait, slot.wait_for(Option::is_some)).await;
@@ -97,7 +101,7 @@ impl CloudQueries {
             let max_age = if *other == call {
                 max_age
             } else {
-                Patience::NODE.max_age
+                LookupLimits::NODE.max_age
             };
             slot.borrow()
                 .as_ref()
@@ -122,16 +126,17 @@ impl CloudQueries {
     pub(super) async fn vswitch(
         &self,
         id: &str,
-        patience: Patience,
+        patience: LookupLimits,
     ) -> Result<Option<CloudVSwitch>, NoAnswer> {
         let call = Call::DescribeVSwitches(DescribeVSwitches {
             vswitch: CloudVSwitchId::new(id),
             ..DescribeVSwitches::default()
         });
         match self.describe(call, patience).await {
-            Ok(Body::VSwitches(page)) => {
-                Ok(page.items.into_iter().find(|one| one.id.as_str() == id))
-            }
+            Ok(Body::VSwitches(page)) => Ok(page
+                .items
+                .into_iter()
+                .find(|vswitch| vswitch.id.as_str() == id)),
             Ok(_) => Err(NoAnswer::Silent),
             Err(NoAnswer::Failed(error)) if error.cause == Cause::NoSuchVSwitch => Ok(None),
             Err(why) => Err(why),
@@ -143,7 +148,7 @@ impl CloudQueries {
     pub(crate) async fn instance(
         &self,
         id: &str,
-        patience: Patience,
+        patience: LookupLimits,
     ) -> Result<Option<Instance>, NoAnswer> {
         let Some(id) = InstanceId::new(id) else {
             return Ok(None);
@@ -153,7 +158,7 @@ impl CloudQueries {
             .describe(Call::DescribeInstances { instances }, patience)
             .await?
         {
-            Body::Instances(shown) => Ok(shown.into_iter().find(|one| one.id == id)),
+            Body::Instances(shown) => Ok(shown.into_iter().find(|instance| instance.id == id)),
             _ => Err(NoAnswer::Silent),
         }
     }
@@ -170,7 +175,7 @@ impl CloudQueries {
             primary: Some(address),
             ..DescribeNetworkInterfaces::default()
         });
-        let Body::Enis(page) = self.describe(call, Patience::NODE).await? else {
+        let Body::Enis(page) = self.describe(call, LookupLimits::NODE).await? else {
             return Err(NoAnswer::Silent);
         };
         let enis = page.items.into_iter().filter(|eni| eni.primary == address);

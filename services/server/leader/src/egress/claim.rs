@@ -27,7 +27,7 @@ pub(super) struct ClaimPlanner<'a> {
     status: ClaimStatus,
     /// The nodes that run a pod whose labels are not known yet. We cannot tell whether the claim
     /// selects such a pod.
-    doubtful: BTreeSet<NodeId>,
+    nodes_with_unknown_pods: BTreeSet<NodeId>,
 }
 
 impl<'a> ClaimPlanner<'a> {
@@ -64,7 +64,7 @@ impl<'a> ClaimPlanner<'a> {
                 spec: egress.spec.clone(),
                 ..ClaimStatus::default()
             },
-            doubtful: BTreeSet::new(),
+            nodes_with_unknown_pods: BTreeSet::new(),
         }
     }
 
@@ -83,7 +83,7 @@ impl<'a> ClaimPlanner<'a> {
             self.check_announcement();
         }
         let claim = self.claim.id;
-        let mut changes = self.proofs();
+        let mut changes = self.release_confirmations();
         changes.extend(self.blocks());
         changes.extend(self.announcers());
         plan.commands.extend(
@@ -137,7 +137,7 @@ impl<'a> ClaimPlanner<'a> {
                 if matches!(lookup, Lookup::NoSource | Lookup::Missing(_)) {
                     self.status.pending = Some(why.clone());
                 }
-                self.doubtful.insert(node.id);
+                self.nodes_with_unknown_pods.insert(node.id);
                 return Verdict::Wait(why);
             }
         };
@@ -164,7 +164,7 @@ impl<'a> ClaimPlanner<'a> {
         }
         if self.egress.block_of(node.id).is_none() {
             let capacity = self.egress.capacity();
-            let why = if let Some(silent) = self.input.ledger.silent_nodes().next() {
+            let why = if let Some(silent) = self.input.ledger.unreported_nodes().next() {
                 format!(
                     "node {} has not reported its ports of egress claim {claim} since the recovery; see `berthctl recover status`",
                     silent.name
@@ -200,7 +200,7 @@ impl<'a> ClaimPlanner<'a> {
             return self.wait_for_node(&late);
         }
         if self.egress.announcers.is_empty() {
-            return Verdict::Wait(self.unannounced());
+            return Verdict::Wait(self.no_announcer_message());
         }
         Verdict::Start
     }
@@ -231,7 +231,7 @@ impl<'a> ClaimPlanner<'a> {
         if session.is_some_and(|row| (self.input.is_outdated)(row.epoch)) {
             return Some("that node's berth-agent is too old; upgrade it".into());
         }
-        let error = &self.report(node.id)?.said.error;
+        let error = &self.report(node.id)?.request.error;
         (!error.is_empty()).then(|| format!("that node has failed to apply it: {error}"))
     }
 
@@ -269,9 +269,9 @@ impl<'a> ClaimPlanner<'a> {
             .iter()
             .map(|announcer| announcer.node);
         let active = announcers.filter(|node| {
-            let said = self.report(*node).map(|report| &report.said.announcing);
+            let announced_claims = self.report(*node).map(|report| &report.request.announcing);
             self.silent_ms(*node) < CONNECTED_FOR_MS
-                && said.is_some_and(|all| all.contains(&self.shared.claim))
+                && announced_claims.is_some_and(|all| all.contains(&self.shared.claim))
         });
         self.status.announcing = active.filter_map(|node| self.name(node)).collect();
         if !self.status.announcing.is_empty() {
@@ -279,7 +279,7 @@ impl<'a> ClaimPlanner<'a> {
         }
         let mut reports = self.input.reports.values();
         let has_candidate =
-            reports.any(|report| report.said.can_announce.contains(&self.shared.claim));
+            reports.any(|report| report.request.can_announce.contains(&self.shared.claim));
         let mut nodes = self.input.reports.keys();
         let is_new = nodes
             .any(|node| self.silent_ms(*node) < CONNECTED_FOR_MS && self.applied(*node).is_none());
@@ -290,11 +290,11 @@ impl<'a> ClaimPlanner<'a> {
             );
             self.status.pending.get_or_insert(why);
         } else {
-            self.status.fault = Some(self.unannounced());
+            self.status.fault = Some(self.no_announcer_message());
         }
     }
 
-    fn unannounced(&self) -> String {
+    fn no_announcer_message(&self) -> String {
         format!(
             "no node can announce egress claim {}; its vSwitch must be announced, and a node with the overlay needs an interface on that \
              link, or a session with a BGP peer (see `berthctl bgp sessions`)",
@@ -305,26 +305,27 @@ impl<'a> ClaimPlanner<'a> {
     /// Returns the changes that free a node's port block, or end its role of announcing the egress
     /// address. This needs proof that the node has stopped using them. Either the node has
     /// confirmed it, or the node is removed or out of service.
-    fn proofs(&self) -> Vec<EgressChange> {
+    fn release_confirmations(&self) -> Vec<EgressChange> {
         let ledger = self.input.ledger;
         let proof = |node: NodeId| {
-            let is_dead = ledger
-                .node(node)
-                .is_none_or(|row| ledger.open_session(node).is_none() && (self.input.is_off)(row));
+            let is_dead = ledger.node(node).is_none_or(|row| {
+                ledger.open_session(node).is_none() && (self.input.is_out_of_service)(row)
+            });
             if is_dead {
                 return Some(EgressChange::NodeDead(node));
             }
-            let said = &self.report(node)?.said;
-            let seen = Revision(said.applied.as_ref()?.revision);
-            let session = SessionEpoch(said.epoch);
+            let request = &self.report(node)?.request;
+            let seen = Revision(request.applied.as_ref()?.revision);
+            let session = SessionEpoch(request.epoch);
             let is_open = ledger.open_session(node)?.epoch == session;
-            (is_open && self.egress.awaits(node) && seen >= self.egress.revoked_at).then_some(
-                EgressChange::Confirm {
+            (is_open
+                && self.egress.awaits_confirmation_from(node)
+                && seen >= self.egress.revoked_at)
+                .then_some(EgressChange::Confirm {
                     node,
                     session,
                     seen,
-                },
-            )
+                })
         };
         let holders = BTreeSet::from_iter(self.egress.holders());
         holders.into_iter().filter_map(proof).collect()
@@ -337,7 +338,8 @@ impl<'a> ClaimPlanner<'a> {
             // Don't revoke a node's port block if we cannot tell whether it is in use. That is the
             // case if the node has not reported to this leader yet and runs pods whose labels are
             // unknown.
-            let may_need = self.report(block.node).is_none() && self.doubtful.contains(&block.node);
+            let may_need = self.report(block.node).is_none()
+                && self.nodes_with_unknown_pods.contains(&block.node);
             let is_needed = may_need || self.status.pods.contains_key(&block.node);
             if !is_needed || block.ports.size() != self.egress.spec.ports_per_node {
                 changes.push(EgressChange::Revoke(block.node));
@@ -346,7 +348,7 @@ impl<'a> ClaimPlanner<'a> {
         for &node in self.status.pods.keys() {
             let is_possible = self.silent_ms(node) < CONNECTED_FOR_MS
                 && self.report(node).is_some()
-                && ledger.silent_nodes().next().is_none()
+                && ledger.unreported_nodes().next().is_none()
                 && self.egress.free_ports(node, u64::MAX).is_some();
             if is_possible && self.egress.block_of(node).is_none() {
                 changes.push(EgressChange::Grant(node));
@@ -373,12 +375,12 @@ impl<'a> ClaimPlanner<'a> {
             // even if the list is already empty. The deletion may have been waiting for a recovery,
             // and this command completes it.
             let is_over = self.egress.holders().next().is_none()
-                && self.input.ledger.silent_nodes().next().is_none();
+                && self.input.ledger.unreported_nodes().next().is_none();
             return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));
         }
         let can_announce = |node: NodeId| {
             let report = self.report(node).filter(|_| self.applied(node).is_some());
-            report.map(|report| report.said.can_announce.contains(&self.shared.claim))
+            report.map(|report| report.request.can_announce.contains(&self.shared.claim))
         };
         let mut wanted = current.clone();
         wanted.retain(|node| {
@@ -425,7 +427,7 @@ impl<'a> ClaimPlanner<'a> {
     fn silent_ms(&self, node: NodeId) -> u64 {
         let heard_at_ms = self
             .report(node)
-            .map_or(self.input.began_ms, |report| report.heard_at_ms);
+            .map_or(self.input.began_ms, |report| report.received_at_ms);
         self.input.now_ms.saturating_sub(heard_at_ms)
     }
 
@@ -439,8 +441,10 @@ impl<'a> ClaimPlanner<'a> {
 /// The allocation of a static pod always matches. The kubelet gives such a pod a hash as its UID,
 /// while the API server reports the UID of the mirror pod.
 fn is_same_pod(row: &Allocation, uid: &str) -> bool {
-    let own = row.pod.uid.as_str();
-    own == uid || own.is_empty() || own.len() == 32 && !own.contains('-')
+    let allocation_uid = row.pod.uid.as_str();
+    allocation_uid == uid
+        || allocation_uid.is_empty()
+        || allocation_uid.len() == 32 && !allocation_uid.contains('-')
 }
 
 fn texts(all: &[impl ToString]) -> Vec<String> {

@@ -19,8 +19,8 @@ pub(super) const CONNECTED_FOR_MS: u64 = 8_000;
 /// A node's most recent `SyncEgress` request, and the time it arrived.
 #[derive(Clone, Debug)]
 pub struct Report {
-    pub said: Arc<SyncEgressRequest>,
-    pub heard_at_ms: u64,
+    pub request: Arc<SyncEgressRequest>,
+    pub received_at_ms: u64,
 }
 
 /// All the data from which an egress plan is computed.
@@ -33,7 +33,7 @@ pub struct Input<'a> {
     /// Looks up the Kubernetes pod that an allocation belongs to.
     pub pod: &'a dyn Fn(&Allocation) -> Lookup,
     /// Returns true if an administrator has marked the node as out of service.
-    pub is_off: &'a dyn Fn(&Node) -> bool,
+    pub is_out_of_service: &'a dyn Fn(&Node) -> bool,
     /// Returns true if the agent of this session is too old to support egress claims.
     pub is_outdated: &'a dyn Fn(SessionEpoch) -> bool,
 }
@@ -51,7 +51,7 @@ pub struct Plan {
     pub(super) assignments: Vec<(ClaimName, EgressAssignment)>,
     /// Each node's configuration for the egress claims that were lost in a recovery. This
     /// configuration blocks the outgoing connections of the pods that those claims selected.
-    kept: BTreeMap<NodeId, Vec<EgressAssignment>>,
+    lost_assignments: BTreeMap<NodeId, Vec<EgressAssignment>>,
     pub(super) verdicts: BTreeMap<Generation, Verdict>,
     /// True while a recovery is in progress. The ledger may then be older than the nodes' state, so
     /// the nodes keep their current configuration.
@@ -92,7 +92,7 @@ impl Report {
     }
 
     fn claims(&self) -> &[EgressAssignment] {
-        self.said
+        self.request
             .applied
             .as_ref()
             .map_or(&[], |applied| &applied.claims)
@@ -100,12 +100,12 @@ impl Report {
 
     /// Returns true if both reports have the same content. Ignores the ledger revision, which
     /// changes whenever any pod in the cluster starts or stops.
-    pub(super) fn says_the_same(&self, other: &Self) -> bool {
+    pub(super) fn has_same_content(&self, other: &Self) -> bool {
         self.claims() == other.claims()
-            && self.said.epoch == other.said.epoch
-            && self.said.error == other.said.error
-            && self.said.can_announce == other.said.can_announce
-            && self.said.announcing == other.said.announcing
+            && self.request.epoch == other.request.epoch
+            && self.request.error == other.request.error
+            && self.request.can_announce == other.request.can_announce
+            && self.request.announcing == other.request.announcing
     }
 }
 
@@ -171,7 +171,7 @@ impl Plan {
                 });
                 if !kept.pods.is_empty() {
                     self.lost.insert(kept.claim.clone());
-                    self.kept.entry(*node).or_default().push(kept);
+                    self.lost_assignments.entry(*node).or_default().push(kept);
                 }
             }
         }
@@ -179,7 +179,7 @@ impl Plan {
 
     /// Returns the egress configuration that the node should apply. Returns `None` during a
     /// recovery, when the node should keep its current one.
-    pub fn orders(&self, node: NodeId) -> Option<NodeEgress> {
+    pub fn node_config(&self, node: NodeId) -> Option<NodeEgress> {
         let own = self
             .assignments
             .iter()
@@ -191,7 +191,12 @@ impl Plan {
                     .unwrap_or_default(),
                 ..shared.clone()
             });
-        let kept = self.kept.get(&node).into_iter().flatten().cloned();
+        let kept = self
+            .lost_assignments
+            .get(&node)
+            .into_iter()
+            .flatten()
+            .cloned();
         (!self.is_recovering).then(|| NodeEgress {
             revision: self.revision.0,
             claims: own.chain(kept).collect(),
@@ -204,8 +209,8 @@ impl Plan {
 
     /// Returns true if the node's report must be kept for later plans: either it is recent, or
     /// there are egress claims and the node still exists.
-    pub(super) fn needs(&self, node: NodeId, report: &Report, now_ms: u64) -> bool {
-        now_ms < report.heard_at_ms + CONNECTED_FOR_MS
+    pub(super) fn needs_report(&self, node: NodeId, report: &Report, now_ms: u64) -> bool {
+        now_ms < report.received_at_ms + CONNECTED_FOR_MS
             || !self.claims.is_empty() && self.nodes.contains(&node)
     }
 }

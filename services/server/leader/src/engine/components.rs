@@ -147,12 +147,12 @@ impl Components {
         .with_first_version(environment.first_version)
         .with_cloud(environment.cloud, instance_types.clone());
         let router = spawner.spawn(router.with_mailboxes(limits.mailboxes), limits.router);
-        let wanted = router.clone();
-        facts.on_usable(move |_| wanted.deliver(FactsUsable));
-        let told = router.clone();
-        facts.on_scheduled(move |node| told.deliver(Scheduled(node.to_owned())));
-        let said = router.clone();
-        facts.on_node_gone(move || said.deliver(NodeGone));
+        let router_for_facts = router.clone();
+        facts.on_usable(move |_| router_for_facts.deliver(FactsUsable));
+        let router_for_pods = router.clone();
+        facts.on_scheduled(move |node| router_for_pods.deliver(Scheduled(node.to_owned())));
+        let router_for_nodes = router.clone();
+        facts.on_node_gone(move || router_for_nodes.deliver(NodeGone));
 
         let machine = LedgerMachine::new(environment.cluster, Arc::clone(&progress));
         let versions = machine.versions();
@@ -279,12 +279,12 @@ fn offer(raft: &Raft) -> journal::Offer {
 
 fn ledger_reader(raft: &Raft, aside: SpawnBlocking) -> LedgerReader {
     let raft = Arc::clone(raft);
-    LedgerReader::new(aside, move |look| {
+    LedgerReader::new(aside, move |query| {
         // If the raft thread's queue is full, the query is dropped. The caller notices this because
         // its reply channel closes.
         let taken = raft
             .get()
-            .map(|handle| handle.inspect(Box::new(move |machine, _| look(machine))));
+            .map(|handle| handle.inspect(Box::new(move |machine, _| query(machine))));
         if !matches!(taken, Some(Ok(()))) {
             tracing::debug!("the raft thread has no time to look");
         }

@@ -128,15 +128,15 @@ impl RaftObserver {
     fn take_changes(&mut self, groups: &[EventGroup]) {
         let mut is_changed = false;
         let changes = groups.iter().flat_map(|group| {
-            let of = group.revision;
-            group.changes.iter().map(move |change| (of, change))
+            let revision = group.revision;
+            group.changes.iter().map(move |change| (revision, change))
         });
-        for (of, change) in changes {
+        for (revision, change) in changes {
             if let Change::Identity { name, after, .. } = change {
                 self.take_identity(name, after.as_ref());
             }
             if let Change::Member { id, after, .. } = change {
-                (is_changed, self.revision) = (true, of);
+                (is_changed, self.revision) = (true, revision);
                 match after {
                     Some(row) => self.members.insert(*id, Arc::clone(row)),
                     None => self.members.remove(id),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often the free disk space is checked.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between two leadership transfers caused by a full disk. Without it, the
 /// replicas would keep passing the leadership around if all their disks were nearly full.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
@@ -17,12 +17,12 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 /// Checks the free disk space every second until the task is aborted, and stores the result in
 /// `disk`. Tries to transfer the leadership if the disk is nearly full.
 pub(super) async fn watch(directory: Directory, disk: Disk, reads: Reads) {
-    let mut look = ticker::every(LOOK_EVERY);
+    let mut ticks = ticker::every(CHECK_INTERVAL);
     let mut handed_over: Option<Instant> = None;
     loop {
-        look.tick().await;
+        ticks.tick().await;
         match directory.space() {
-            Ok(space) => disk.note(space.available_bytes, space.low),
+            Ok(space) => disk.record(space.available_bytes, space.low),
             Err(error) => {
                 tracing::warn!(%error, "cannot read the free space of the data directory's disk; retrying. If this persists, check the disk")
             }

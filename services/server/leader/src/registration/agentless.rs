@@ -3,10 +3,10 @@
 //! Such a node never opens a session, so it is registered on its first ADD instead. When its labels
 //! change, the leader moves it to its new zone or pool.
 
-use super::certificates::in_use;
+use super::certificates::recorded_certificate;
 use super::joined::Joined;
 use super::joining::{unregistered, warm_target};
-use super::{Known, Opening, Registration};
+use super::{KnownNode, Opening, Registration};
 use crate::admission::DEADLINE_MS_MIN;
 use berth_domain::Ledger;
 use berth_domain::command::RegisterNode;
@@ -43,10 +43,10 @@ impl Registration {
             Err(Failure::Unavailable { reason })
         });
         let facts = self.reads.facts();
-        if facts.place(&request.node).is_some() {
-            facts.note_node(&request.node, joined.as_ref().err());
+        if facts.node_registration_details(&request.node).is_some() {
+            facts.record_node_refusal(&request.node, joined.as_ref().err());
         }
-        joined.inspect_err(|why| facts.note_refusal(&request.key.cluster, &request.pod, why))?;
+        joined.inspect_err(|why| facts.record_refusal(&request.key.cluster, &request.pod, why))?;
         let spent_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let left_ms = request.deadline_ms.saturating_sub(spent_ms);
         Ok(left_ms.max(DEADLINE_MS_MIN))
@@ -54,7 +54,7 @@ impl Registration {
 
     async fn try_join(&self, request: &Allocate) -> Result<(), Failure> {
         let name = &request.node;
-        if self.reads.facts().place(name).is_none() {
+        if self.reads.facts().node_registration_details(name).is_none() {
             let why = format!(
                 "berth-operator reports no Node of that name yet; use the name that `kubectl get nodes` shows or, for a machine \
                  outside Kubernetes, run `berthctl node register {name} --zone ZONE`"
@@ -105,9 +105,9 @@ impl Registration {
     /// as if the agent had registered it.
     pub(super) async fn with_warm_target(
         &self,
-        known: Known,
+        known: KnownNode,
         opening: &Opening,
-    ) -> Result<Known, Failure> {
+    ) -> Result<KnownNode, Failure> {
         let node = Arc::clone(&known.node);
         let is_first_session = node.joined && known.last.is_none();
         if !is_first_session
@@ -139,7 +139,7 @@ impl Registration {
         ledger: &Ledger,
         joined: &Joined,
     ) -> Result<(), Failure> {
-        if self.is_due(joined) {
+        if self.is_ready_to_move(joined) {
             return self.move_agentless(ledger, &joined.node).await;
         }
         if joined.fallback().is_some() {
@@ -155,7 +155,7 @@ impl Registration {
     /// between these two steps, the node's next ADD registers it.
     async fn move_agentless(&self, ledger: &Ledger, node: &Node) -> Result<(), Failure> {
         let opening = Opening {
-            certificate: in_use(ledger, node).cloned().map(Arc::new),
+            certificate: recorded_certificate(ledger, node).cloned().map(Arc::new),
             ..self.on_behalf_of(&node.name)
         };
         let register = self.agentless_registration(&opening).await?;
@@ -167,7 +167,11 @@ impl Registration {
     /// Builds the request that an agent would send to open a session, for a node that has no agent.
     /// The boot ID comes from the Kubernetes Node object.
     pub(super) fn on_behalf_of(&self, node: &NodeName) -> Opening {
-        let boot = self.reads.facts().place(node).and_then(|place| place.boot);
+        let boot = self
+            .reads
+            .facts()
+            .node_registration_details(node)
+            .and_then(|place| place.boot);
         Opening {
             principal: Principal::new("berthd/housekeeping").expect("plain"), // fixed text within the limit
             trace_id: None,
@@ -178,11 +182,11 @@ impl Registration {
             fences: false,
             fenced: Revision(0),
             machine: None,
-            former: Former::Unsaid,
+            former: Former::Unreported,
             secondary_only: false,
             can_report: false,
             is_ahead: false,
-            remembered: None,
+            saved_registration: None,
             long_lease: false,
         }
     }

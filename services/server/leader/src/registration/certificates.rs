@@ -8,7 +8,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeCertificate};
 use berth_domain::id::{AuthorityKeyId, NodeId, NodeName, Principal, SerialNumber};
 use berth_domain::row::{Certificate, Identity, Node, Revocation};
-use berth_domain::version::OVERLAY;
+use berth_domain::version::V6;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 /// How often the leader checks for nodes whose certificate is no longer accepted. It is much
 /// shorter than the shortest session lifetime.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Describes the client certificate with which a node has made a call.
 #[derive(Debug)]
@@ -37,13 +37,13 @@ impl Registration {
             return;
         }
         let principal = note.principal.clone();
-        let news = move |ledger: &Ledger| {
+        let changed_certificate = move |ledger: &Ledger| {
             let node = ledger.node_named(&note.node)?;
             let is_the_node = note.has_session || ledger.last_session(node.id).is_none();
-            (is_the_node && in_use(ledger, node) != Some(&note.certificate))
+            (is_the_node && recorded_certificate(ledger, node) != Some(&note.certificate))
                 .then(|| (node.id, Some((*note.certificate).clone())))
         };
-        if let Err(failure) = self.set_certificate(&principal, news).await {
+        if let Err(failure) = self.set_certificate(&principal, changed_certificate).await {
             tracing::debug!(%principal, %failure, "a node's certificate is not recorded yet");
         }
     }
@@ -76,17 +76,19 @@ impl Registration {
 
     /// Keeps the caller's certificate valid across the removal of its node. Removing a node
     /// normally revokes its certificate, but this node is about to register again.
-    pub(super) async fn spare_certificate(
+    pub(super) async fn keep_certificate_valid(
         &self,
         opening: &Opening,
         node: &Node,
     ) -> Result<(), Failure> {
-        let (Some(own), node) = (opening.certificate.clone(), node.id) else {
+        let (Some(caller_certificate), node) = (opening.certificate.clone(), node.id) else {
             return Ok(());
         };
         let spared = move |ledger: &Ledger| {
-            let revocation = in_use(ledger, ledger.node(node)?)?.revocation(0);
-            revocation.covers(&own).then_some((node, None))
+            let revocation = recorded_certificate(ledger, ledger.node(node)?)?.revocation(0);
+            revocation
+                .covers(&caller_certificate)
+                .then_some((node, None))
         };
         self.set_certificate(&opening.principal, spared).await
     }
@@ -101,7 +103,7 @@ impl Registration {
     ) -> Result<(), Failure> {
         let decided = self
             .reads
-            .read_stale(|ledger, _| decide(ledger).filter(|_| ledger.version() >= OVERLAY));
+            .read_stale(|ledger, _| decide(ledger).filter(|_| ledger.version() >= V6));
         if let Some((node, certificate)) = decided.await? {
             let command = Command::SetNodeCertificate(SetNodeCertificate { node, certificate });
             self.admission
@@ -118,7 +120,7 @@ impl Registration {
     ///
     /// Only acts while this replica is the leader. Never returns.
     pub async fn watch_locked_out(self: Arc<Self>, certificates: Certificates) {
-        let mut ticks = berthd_replica::ticker::every(LOOK_EVERY);
+        let mut ticks = berthd_replica::ticker::every(CHECK_INTERVAL);
         loop {
             ticks.tick().await;
             if self.reads.role().leads()
@@ -157,7 +159,7 @@ impl Registration {
     }
 }
 
-pub(super) fn in_use<'a>(ledger: &'a Ledger, node: &Node) -> Option<&'a Certificate> {
+pub(super) fn recorded_certificate<'a>(ledger: &'a Ledger, node: &Node) -> Option<&'a Certificate> {
     let row = ledger
         .identities()
         .get(&Identity::name_of_node(&node.name)?)?;
@@ -167,15 +169,15 @@ pub(super) fn in_use<'a>(ledger: &'a Ledger, node: &Node) -> Option<&'a Certific
 /// Returns true if the servers would refuse the certificate that this identity last used, for
 /// example because it is revoked or has expired.
 fn is_locked_out(row: &Identity, authorities: &Authorities, now_ms: u64) -> bool {
-    let Some(own) = &row.certificate else {
+    let Some(certificate) = &row.certificate else {
         let mut revocations = row.revocations.iter();
-        return revocations.any(|one| one.valid_before_ms == Revocation::ALL);
+        return revocations.any(|revocation| revocation.valid_before_ms == Revocation::ALL);
     };
-    let authority = own.authority.as_str();
-    row.revokes(own)
-        || now_ms < own.not_before_ms
-        || (1..now_ms).contains(&own.not_after_ms)
-        || authorities.lists_serial(own.serial.as_str())
+    let authority = certificate.authority.as_str();
+    row.revokes(certificate)
+        || now_ms < certificate.not_before_ms
+        || (1..now_ms).contains(&certificate.not_after_ms)
+        || authorities.lists_serial(certificate.serial.as_str())
         || !authority.is_empty() && !authorities.has_key(authority)
 }
 

@@ -5,7 +5,7 @@ use berth_domain::Ledger;
 use berth_domain::command::RegisterNode;
 use berth_domain::id::{NodeId, NodePoolName, Zone};
 use berth_domain::row::{Node, VSwitch};
-use berthd_facts::{Facts, NodePlace};
+use berthd_facts::{Facts, NodeRegistrationDetails};
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) struct Relabelled {
     /// Always false for a node without an agent, because the leader only learns of reboots from
     /// agents' sessions.
     pub needs_reboot: bool,
-    pub place: NodePlace,
+    pub place: NodeRegistrationDetails,
 }
 
 /// The set of zones that have at least one vSwitch.
@@ -68,7 +68,7 @@ impl Zones {
     /// Returns the zone for a node that has this zone label and is not in a pool. This is normally
     /// the labelled zone. If that zone has no vSwitch but the zone "default" has one, returns
     /// "default".
-    pub(crate) fn serving<'a>(&'a self, label: Option<&'a Zone>) -> Option<&'a Zone> {
+    pub(crate) fn zone_for_label<'a>(&'a self, label: Option<&'a Zone>) -> Option<&'a Zone> {
         let own = label.filter(|zone| self.all.contains(*zone));
         own.or(self.fallback.as_ref()).or(label)
     }
@@ -111,7 +111,7 @@ impl Joined {
         let serving = self
             .zones
             .as_ref()
-            .and_then(|zones| zones.serving(Some(label)));
+            .and_then(|zones| zones.zone_for_label(Some(label)));
         // A node that serves only secondary networks is registered in the zone "default", even if
         // that zone has no vSwitch yet. The node stays there until its labelled zone gets a
         // vSwitch.
@@ -125,7 +125,7 @@ impl Joined {
     /// old zone.
     pub(super) fn fallback(&self) -> Option<RegisterNode> {
         let node = &self.node;
-        let zone = self.zones.as_ref()?.serving(Some(&node.zone))?;
+        let zone = self.zones.as_ref()?.zone_for_label(Some(&node.zone))?;
         // Do not move a node without a zone, because it can use the vSwitches of all zones.
         let is_stranded = *zone != node.zone && !node.zone.as_str().is_empty();
         is_stranded.then(|| RegisterNode {
@@ -138,7 +138,7 @@ impl Joined {
     /// changed since the node was registered.
     pub(super) fn relabelled(&self, facts: &Facts) -> Option<Relabelled> {
         let (node, name) = (&self.node, &self.node.name);
-        let place = facts.place(name)?;
+        let place = facts.node_registration_details(name)?;
         let pool_of =
             |pool: Option<&str>| pool.map_or("no pool".into(), |pool| format!("pool {pool}"));
         let (had, has) = (

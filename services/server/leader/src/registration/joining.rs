@@ -2,13 +2,13 @@
 //! Kubernetes Node object.
 
 use super::joined::{DEFAULT_ZONE, Joined, Zones};
-use super::{Known, Opening, Registration};
+use super::{KnownNode, Opening, Registration};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Proposal, RegisterNode, RemoveNode};
 use berth_domain::id::*;
 use berth_domain::ledger::Counts;
 use berth_domain::row::{Node, VSwitch};
-use berth_domain::version::MACHINES;
+use berth_domain::version::V5;
 use berthd_facts::{POOL_LABEL, ZONE_LABEL};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
@@ -21,7 +21,7 @@ const WARM_MAX: u128 = 8;
 /// The nodes of a zone should together pre-allocate only about one in this many of a subnet's
 /// addresses, so that enough remain for pods. A new node gets at most
 /// `subnet size / WARM_PART / nodes in its zone`.
-const WARM_PART: u128 = 16;
+const WARM_DIVISOR: u128 = 16;
 
 impl Registration {
     /// Builds a node's registration from its Kubernetes Node object, or returns an error that
@@ -32,7 +32,7 @@ impl Registration {
         former: Option<&BootId>,
     ) -> Result<RegisterNode, Failure> {
         let name = &opening.node;
-        let Some(place) = self.reads.facts().place(name) else {
+        let Some(place) = self.reads.facts().node_registration_details(name) else {
             let why = format!(
                 "it registers automatically once berth-operator reports its Node; without Kubernetes or the operator, run `berthctl node \
                  register {name} --zone ZONE`"
@@ -60,9 +60,9 @@ impl Registration {
         let (identity, asked) = (opening.new_identity().cloned(), (name.clone(), zone));
         let found = self.reads.read(move |ledger| {
             let (name, zone) = asked;
-            let zone = Zones::of(ledger).serving(zone.as_ref()).cloned();
+            let zone = Zones::of(ledger).zone_for_label(zone.as_ref()).cloned();
             let is_free = |id: &NodeIdentity| other_name(ledger, id, &name).is_none();
-            let joined = ledger.version() >= MACHINES;
+            let joined = ledger.version() >= V5;
             // Ignore the identity if another node already has it, as happens with a cloned machine
             // ID.
             let identity = identity.filter(is_free);
@@ -105,7 +105,7 @@ impl Registration {
         &self,
         opening: &Opening,
         register: RegisterNode,
-    ) -> Result<Known, Failure> {
+    ) -> Result<KnownNode, Failure> {
         let why =
             "registered automatically: the Node exists in Kubernetes, and its agent has connected";
         self.register(opening, register, why).await?;
@@ -124,12 +124,16 @@ impl Registration {
     /// That can fail, for example if the operator is down or the node's zone has no vSwitch. After
     /// the ledger has lost data, the node must be able to report its pods anyway. In that case,
     /// falls back to the registration that the agent has saved.
-    pub(super) async fn join_unknown(&self, opening: &Opening) -> Result<Known, Failure> {
+    pub(super) async fn join_unknown(&self, opening: &Opening) -> Result<KnownNode, Failure> {
         let failure = match self.registration_from_facts(opening, None).await {
             Ok(register) => return self.join(opening, register).await,
             Err(failure) => failure,
         };
-        let Some(register) = opening.remembered.clone().filter(|_| opening.is_ahead) else {
+        let Some(register) = opening
+            .saved_registration
+            .clone()
+            .filter(|_| opening.is_ahead)
+        else {
             return Err(failure);
         };
         let identity = register.identity.clone();
@@ -151,9 +155,9 @@ impl Registration {
     /// [`Joined::fallback`]), and returns the updated node.
     pub(super) async fn with_fallback(
         &self,
-        known: Known,
+        known: KnownNode,
         opening: &Opening,
-    ) -> Result<Known, Failure> {
+    ) -> Result<KnownNode, Failure> {
         let Some(register) = known.joined.as_ref().and_then(Joined::fallback) else {
             return Ok(known);
         };
@@ -172,7 +176,7 @@ impl Registration {
         confirmed_dead: bool,
         why: &str,
     ) -> Result<(), Failure> {
-        self.spare_certificate(opening, node).await?;
+        self.keep_certificate_valid(opening, node).await?;
         let remove = Command::RemoveNode(RemoveNode {
             node: node.id,
             confirmed_dead,
@@ -241,15 +245,15 @@ pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 
         .nodes()
         .filter(|node| node.zone == *zone && node.name != *name);
     let nodes = nodes.count() as u128 + 1;
-    (size / WARM_PART / nodes).min(WARM_MAX) as u32 // small
+    (size / WARM_DIVISOR / nodes).min(WARM_MAX) as u32 // small
 }
 
 /// Builds the message that explains why a node cannot be registered, given the node's name.
-pub(super) type Why = Box<dyn FnOnce(&NodeName) -> String + Send>;
+pub(super) type ReasonForNode = Box<dyn FnOnce(&NodeName) -> String + Send>;
 
 /// Returns the zone if it has a vSwitch that a node outside a pool can use. Otherwise returns an
 /// explanation for the user.
-pub(super) fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, Why> {
+pub(super) fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, ReasonForNode> {
     let is_open = |row: &&Arc<VSwitch>| row.cloud.is_none();
     let rows: Vec<&Arc<VSwitch>> = ledger
         .vswitches()

@@ -5,13 +5,13 @@
 //! A clone of the machine would have all three as well, so the old agent's session must also have
 //! expired.
 
-use super::{Known, Opening, Registration, contest, not_it};
+use super::{KnownNode, Opening, Registration, identity_mismatch_error, name_conflict_error};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeIdentity};
 use berth_domain::id::{MachineId, NodeIdentity};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Node, Session};
-use berth_domain::version::LIFE_CYCLE;
+use berth_domain::version::V8;
 use berthd_allocator::machine::{Relation, is_machine_id};
 use berthd_allocator::sessions::Contested;
 use berthd_replica::failure::Failure;
@@ -22,10 +22,11 @@ impl Opening {
     /// machine IDs rather than cloud instance IDs. The caller may also identify itself by the
     /// node's name.
     fn has_only_machine_ids(&self, node: &Node) -> bool {
-        let mut said = self.identity.iter().chain(&self.machine);
+        let mut reported_ids = self.identity.iter().chain(&self.machine);
         node.pool.is_none()
             && is_machine_id(node.identity.as_str())
-            && said.all(|id| is_machine_id(id.as_str()) || node.name.is_said(id.as_str()))
+            && reported_ids
+                .all(|id| is_machine_id(id.as_str()) || node.name.matches_lenient(id.as_str()))
     }
 
     /// Returns true if the caller remembers any of the node's earlier boots. It need not be the
@@ -48,7 +49,7 @@ impl Opening {
     /// Returns true if the agent remembers that the node was once registered with the caller's
     /// current machine ID.
     fn was_accepted(&self) -> bool {
-        let remembered = self.remembered.as_ref();
+        let remembered = self.saved_registration.as_ref();
         remembered.is_some_and(|row| Some(&row.identity) == self.machine.as_ref())
     }
 }
@@ -60,7 +61,7 @@ impl Registration {
     /// A caller with an outdated boot ID must be a machine that was replaced while it kept running.
     pub(super) fn check_boot(
         &self,
-        known: &Known,
+        known: &KnownNode,
         opening: &Opening,
         relation: Relation,
     ) -> Result<(), Failure> {
@@ -68,9 +69,9 @@ impl Registration {
             return Ok(());
         };
         let failure = match relation {
-            Relation::Superseded => replaced(&known.node),
+            Relation::Superseded => replaced_error(&known.node),
             Relation::Namesake if !self.has_new_node(&known.node, opening) => {
-                contest(&known.node, last, Contested::ForEver)
+                name_conflict_error(&known.node, last, Contested::ForEver)
             }
             _ => return Ok(()),
         };
@@ -108,13 +109,13 @@ impl Registration {
     /// the caller's certificate.
     pub(super) async fn with_new_machine_id(
         &self,
-        known: Known,
+        known: KnownNode,
         opening: &Opening,
         is_wiped: bool,
-    ) -> Result<Known, Failure> {
+    ) -> Result<KnownNode, Failure> {
         let node = Arc::clone(&known.node);
         let Some(last) = &known.last else {
-            return Err(not_it(&node));
+            return Err(identity_mismatch_error(&node));
         };
         let refuse = |failure| {
             if last.boot != opening.boot {
@@ -123,7 +124,7 @@ impl Registration {
             Err(failure)
         };
         if opening.was_replaced_by(last, known.is_open) {
-            return refuse(replaced(&node));
+            return refuse(replaced_error(&node));
         }
         let id = node.id;
         let machine = opening.machine.clone();
@@ -138,48 +139,58 @@ impl Registration {
         let can_prove =
             !known.is_restored && opening.remembers_a_boot(last) && self.may_have_a_node(&node);
         if !opening.has_only_machine_ids(&node) || !(is_proven || can_prove) {
-            return refuse(not_it(&node));
+            return refuse(identity_mismatch_error(&node));
         }
         // The caller has the same boot ID as the original machine, and no machine ID of its own.
         // Refuse it, because nothing would then keep both machines from acting as this node.
         if free.is_none() && last.boot == opening.boot {
-            return Err(not_it(&node));
+            return Err(identity_mismatch_error(&node));
         }
         if !is_proven {
             self.check_proof(&known, opening)?;
         }
-        if version < LIFE_CYCLE {
+        if version < V8 {
             let until = "the cluster version has risen; see `berthctl version show`";
-            return Err(waits(&node, until));
+            return Err(not_yet_accepted_error(&node, until));
         }
         let identity = free.or_else(|| NodeIdentity::new(node.name.as_str()).ok());
         let command = Command::SetNodeIdentity(SetNodeIdentity {
             node: id,
-            identity: identity.ok_or_else(|| not_it(&node))?,
+            identity: identity.ok_or_else(|| identity_mismatch_error(&node))?,
         });
         let why = "the node has a new machine ID, but the same Node and its old state or address, and its former agent is silent";
         self.propose(opening, command, why).await?;
         tracing::info!(node = %node.name, "accepted a node's new machine ID");
-        self.find_node(opening).await?.ok_or_else(|| not_it(&node))
+        self.find_node(opening)
+            .await?
+            .ok_or_else(|| identity_mismatch_error(&node))
     }
 
     /// Returns true if the node probably has a Kubernetes Node object. This is assumed for every
     /// automatically registered node, because after a restart of the whole cluster the operator may
     /// not have reported the Node yet.
     fn may_have_a_node(&self, node: &Node) -> bool {
-        node.joined || self.reads.facts().place(&node.name.small()).is_some()
+        node.joined
+            || self
+                .reads
+                .facts()
+                .node_registration_details(&node.name.to_lowercase())
+                .is_some()
     }
 
     /// Returns an error until the old agent's session has expired and the Kubernetes Node shows the
     /// caller's boot ID. A Node that was deleted and re-created is handled by [`Self::is_reimaged`]
     /// instead.
-    fn check_proof(&self, known: &Known, opening: &Opening) -> Result<(), Failure> {
+    fn check_proof(&self, known: &KnownNode, opening: &Opening) -> Result<(), Failure> {
         let node = &known.node;
         let name = &node.name;
         if let Some((last, Contested::ForEver)) = self.contested(known, opening) {
-            return Err(contest(node, last, Contested::ForEver));
+            return Err(name_conflict_error(node, last, Contested::ForEver));
         }
-        let place = self.reads.facts().place(&name.small());
+        let place = self
+            .reads
+            .facts()
+            .node_registration_details(&name.to_lowercase());
         let until = if self.sessions.is_locked_out(node.id) {
             format!(
                 "you run `berthctl node remove {name} --confirmed-dead`: the node's last certificate is not valid, so Berth cannot tell \
@@ -197,11 +208,11 @@ impl Registration {
         } else {
             return Ok(());
         };
-        Err(waits(node, &until))
+        Err(not_yet_accepted_error(node, &until))
     }
 }
 
-fn waits(node: &Node, until: &str) -> Failure {
+fn not_yet_accepted_error(node: &Node, until: &str) -> Failure {
     let why = format!(
         "node {} has a new machine ID, which is accepted once {until}",
         node.name
@@ -212,7 +223,7 @@ fn waits(node: &Node, until: &str) -> Failure {
 /// Returns the error for a caller whose node name has been taken over by another machine. The agent
 /// recognises this error by the field name `boot_id`, and concludes that its pods have lost their
 /// addresses.
-fn replaced(node: &Node) -> Failure {
+fn replaced_error(node: &Node) -> Failure {
     Failure::Refused(Refusal::Invalid {
         field: "boot_id",
         reason: format!(

@@ -11,14 +11,14 @@
 
 use super::joined::{Joined, Relabelled, Zones};
 use super::joining::{check_zone, unregistered};
-use super::{Known, Opening, Registration};
+use super::{KnownNode, Opening, Registration};
 use crate::admission::{Move, pod_names};
 use berth_domain::Ledger;
 use berth_domain::command::RegisterNode;
 use berth_domain::id::{NodeId, NodeName};
 use berth_domain::row::{Allocation, Node};
 use berthd_allocator::sessions::Lent;
-use berthd_facts::NodePlace;
+use berthd_facts::NodeRegistrationDetails;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::sync::Arc;
@@ -26,15 +26,15 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// How often the leader checks for nodes whose labels have changed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Makes the check for relabelled nodes less frequent in large clusters. While no node needs to
 /// move, `node count / NODES_PER_LOOK` checks are skipped after each check that runs.
-const NODES_PER_LOOK: usize = 1_000;
+const NODES_PER_SKIPPED_CHECK: usize = 1_000;
 
 impl Registration {
     /// Periodically updates the list of relabelled nodes that admission uses. Never returns.
     pub async fn watch_labels(self: Arc<Self>) {
-        let mut ticks = berthd_replica::ticker::every(LOOK_EVERY);
+        let mut ticks = berthd_replica::ticker::every(CHECK_INTERVAL);
         loop {
             ticks.tick().await;
             let skipped = self.find_moves().await.unwrap_or_else(|failure| {
@@ -67,7 +67,9 @@ impl Registration {
         let found = blocking(move || {
             let mut nodes = Joined::movable(&frozen);
             let compared = nodes.len();
-            nodes.retain(|one| one.relabelled(&facts).is_some() || one.fallback().is_some());
+            nodes.retain(|joined| {
+                joined.relabelled(&facts).is_some() || joined.fallback().is_some()
+            });
             Ok((nodes, compared))
         });
         let (nodes, compared) = found.await?;
@@ -85,7 +87,7 @@ impl Registration {
             }
         }
         Ok(if nodes.is_empty() {
-            compared / NODES_PER_LOOK
+            compared / NODES_PER_SKIPPED_CHECK
         } else {
             0
         })
@@ -132,11 +134,13 @@ impl Registration {
         &self,
         ledger: &Ledger,
         node: &Node,
-        place: &NodePlace,
+        place: &NodeRegistrationDetails,
     ) -> Result<(), Failure> {
         let name = &node.name;
         let Some(pool) = &place.pool else {
-            let zone = Zones::of(ledger).serving(place.zone.as_ref()).cloned();
+            let zone = Zones::of(ledger)
+                .zone_for_label(place.zone.as_ref())
+                .cloned();
             return check_zone(ledger, zone)
                 .map(drop)
                 .map_err(|why| unregistered(name, why(name)));
@@ -154,14 +158,14 @@ impl Registration {
         self.admission
             .moves
             .get(node)
-            .is_some_and(|one| one.is_pending)
+            .is_some_and(|node_move| node_move.is_pending)
     }
 
     /// Returns true if the node is ready to move. Its next session then moves it, provided that its
     /// agent has returned the addresses lent to it.
-    pub(crate) fn is_due(&self, joined: &Joined) -> bool {
+    pub(crate) fn is_ready_to_move(&self, joined: &Joined) -> bool {
         let found = self.admission.moves.get(&joined.node.name);
-        found.is_some_and(|one| one.is_due && one.node == joined.node.id)
+        found.is_some_and(|node_move| node_move.is_due && node_move.node == joined.node.id)
     }
 
     /// Returns a warning if the node's Kubernetes labels differ from its registration.
@@ -189,8 +193,8 @@ impl Registration {
             .admission
             .moves
             .get(name)
-            .filter(|one| one.change == change);
-        Some(match found.and_then(|one| one.obstacle) {
+            .filter(|node_move| node_move.change == change);
+        Some(match found.and_then(|node_move| node_move.obstacle) {
             Some(why) => format!("{change}; it stays as it is, because {why}"),
             None if needs_reboot => format!(
                 "{change}; the change takes effect at its next reboot, and its pods keep their addresses until then. Run `kubectl drain \
@@ -214,14 +218,15 @@ impl Registration {
     /// again. Returns `None` if the node stays.
     pub(super) async fn leave_if_relabelled(
         &self,
-        known: &Known,
+        known: &KnownNode,
         opening: &Opening,
     ) -> Result<Option<RegisterNode>, Failure> {
         let (Some(last), Some(joined)) = (&known.last, &known.joined) else {
             return Ok(None);
         };
         let has_rebooted = last.boot != opening.boot;
-        if !(has_rebooted || self.is_due(joined)) || joined.relabelled(self.reads.facts()).is_none()
+        if !(has_rebooted || self.is_ready_to_move(joined))
+            || joined.relabelled(self.reads.facts()).is_none()
         {
             return Ok(None);
         }

@@ -3,16 +3,16 @@
 
 use super::Registration;
 use super::joining::{other_name, unregistered};
-use crate::cloud::Patience;
+use crate::cloud::LookupLimits;
 use berth_cloud::vswitch::Instance;
 use berth_domain::Ledger;
 use berth_domain::capacity::Stack;
 use berth_domain::command::RegisterNode;
 use berth_domain::id::{BootId, InstanceType, NodeIdentity, NodeName, NodePoolName, Zone};
 use berth_domain::row::NodePool;
-use berth_domain::version::MACHINES;
+use berth_domain::version::V5;
 use berthd_allocator::capacity::stack;
-use berthd_facts::{NodePlace, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
+use berthd_facts::{NodeRegistrationDetails, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
 use berthd_replica::failure::Failure;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Registration {
     pub(super) async fn in_pool(
         &self,
         name: &NodeName,
-        place: &NodePlace,
+        place: &NodeRegistrationDetails,
         pool: &str,
         boot: &BootId,
     ) -> Result<RegisterNode, Failure> {
@@ -94,7 +94,12 @@ impl Registration {
         })
     }
 
-    async fn pool(&self, name: &NodeName, place: &NodePlace, pool: &str) -> Result<Pool, Failure> {
+    async fn pool(
+        &self,
+        name: &NodeName,
+        place: &NodeRegistrationDetails,
+        pool: &str,
+    ) -> Result<Pool, Failure> {
         let wanted = pool.to_owned();
         let found = self.reads.read(move |ledger| Pool::named(ledger, &wanted));
         found.await?.map_err(|pools| {
@@ -115,7 +120,7 @@ impl Registration {
     async fn machine(
         &self,
         name: &NodeName,
-        place: &NodePlace,
+        place: &NodeRegistrationDetails,
         pool: &NodePool,
     ) -> Result<Machine, String> {
         let identity = match &place.instance {
@@ -127,7 +132,7 @@ impl Registration {
                 )
             })?,
         };
-        let shown = match self.cloud.instance(identity.as_str(), Patience::NODE).await {
+        let shown = match self.cloud.instance(identity.as_str(), LookupLimits::NODE).await {
             Ok(shown) => shown.ok_or_else(|| "this account and region have no such instance; check the Node's spec.providerID".to_owned()),
             Err(why) => Err(why.to_string()),
         };
@@ -162,11 +167,14 @@ impl Registration {
 
     /// Finds a node's cloud instance by its IP address. This is needed in clusters without a cloud
     /// controller manager, where Nodes have no provider ID.
-    async fn instance_by_address(&self, place: &NodePlace) -> Result<NodeIdentity, String> {
+    async fn instance_by_address(
+        &self,
+        place: &NodeRegistrationDetails,
+    ) -> Result<NodeIdentity, String> {
         let address = place.address.ok_or("the Node has no IPv4 address")?;
         let found = self.cloud.instances_at(address).await;
         match found.map_err(|why| why.to_string())?.as_slice() {
-            [one] => NodeIdentity::new(one.as_str()).map_err(|error| error.to_string()),
+            [instance] => NodeIdentity::new(instance.as_str()).map_err(|error| error.to_string()),
             [] => Err(format!(
                 "no instance in the region has the primary address {address}"
             )),
@@ -232,7 +240,7 @@ impl Pool {
         Ok(Self {
             stack: stack(ledger, &row.vswitches),
             zones: vswitches.map(|row| row.zone.clone()).collect(),
-            records_joined: ledger.version() >= MACHINES,
+            records_joined: ledger.version() >= V5,
             row: Arc::clone(row),
         })
     }

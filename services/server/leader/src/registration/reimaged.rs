@@ -12,21 +12,21 @@
 //! A re-imaged machine may also keep its Node object, and with it its pods. Instead of conditions 1
 //! and 3, it must then have the old machine's IP address. Its start is treated as a reboot.
 
-use super::{Known, Opening, Registration, advice, contest};
+use super::{KnownNode, Opening, Registration, advice, name_conflict_error};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeUid};
 use berth_domain::id::{BootId, NodeId, NodeName, NodeUid};
 use berth_domain::row::{Allocation, Node, UNKNOWN_NODES};
-use berth_domain::version::OVERLAY;
+use berth_domain::version::V6;
 use berthd_allocator::hand_over::has_leases;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::sessions::{Contested, Former};
-use berthd_facts::{Lookup, NodePlace};
+use berthd_facts::{Lookup, NodeRegistrationDetails};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
 /// What the ledger still records about the machine that a node had before it was re-imaged.
-struct Remains {
+struct OldMachineState {
     is_silent: bool,
     /// True if the ledger may not know all pods on the old machine, because of a restore.
     is_recovering: bool,
@@ -44,7 +44,7 @@ fn is_awaited(ledger: &Ledger, node: NodeId) -> bool {
 }
 
 /// Returns the UID of the Kubernetes Node, if that Node shows the given boot ID.
-fn uid_of(place: Option<NodePlace>, boot: &BootId) -> Option<NodeUid> {
+fn uid_of(place: Option<NodeRegistrationDetails>, boot: &BootId) -> Option<NodeUid> {
     place.filter(|place| place.boot.as_ref() == Some(boot))?.uid
 }
 
@@ -57,9 +57,9 @@ pub(crate) fn uid_change(
     ledger: &Ledger,
     node: &NodeName,
     boot: &BootId,
-    place: Option<NodePlace>,
+    place: Option<NodeRegistrationDetails>,
 ) -> Option<Command> {
-    let uid = uid_of(place, boot).filter(|_| ledger.version() >= OVERLAY)?;
+    let uid = uid_of(place, boot).filter(|_| ledger.version() >= V6)?;
     let node = ledger.node_named(node)?;
     let is_new = node.joined && node.uid.as_ref() != Some(&uid);
     is_new.then_some(Command::SetNodeUid(SetNodeUid { node: node.id, uid }))
@@ -69,27 +69,34 @@ impl Registration {
     /// Returns true if the node's machine has come back with an empty disk, but with the same
     /// Kubernetes Node object. The machine ID does not matter. Returns an error if the disk seems
     /// to have been wiped but that is not proven yet.
-    pub(super) fn is_wiped(&self, known: &Known, opening: &Opening) -> Result<bool, Failure> {
+    pub(super) fn is_wiped(&self, known: &KnownNode, opening: &Opening) -> Result<bool, Failure> {
         let node = &known.node;
         let (Some(last), Some(uid), Some(old)) = (&known.last, &node.uid, &node.endpoint) else {
             return Ok(false);
         };
         if last.boot == opening.boot || opening.former != Former::None || opening.is_ahead {
-            self.sessions.hear_agent(last.epoch);
+            self.sessions.restart_agent_wait(last.epoch);
             return Ok(false);
         }
-        let heard_uid = uid_of(self.reads.facts().place(&node.name), &opening.boot);
-        if !node.joined || heard_uid.as_ref().is_some_and(|heard| heard != uid) {
+        let reported_uid = uid_of(
+            self.reads.facts().node_registration_details(&node.name),
+            &opening.boot,
+        );
+        if !node.joined
+            || reported_uid
+                .as_ref()
+                .is_some_and(|reported| reported != uid)
+        {
             return Ok(false);
         }
         if let Some((last, Contested::ForEver)) = self.contested(known, opening) {
-            return Err(contest(node, last, Contested::ForEver));
+            return Err(name_conflict_error(node, last, Contested::ForEver));
         }
         let may_live = known.is_open
             || self.sessions.is_locked_out(node.id)
             || known.is_restored && !self.sessions.await_agent(last.epoch, known.has_leases);
         let addresses = self.reads.facts().node_addresses(&node.name);
-        let obstacle = if heard_uid.is_none() {
+        let obstacle = if reported_uid.is_none() {
             "berth-operator does not report its Node with this machine's boot ID; if this lasts, check the operator and this kubelet".into()
         } else if !old.addresses.iter().any(|old| addresses.contains(old)) {
             format!("its Node lacks the old machine's address. {}", advice(node))
@@ -106,7 +113,10 @@ impl Registration {
     /// Returns true if Kubernetes reports the calling machine under a different Node object than
     /// the one recorded for this node.
     pub(super) fn has_new_node(&self, node: &Node, opening: &Opening) -> bool {
-        let now = uid_of(self.reads.facts().place(&node.name), &opening.boot);
+        let now = uid_of(
+            self.reads.facts().node_registration_details(&node.name),
+            &opening.boot,
+        );
         let uids = node.uid.as_ref().zip(now.as_ref());
         node.joined && uids.is_some_and(|(before, now)| before != now)
     }
@@ -129,7 +139,7 @@ impl Registration {
         let facts = self.reads.facts().clone();
         let sessions = self.sessions.clone();
         let node_row = node.clone();
-        let remains = self.reads.read(move |ledger| Remains {
+        let remains = self.reads.read(move |ledger| OldMachineState {
             is_silent: ledger.open_session(id).is_none()
                 && !(may_have_lease && ledger.session(id).is_none() && has_leases(ledger, id))
                 && !Judge::new(ledger, &facts, &sessions).may_have_live_pods(ledger, &node_row),
@@ -163,7 +173,7 @@ impl Registration {
     }
 }
 
-impl Remains {
+impl OldMachineState {
     /// Describes what must happen before the new machine can take over the node's name. Returns
     /// `None` if the old machine is proven to be gone.
     fn obstacle(&self, has_left: impl Fn(&Allocation) -> bool) -> Option<String> {

@@ -19,7 +19,7 @@ pub(super) struct Order {
     pub source: Option<VSwitchId>,
     /// Other vSwitches that these pods may use, but that are nearly out of addresses. Such a
     /// vSwitch can run out at any moment, even just after the node has spent an ENI slot on it.
-    pub doubtful: Vec<VSwitchId>,
+    pub nearly_full: Vec<VSwitchId>,
 }
 
 /// A node's ENIs, together with the expected pods for which room on the node is reserved.
@@ -45,18 +45,18 @@ impl Burst {
         }
     }
 
-    /// Counts the expected pods whose need satisfies `is_meant`.
-    pub fn count(&self, is_meant: impl Fn(&Need) -> bool) -> u32 {
-        let meant = self
+    /// Counts the expected pods whose need satisfies `matches`.
+    pub fn count(&self, matches: impl Fn(&Need) -> bool) -> u32 {
+        let matching = self
             .promised
             .iter()
-            .filter(|(order, _)| is_meant(&order.need));
-        meant.map(|(_, pods)| pods).sum()
+            .filter(|(order, _)| matches(&order.need));
+        matching.map(|(_, pods)| pods).sum()
     }
 
     /// Returns the number of expected pods that compete with `need` for room on the same ENIs. This
     /// includes the pods with exactly this need.
-    pub fn rivals(&self, need: &Need) -> u32 {
+    pub fn competing_pods(&self, need: &Need) -> u32 {
         let spec = &self.node.spec;
         self.count(|other| {
             other.is_member == need.is_member
@@ -82,15 +82,16 @@ impl Burst {
         1 + counts.partition_point(|pods| fits(*pods)) as u32 // below the limit
     }
 
-    /// Returns a model of the node in which the order's nearly exhausted (`doubtful`) vSwitches
+    /// Returns a model of the node in which the order's nearly exhausted (`nearly_full`) vSwitches
     /// have run out of addresses.
     pub fn worst_case(&self, order: &Order) -> NodeEnis {
         let mut node = self.node.clone();
-        node.free.extend(order.doubtful.iter().map(|id| (*id, 0)));
+        node.free
+            .extend(order.nearly_full.iter().map(|id| (*id, 0)));
         for eni in &mut node.enis {
             // Assume that other nodes take this ENI's unused addresses. Only its primary address
             // cannot be taken.
-            if order.doubtful.contains(&eni.class.vswitch) {
+            if order.nearly_full.contains(&eni.class.vswitch) {
                 eni.warm = u32::from(eni.primary == Primary::Warm);
                 eni.pending = u32::from(eni.primary == Primary::Pending);
             }
@@ -147,7 +148,7 @@ impl Burst {
             (spare + trunks(node)).saturating_sub(node.spare_slots() + trunks(&self.node))
         };
         let mut late_pods = 0;
-        for _ in 0..self.rivals(&order.need) {
+        for _ in 0..self.competing_pods(&order.need) {
             node.admit(&order.need).ok()?;
             late_pods += u32::from(late_pods > 0 || used(node) > 0);
         }
@@ -157,7 +158,7 @@ impl Burst {
         let wasted = if node.spec.is_dedicated(&order.need) {
             0
         } else {
-            order.doubtful.len() as u32
+            order.nearly_full.len() as u32
         };
         Some((used(node) + wasted).min(late_pods).min(own_pods))
     }
@@ -165,9 +166,9 @@ impl Burst {
 
 /// Returns true if pods with these two needs use the same ENI slots. All trunk member ENIs share
 /// the slot of the trunk.
-fn share_slots(one: &Need, other: &Need) -> bool {
-    one.is_member == other.is_member
-        && (one.is_member || one.vswitches == other.vswitches && one.groups == other.groups)
+fn share_slots(need: &Need, other: &Need) -> bool {
+    need.is_member == other.is_member
+        && (need.is_member || need.vswitches == other.vswitches && need.groups == other.groups)
 }
 
 fn trunks(node: &NodeEnis) -> u32 {
@@ -201,12 +202,12 @@ mod tests {
             network_policy_exempt: false,
         };
         NodeEnis::new(NodeSpec {
-            name: NodeName::said("one").expect("a name"),
+            name: NodeName::parse_lenient("one").expect("a name"),
             zone: Zone::new("a").expect("a name"),
             pool: pool.into(),
             pool_groups: Vec::new(),
             eni_slots: limits.pod_enis(),
-            addresses_per_eni: if mode.shares() {
+            addresses_per_eni: if mode.shares_enis() {
                 limits.addresses_per_eni
             } else {
                 1
@@ -227,7 +228,7 @@ mod tests {
                 ..Need::default()
             },
             source: Some(VSwitchId(vswitch)),
-            doubtful: Vec::new(),
+            nearly_full: Vec::new(),
         }
     }
 

@@ -35,7 +35,7 @@ pub struct Needs {
     pub(super) vswitch: Option<VSwitchId>,
     /// The vSwitches that the pod's rule or annotation names, but that the pod's namespace is not
     /// allowed to use.
-    pub(super) barred: Vec<VSwitchId>,
+    pub(super) forbidden_vswitches: Vec<VSwitchId>,
     pub(super) claim: Option<Arc<Claim>>,
     /// The pod's claim template, with the name of the template's first claim for use in messages.
     pub(super) template: Option<(Arc<ClaimTemplate>, ClaimName)>,
@@ -138,7 +138,7 @@ impl Needs {
         }
         if needs.requirements().claim.is_none() {
             let rows = needs.vswitches(ledger).into_iter();
-            needs.barred = rows
+            needs.forbidden_vswitches = rows
                 .filter(|row| row.check_namespace(&pod.named.namespace).is_err())
                 .map(|row| row.id)
                 .collect();
@@ -188,7 +188,7 @@ impl Needs {
     }
 
     /// Returns what the pod needs from this node, or the reason why it can never run there.
-    pub fn on(&self, node: &NodeSpec, ledger: &Ledger) -> Result<Need, Refusal> {
+    pub fn need_on_node(&self, node: &NodeSpec, ledger: &Ledger) -> Result<Need, Refusal> {
         let mut pod = self.requirements();
         if self
             .preferred_zone
@@ -211,7 +211,7 @@ impl Needs {
         without(need, |id, _| {
             let name = &ledger
                 .vswitch(id)
-                .filter(|_| self.barred.contains(&id))?
+                .filter(|_| self.forbidden_vswitches.contains(&id))?
                 .name;
             Some(format!(
                 "vSwitch {name} is not open to the pod's namespace; see `berthctl vswitch show {name}`"
@@ -219,9 +219,9 @@ impl Needs {
         })
     }
 
-    /// Like `on`, but also leaves out the combinations of vSwitch and security groups that the
+    /// Like `need_on_node`, but also leaves out the combinations of vSwitch and security groups that the
     /// cloud currently refuses.
-    pub(super) fn within(
+    pub(super) fn need_within_limits(
         &self,
         node: &NodeSpec,
         ledger: &Ledger,
@@ -232,7 +232,7 @@ impl Needs {
             let why = limits.bad_class(id, node.groups_or_pools(&class.groups));
             why.filter(|_| !node.is_ordinary(&class)).map(str::to_owned)
         };
-        without(self.on(node, ledger)?, refused)
+        without(self.need_on_node(node, ledger)?, refused)
     }
 
     /// Returns the cloud vSwitches that the pod is restricted to. An empty list means that it can
@@ -265,11 +265,12 @@ impl Needs {
     /// Returns the ENI that carries the pod's static address, if it is a member ENI (one that is
     /// attached through a trunk ENI). Such an ENI moves to another node together with the address.
     pub(super) fn own_member<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
-        self.home(ledger).filter(|eni| eni.kind == EniKind::Member)
+        self.static_address_eni(ledger)
+            .filter(|eni| eni.kind == EniKind::Member)
     }
 
     /// Returns the ENI that currently has the pod's static address.
-    pub(super) fn home<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
+    pub(super) fn static_address_eni<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
         let address = *self.claim.as_ref()?.addresses.first()?;
         if let AddressState::Held { on: Some(on), .. } = ledger.address_state(address)? {
             return ledger.eni_named(on.node, &on.eni);

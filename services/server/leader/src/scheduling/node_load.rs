@@ -16,7 +16,7 @@ use std::cmp::Reverse;
 
 /// A vSwitch with at least this many unused addresses is treated as unlimited. Kubernetes schedules
 /// fewer pods than this between two updates of the nodes' extended resources.
-const PLENTY: u32 = 500;
+const UNLIMITED_FROM: u32 = 500;
 
 pub(super) struct NodeLoad<'a> {
     cluster: &'a Cluster,
@@ -38,9 +38,9 @@ pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
     let ledger = &cluster.ledger;
     let unused = ledger.vswitches().filter_map(|row| {
         let counts = ledger.counts(row.id)?;
-        let families = counts
-            .families()
-            .map(|(_, of)| of.free + of.reserved + of.idle + of.cooling + of.releasing);
+        let families = counts.families().map(|(_, family)| {
+            family.free + family.reserved + family.idle + family.cooling + family.releasing
+        });
         Some((row.id, u32::try_from(families.min()?).unwrap_or(u32::MAX)))
     });
     let mut stock: Stock = unused.collect();
@@ -64,7 +64,7 @@ pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
         .iter()
         .map(|load| load.free_pods.max(0) + load.free_members.max(0) + load.waiting.len() as i64);
     let places: i64 = places.sum();
-    stock.retain(|_, left| *left < PLENTY && i64::from(*left) <= places);
+    stock.retain(|_, left| *left < UNLIMITED_FROM && i64::from(*left) <= places);
     stock
 }
 
@@ -139,7 +139,8 @@ impl<'a> NodeLoad<'a> {
     /// ENIs get equal results.
     fn need(&self, needs: &Needs) -> Result<Need, Refusal> {
         let spec = &self.burst.node.spec;
-        let mut need = needs.within(spec, &self.cluster.ledger, &self.cluster.limits)?;
+        let mut need =
+            needs.need_within_limits(spec, &self.cluster.ledger, &self.cluster.limits)?;
         need.vswitches.sort();
         need.choice = VSwitchChoice::Ordered;
         if need
@@ -193,9 +194,9 @@ impl<'a> NodeLoad<'a> {
     /// Returns true if the pod needs no additional room, because its static address is already on
     /// an ENI of this node. Either the pod can use that ENI, or a new ENI for the pod will replace
     /// it.
-    pub fn is_home(&self, needs: &Needs) -> bool {
+    pub fn has_static_address_here(&self, needs: &Needs) -> bool {
         let home = needs
-            .home(&self.cluster.ledger)
+            .static_address_eni(&self.cluster.ledger)
             .filter(|eni| eni.node == self.node.id);
         home.is_some_and(|eni| {
             self.need(needs)
@@ -216,7 +217,10 @@ impl<'a> NodeLoad<'a> {
         for (id, left) in stock {
             node.free.entry(*id).or_insert(u64::from(*left));
         }
-        Ok(node.serve(&need).err().filter(|_| !self.is_home(needs)))
+        Ok(node
+            .serve(&need)
+            .err()
+            .filter(|_| !self.has_static_address_here(needs)))
     }
 
     /// Explains in a sentence why the node cannot serve a pod with these needs, and what to do.
@@ -266,7 +270,7 @@ impl<'a> NodeLoad<'a> {
         let order = |source: Option<VSwitchId>| Order {
             need: need.clone(),
             source,
-            doubtful: sources
+            nearly_full: sources
                 .iter()
                 .copied()
                 .filter(|id| Some(*id) != source && stock.contains_key(id))
@@ -294,7 +298,7 @@ impl<'a> NodeLoad<'a> {
                 continue;
             };
             let is_home = needs
-                .home(ledger)
+                .static_address_eni(ledger)
                 .is_some_and(|eni| self.burst.node.unpark(&order.need, eni.number));
             // A pod may have a static address and still request the extended resource for new
             // addresses. Count a new address for it anyway. When the pod ends, the scheduler can
@@ -332,7 +336,7 @@ impl<'a> NodeLoad<'a> {
         let node = &self.burst.node;
         let mut empty = node.clone();
         empty.enis.clear();
-        !node.spec.pool.mode.shares() && empty.serve(&order.need).is_ok()
+        !node.spec.pool.mode.shares_enis() && empty.serve(&order.need).is_ok()
     }
 
     /// Returns true if a pod of this order could take the place of any pod on this node, once that
@@ -346,7 +350,7 @@ impl<'a> NodeLoad<'a> {
         let strangers = self
             .burst
             .count(|need| !need.is_member)
-            .saturating_sub(self.burst.rivals(&order.need));
+            .saturating_sub(self.burst.competing_pods(&order.need));
         self.has_equal_places(order)
             || strangers == 0 && used.all(|eni| node.spec.fits(&order.need, eni.kind, &eni.class))
     }
@@ -358,11 +362,11 @@ impl<'a> NodeLoad<'a> {
         let mut demand = Demand {
             room,
             own: 0,
-            price: 1,
+            addresses_per_pod: 1,
             source: order.source,
-            others: order.doubtful.clone(),
+            others: order.nearly_full.clone(),
         };
-        let rivals = self.burst.rivals(need);
+        let rivals = self.burst.competing_pods(need);
         let on_present_enis = || {
             let mut node = self.burst.worst_case(order);
             node.can_create = false;
@@ -370,11 +374,11 @@ impl<'a> NodeLoad<'a> {
         };
         let is_scarce = order.source.is_some_and(|id| stock.contains_key(&id));
         match (need.address, self.burst.node.spec.is_dedicated(need)) {
-            _ if !is_scarce && order.doubtful.is_empty() => demand.own = room,
+            _ if !is_scarce && order.nearly_full.is_empty() => demand.own = room,
             (AddressKind::Static, true) => demand.own = room,
             (AddressKind::Static, false) => demand.own = on_present_enis(),
             (AddressKind::NewStatic, false) if is_scarce => match on_present_enis() {
-                0 => demand.price = 2,
+                0 => demand.addresses_per_pod = 2,
                 pods => demand.room = room.min(pods),
             },
             (AddressKind::NewStatic, _) => {}

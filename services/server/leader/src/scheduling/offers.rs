@@ -48,7 +48,7 @@ struct Share {
 
 /// An extended resource that pods request, together with the network requirements that it stands
 /// for.
-struct Wanted<'a> {
+struct RequestedResource<'a> {
     name: &'a str,
     needs: Needs,
     /// The needs of the pods that request this resource and are not scheduled yet.
@@ -78,7 +78,7 @@ pub(super) fn for_pending_pods(
     }
 }
 
-pub(super) fn of<'a>(
+pub(super) fn compute<'a>(
     cluster: &'a Cluster,
     nodes: &'a [SchedulingNode],
     pods: &'a [NamedPod],
@@ -102,7 +102,7 @@ pub(super) fn of<'a>(
         troubles::of_node(cluster, &offer.node.name, offer.load.as_ref(), &stock)
     });
     let troubles = troubles.take(TROUBLES_MAX).collect();
-    let all = wanted(cluster, pods);
+    let all = requested_resources(cluster, pods);
     let mut left = stock.clone();
     for offer in &mut offers {
         offer.prepare(&all, &stock, &mut left);
@@ -110,12 +110,14 @@ pub(super) fn of<'a>(
     // First set room aside for the resources that pending pods request. Rotate the order of these
     // resources over time. Otherwise, a pod that is pending for an unrelated reason could keep the
     // room from other pods forever.
-    let mut urgent = Vec::from_iter(all.iter().filter(|one| !one.pending.is_empty()));
+    let mut urgent = Vec::from_iter(all.iter().filter(|resource| !resource.pending.is_empty()));
     let turn = (now_ms / TURN_MS) as usize;
     let count = urgent.len().max(1);
     urgent.rotate_left(turn % count);
-    let rounds = urgent.into_iter().map(|one| (one, Some(turn / count)));
-    for (wanted, turn) in rounds.chain(all.iter().map(|one| (one, None))) {
+    let rounds = urgent
+        .into_iter()
+        .map(|resource| (resource, Some(turn / count)));
+    for (wanted, turn) in rounds.chain(all.iter().map(|resource| (resource, None))) {
         let demands = offers.iter().map(|offer| {
             offer
                 .demand(wanted, turn.is_some(), &stock)
@@ -161,7 +163,7 @@ fn unlimited(name: &str) -> NodeResource {
 
 /// Returns the extended resources for addresses that pods request, sorted by name. The resource
 /// that ordinary pods request sorts first, so it gets all spare ENI slots.
-fn wanted<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<Wanted<'a>> {
+fn requested_resources<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<RequestedResource<'a>> {
     let mut by_name = BTreeMap::from([(NEW_ADDRESS, Vec::new())]);
     for pod in pods {
         for (name, _) in pod
@@ -187,7 +189,7 @@ fn wanted<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<Wanted<'a>> {
         let is_for_members = pods
             .iter()
             .all(|pod| pod.fact.requests.iter().any(|(name, _)| name == MEMBER_ENI));
-        Some(Wanted {
+        Some(RequestedResource {
             name,
             needs,
             pending,
@@ -217,7 +219,7 @@ impl<'a> Offer<'a> {
         offer
     }
 
-    fn prepare(&mut self, all: &[Wanted<'a>], stock: &Stock, left: &mut Stock) {
+    fn prepare(&mut self, all: &[RequestedResource<'a>], stock: &Stock, left: &mut Stock) {
         let Some(load) = &mut self.load else { return };
         load.reserve(stock, left);
         for wanted in all {
@@ -227,7 +229,12 @@ impl<'a> Offer<'a> {
         }
     }
 
-    fn demand(&self, wanted: &Wanted<'_>, is_for_pending: bool, stock: &Stock) -> Option<Demand> {
+    fn demand(
+        &self,
+        wanted: &RequestedResource<'_>,
+        is_for_pending: bool,
+        stock: &Stock,
+    ) -> Option<Demand> {
         let load = self.load.as_ref().filter(|_| self.is_open)?;
         let share = self.shares.get(wanted.name)?;
         let need = &share.order.need;
@@ -252,7 +259,7 @@ impl<'a> Offer<'a> {
         }
     }
 
-    fn publish(&mut self, wanted: &Wanted<'_>, stock: &Stock) {
+    fn publish(&mut self, wanted: &RequestedResource<'_>, stock: &Stock) {
         let Some(load) = &self.load else {
             return self.add(wanted.name, None);
         };
@@ -283,7 +290,11 @@ impl<'a> Offer<'a> {
             return self.add(wanted.name, None);
         }
         let mut pods = i64::from(share.pods);
-        if wanted.pending.iter().all(|needs| load.is_home(needs)) {
+        if wanted
+            .pending
+            .iter()
+            .all(|needs| load.has_static_address_here(needs))
+        {
             pods = pods.max(wanted.pending.len() as i64);
         }
         // If there is no free room, list the resource only if a pod that ends really frees its

@@ -85,9 +85,9 @@ pub(super) fn restricted(
 /// Returns `Some(true)` if the pod's static address is on a shared ENI, and that ENI's node has no
 /// room for another pod of this kind.
 fn is_home_full(needs: &Needs, ledger: &Ledger, types: &InstanceTypes) -> Option<bool> {
-    let node = ledger.node(needs.home(ledger)?.node)?;
+    let node = ledger.node(needs.static_address_eni(ledger)?.node)?;
     let enis = NodeEnis::of(ledger, node, types, &CloudLimits::default())?;
-    let need = needs.on(&enis.spec, ledger).ok()?;
+    let need = needs.need_on_node(&enis.spec, ledger).ok()?;
     Some(!enis.spec.is_dedicated(&need) && enis.serve(&need).is_err())
 }
 
@@ -106,7 +106,7 @@ fn needs_in(
         .map(|node| NodeSpec::of(node, pool, types));
     let future = pool.vswitches.iter().filter_map(|id| {
         Some(NodeSpec {
-            name: NodeName::said("new").ok()?,
+            name: NodeName::parse_lenient("new").ok()?,
             zone: ledger.vswitch(*id)?.zone.clone(),
             pool: Arc::clone(pool),
             pool_groups: pool.security_groups.clone(),
@@ -118,6 +118,6 @@ fn needs_in(
     });
     present
         .chain(future)
-        .filter_map(|spec| needs.on(&spec, ledger).ok())
+        .filter_map(|spec| needs.need_on_node(&spec, ledger).ok())
         .collect()
 }

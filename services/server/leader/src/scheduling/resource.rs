@@ -3,7 +3,9 @@
 //! I/O.
 
 use super::needs::Needs;
-use berth_conventions::resources::{NEW_ADDRESS, OF_POD_NETWORKING, OF_VSWITCH, is_label_value};
+use berth_conventions::resources::{
+    NEW_ADDRESS, POD_NETWORKING_PREFIX, VSWITCH_PREFIX, is_label_value,
+};
 use berth_domain::Ledger;
 use berthd_allocator::eni_model::{AddressKind, Settings};
 
@@ -41,7 +43,12 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     if needs.preferred_zone.is_some() {
         details.push(format!("elsewhere {}", needs.vswitch.map_or(0, |id| id.0)));
     }
-    details.extend(needs.barred.iter().map(|id| format!("barred {}", id.0)));
+    details.extend(
+        needs
+            .forbidden_vswitches
+            .iter()
+            .map(|id| format!("barred {}", id.0)),
+    );
     // Add a marker to the name if the pod's static address is on a trunk member ENI. A pod with its
     // own security groups needs no marker, because it always uses a member ENI on nodes with a
     // trunk.
@@ -51,7 +58,7 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     if by_home {
         details.extend(
             needs
-                .home(ledger)
+                .static_address_eni(ledger)
                 .map(|eni| format!("eni {}", eni.number.0)),
         );
     }
@@ -61,10 +68,10 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
         AddressKind::Dynamic => "dynamic",
     };
     if details.is_empty() {
-        format!("{OF_VSWITCH}{stem}.{kind}")
+        format!("{VSWITCH_PREFIX}{stem}.{kind}")
     } else {
         format!(
-            "{OF_VSWITCH}{stem}.{kind}-{:08x}",
+            "{VSWITCH_PREFIX}{stem}.{kind}-{:08x}",
             fnv1a(&details.join(","))
         )
     }
@@ -74,15 +81,15 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
 /// ordinary pod, or one whose needs come only from a PodNetworking rule or only from a vSwitch
 /// annotation.
 fn plain_name(needs: &Needs, ledger: &Ledger) -> Option<String> {
-    if needs.requirements().claim.is_some() || !needs.barred.is_empty() {
+    if needs.requirements().claim.is_some() || !needs.forbidden_vswitches.is_empty() {
         return None;
     }
     let is_dynamic = needs.address == AddressKind::Dynamic;
     let (prefix, name) = match (&needs.rule, needs.vswitch) {
         (None, None) if is_dynamic => return Some(NEW_ADDRESS.to_owned()),
-        (None, Some(id)) if is_dynamic => (OF_VSWITCH, ledger.vswitch(id)?.name.as_str()),
+        (None, Some(id)) if is_dynamic => (VSWITCH_PREFIX, ledger.vswitch(id)?.name.as_str()),
         (Some(rule), None) if Needs::of_rule(rule).address == needs.address => {
-            (OF_POD_NETWORKING, rule.name.as_str())
+            (POD_NETWORKING_PREFIX, rule.name.as_str())
         }
         _ => return None,
     };
@@ -93,13 +100,13 @@ fn plain_name(needs: &Needs, ledger: &Ledger) -> Option<String> {
 /// `None` if the name is not enough, so that the caller must look at the pods that request the
 /// resource.
 pub(super) fn needs(name: &str, ledger: &Ledger) -> Option<Needs> {
-    if let Some(name) = name.strip_prefix(OF_POD_NETWORKING) {
+    if let Some(name) = name.strip_prefix(POD_NETWORKING_PREFIX) {
         return ledger
             .pod_networkings()
             .find(|row| row.name.as_str() == name)
             .map(Needs::of_rule);
     }
-    let vswitch = match name.strip_prefix(OF_VSWITCH) {
+    let vswitch = match name.strip_prefix(VSWITCH_PREFIX) {
         Some(name) => Some(ledger.vswitches().find(|row| row.name.as_str() == name)?.id),
         None => None,
     };

@@ -24,7 +24,7 @@ pub(super) struct Demand {
     pub own: u32,
     /// The number of addresses that each of the other pods (those not counted in `own`) may take
     /// from a vSwitch.
-    pub price: u32,
+    pub addresses_per_pod: u32,
     /// The vSwitch that must have enough addresses for these pods.
     pub source: Option<VSwitchId>,
     /// Other vSwitches from which a pod may take its addresses instead of `source`.
@@ -57,7 +57,7 @@ pub(super) fn divide(stock: &mut Stock, nodes: &[Demand], turn: Option<usize>) -
         queues.reverse();
     }
     for ((left, _), mut queue) in queues {
-        let addresses: u32 = queue.iter().map(|at| nodes[*at].price).sum();
+        let addresses: u32 = queue.iter().map(|at| nodes[*at].addresses_per_pod).sum();
         if left < addresses {
             let step = (left as usize * queue.len() / addresses as usize).clamp(1, STEP_MAX);
             let first = turn.unwrap_or(0).wrapping_mul(step) % queue.len();
@@ -65,8 +65,8 @@ pub(super) fn divide(stock: &mut Stock, nodes: &[Demand], turn: Option<usize>) -
         }
         while !queue.is_empty() {
             queue.retain(|&at| {
-                let gets_one =
-                    shares[at] < nodes[at].room && nodes[at].left(stock) >= nodes[at].price;
+                let gets_one = shares[at] < nodes[at].room
+                    && nodes[at].left(stock) >= nodes[at].addresses_per_pod;
                 if gets_one {
                     nodes[at].take(stock);
                     shares[at] += 1;
@@ -85,7 +85,7 @@ impl Demand {
         for id in self.source.iter().chain(&self.others) {
             stock
                 .entry(*id)
-                .and_modify(|left| *left = left.saturating_sub(self.price));
+                .and_modify(|left| *left = left.saturating_sub(self.addresses_per_pod));
         }
     }
 
@@ -105,7 +105,7 @@ mod tests {
     fn node(room: u32) -> Demand {
         Demand {
             room,
-            price: 1,
+            addresses_per_pod: 1,
             source: Some(SMALL),
             ..Demand::default()
         }

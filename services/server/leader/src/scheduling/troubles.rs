@@ -38,12 +38,12 @@ pub fn never_served(
     limits: &CloudLimits,
     needs: &Needs,
 ) -> Option<String> {
-    on_no_node(ledger, needs, |node| {
+    why_no_node_fits(ledger, needs, |node| {
         let spec = NodeSpec::of(node, ledger.pool_of(node)?, types);
         let mut empty = NodeEnis::new(spec);
         empty.free.extend(limits.broken.iter().map(|id| (*id, 0)));
         match needs
-            .within(&empty.spec, ledger, limits)
+            .need_within_limits(&empty.spec, ledger, limits)
             .map(|need| empty.serve(&need))
         {
             Err(refusal) => Some((false, reason(refusal))),
@@ -61,24 +61,24 @@ pub fn never_served(
 /// `obstacle` returns `(only_lacks_capacity, reason)` for a pool node that cannot serve it. The
 /// closest match is reported: preferably a node that only lacks capacity, then one in the same zone
 /// as the pod's vSwitches.
-fn on_no_node(
+fn why_no_node_fits(
     ledger: &Ledger,
     needs: &Needs,
     obstacle: impl Fn(&Node) -> Option<(bool, String)>,
 ) -> Option<String> {
     let is_restricted = needs.is_restricted(ledger);
     let vswitches = needs.vswitches(ledger);
-    let mut nearest = None;
+    let mut closest_match = None;
     for node in ledger.nodes() {
         if node.pool.is_some() {
             let (lacks_room, why) = obstacle(node)?;
             let is_in_zone = vswitches.iter().any(|row| row.zone == node.zone);
-            nearest = nearest.max(Some((lacks_room, is_in_zone, why)));
+            closest_match = closest_match.max(Some((lacks_room, is_in_zone, why)));
         } else if !is_restricted {
             return None;
         }
     }
-    nearest
+    closest_match
         .map(|(_, _, why)| why)
         .or_else(|| is_restricted.then(|| NO_POOL.to_owned()))
 }
@@ -91,7 +91,7 @@ pub(super) fn unserved(cluster: &Cluster, pods: Vec<NamedPod>) -> Vec<Unserved> 
     let loads: HashMap<_, _> = loads.collect();
     let stock = node_load::stock(cluster, &Vec::from_iter(loads.values()));
     let anywhere = |needs: &Needs| {
-        on_no_node(ledger, needs, |node| {
+        why_no_node_fits(ledger, needs, |node| {
             let load = loads.get(node.name.as_str())?;
             let closed = cluster
                 .closed

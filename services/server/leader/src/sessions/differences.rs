@@ -18,7 +18,7 @@ const LISTED_MAX: usize = 20;
 
 /// An agent's report of a sandbox whose actual addresses differ from the ones assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ReportedDifference {
     /// The network attachment in which the agent found the difference.
     pub key: AttachmentKey,
     /// The generation of the allocation, as the agent knows it.
@@ -33,7 +33,12 @@ pub struct Seen {
 impl NodeSessions {
     /// Stores the address differences that this session's agent has reported, replacing its
     /// previous report. They are kept in memory, and the ledger does not change.
-    pub async fn report_differences(&self, node: NodeName, session: SessionEpoch, seen: Vec<Seen>) {
+    pub async fn report_differences(
+        &self,
+        node: NodeName,
+        session: SessionEpoch,
+        seen: Vec<ReportedDifference>,
+    ) {
         let differences = match seen.is_empty() {
             true => Vec::new(), // as nearly always: the replica's thread has other things to do
             false => {
@@ -51,7 +56,7 @@ impl NodeSessions {
     /// Stores the list of ENIs that a node's agent currently cannot find on its node, replacing its
     /// previous report.
     pub fn report_missing_enis(&self, node: &NodeName, missing: MissingEnis) {
-        self.sessions.miss_enis(node, missing);
+        self.sessions.report_missing_enis(node, missing);
     }
 
     /// Returns a message for each ENI that the node's agent last reported as missing. Empty on a
@@ -69,11 +74,11 @@ impl NodeSessions {
     /// the agent cannot see its addresses.
     pub fn differences(&self, session: SessionEpoch) -> Vec<Difference> {
         let mut all = self.sessions.differences(session);
-        all.retain_mut(|one| {
-            if self.may_have_own_kernel(&one.allocation) {
-                one.missing.clear();
+        all.retain_mut(|difference| {
+            if self.may_have_own_kernel(&difference.allocation) {
+                difference.missing.clear();
             }
-            !one.missing.is_empty() || !one.others.is_empty()
+            !difference.missing.is_empty() || !difference.others.is_empty()
         });
         all.truncate(LISTED_MAX);
         all
@@ -86,27 +91,27 @@ impl NodeSessions {
     /// is then unknown.
     fn may_have_own_kernel(&self, row: &Allocation) -> bool {
         let facts = self.reads.facts();
-        match facts.last_of(&row.key.cluster, &row.pod) {
+        match facts.last_known_pod(&row.key.cluster, &row.pod) {
             Some(fact) => has_own_kernel(&fact.unconfined),
-            None => facts.predate(&row.key.cluster, row.bound_wall_ms, now_wall_ms()),
+            None => facts.may_predate(&row.key.cluster, row.bound_wall_ms, now_wall_ms()),
         }
     }
 }
 
 /// Converts an agent's reports into differences from the ledger. Ignores allocations that have
 /// ended, and addresses that Berth does not manage.
-fn compare(ledger: &Ledger, node: &NodeName, seen: Vec<Seen>) -> Vec<Difference> {
+fn compare(ledger: &Ledger, node: &NodeName, seen: Vec<ReportedDifference>) -> Vec<Difference> {
     let node = ledger.node_named(node).map(|row| row.id);
     // Ignore addresses that are excluded from their vSwitch. They are deliberately managed outside
     // Berth, and a pod may have such an address in addition to the one from Berth.
-    let is_ours = |address: &IpAddr| {
+    let is_managed = |address: &IpAddr| {
         let vswitch = ledger.vswitch_containing(*address);
         let excludes = |row: &VSwitch| row.excluded.iter().any(|range| range.contains(*address));
         vswitch.is_some_and(|row| !excludes(row))
     };
-    let one = |seen: Seen| {
+    let to_difference = |seen: ReportedDifference| {
         let row = ledger.allocation(&seen.key)?;
-        let is_it = row.generation == seen.generation && Some(row.node) == node;
+        let is_same_allocation = row.generation == seen.generation && Some(row.node) == node;
         let mut difference = Difference {
             allocation: Arc::clone(row),
             missing: seen.missing,
@@ -115,9 +120,9 @@ fn compare(ledger: &Ledger, node: &NodeName, seen: Vec<Seen>) -> Vec<Difference>
         difference
             .missing
             .retain(|address| row.addresses.contains(address));
-        difference.others.retain(&is_ours);
-        let is_one = !difference.missing.is_empty() || !difference.others.is_empty();
-        (is_it && is_one).then_some(difference)
+        difference.others.retain(&is_managed);
+        let has_difference = !difference.missing.is_empty() || !difference.others.is_empty();
+        (is_same_allocation && has_difference).then_some(difference)
     };
-    seen.into_iter().filter_map(one).collect()
+    seen.into_iter().filter_map(to_difference).collect()
 }

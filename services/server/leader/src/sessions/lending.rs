@@ -7,7 +7,7 @@ use super::report::registered;
 use berth_domain::Ledger;
 use berth_domain::command::{Bind, BindClaim, BindLent, Command, Lend, Proposal};
 use berth_domain::id::*;
-use berth_domain::lending::{self, LentSet, Reserved};
+use berth_domain::lending::{self, LentSet, PodsNeedingLeader};
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{AddressState, Allocation};
 use berthd_replica::failure::Failure;
@@ -26,7 +26,7 @@ pub struct Lent {
     /// Details of the ENIs that carry the lent addresses.
     pub carriers: BTreeMap<EniId, Carrier>,
     /// Identifies the pods that must not get a lent address, and have to wait for a leader.
-    pub reserved: Arc<Reserved>,
+    pub reserved: Arc<PodsNeedingLeader>,
     /// The Kubernetes clusters in which a pod's annotations can request a static address.
     pub annotated: Vec<ClusterName>,
 }
@@ -57,17 +57,19 @@ struct Place {
 #[derive(Default)]
 pub(crate) struct ReservedCache(Mutex<(Revision, ByVSwitches)>);
 
-type ByVSwitches = BTreeMap<BTreeSet<VSwitchId>, Arc<Reserved>>;
+type ByVSwitches = BTreeMap<BTreeSet<VSwitchId>, Arc<PodsNeedingLeader>>;
 
 impl ReservedCache {
-    fn get(&self, ledger: &Ledger, vswitches: BTreeSet<VSwitchId>) -> Arc<Reserved> {
+    fn get(&self, ledger: &Ledger, vswitches: BTreeSet<VSwitchId>) -> Arc<PodsNeedingLeader> {
         let (revision, known) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if *revision != ledger.revision() {
             known.clear();
             *revision = ledger.revision();
         }
         let entry = known.entry(vswitches);
-        Arc::clone(entry.or_insert_with_key(|lent| Arc::new(lending::reserved(ledger, lent))))
+        Arc::clone(
+            entry.or_insert_with_key(|lent| Arc::new(lending::pods_needing_leader(ledger, lent))),
+        )
     }
 }
 
@@ -77,7 +79,7 @@ impl Lent {
     /// Reads from the ledger which addresses are lent to the node. The caller must fill in
     /// `annotated`, which comes from the operator's reports rather than the ledger.
     pub(super) fn of(ledger: &Ledger, node: NodeId, cache: &ReservedCache) -> Self {
-        let sets = lending::of_node(ledger, node);
+        let sets = lending::lent_sets_of_node(ledger, node);
         let vswitches = sets.iter().map(|set| set.vswitch.id).collect();
         // If no addresses are lent, the agent does not need the list of pods that must not get one.
         let reserved = if sets.is_empty() {
@@ -88,8 +90,12 @@ impl Lent {
         let pool = ledger
             .node(node)
             .and_then(|row| ledger.node_pool(row.pool?));
-        let carrier =
-            |eni: &EniId| Some((eni.clone(), Carrier::of(eni, ledger.enis_of(node), pool?)?));
+        let carrier = |eni: &EniId| {
+            Some((
+                eni.clone(),
+                Carrier::find(eni, ledger.enis_of(node), pool?)?,
+            ))
+        };
         Self {
             carriers: sets
                 .iter()
@@ -110,7 +116,7 @@ impl NodeSessions {
         for set in &mut lent.sets {
             set.is_wanted_back |= set.addresses.iter().any(|at| named.contains(at));
             set.is_wanted_back |= self.sessions.is_recalled(node, set.vswitch.id);
-            set.is_wanted_back |= self.auditor.state().bars(&set.addresses);
+            set.is_wanted_back |= self.auditor.state().blocks_any(&set.addresses);
         }
     }
 

@@ -6,7 +6,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeEndpoint};
 use berth_domain::id::{MacAddress, NodeId, NodeName, Principal, Revision, SessionEpoch};
 use berth_domain::row::{EniKind, Node, NodeEndpoint};
-use berth_domain::version::{AUDIT, LIFE_CYCLE, LOSSES, OVERLAY};
+use berth_domain::version::{V6, V7, V8, V11};
 use berthd_allocator::sessions::{Expected, NetworkProblem, OutsideReport};
 use berthd_facts::Departure;
 use berthd_replica::request::proposal;
@@ -24,14 +24,14 @@ pub(super) fn endpoint_change(
     reported: Option<&NodeEndpoint>,
     silent_nodes: &[NodeName],
 ) -> Option<Command> {
-    let mut endpoint = reported.filter(|_| ledger.version() >= OVERLAY)?.clone();
-    if ledger.version() < AUDIT {
+    let mut endpoint = reported.filter(|_| ledger.version() >= V6)?.clone();
+    if ledger.version() < V7 {
         endpoint.networks.clear();
     }
-    if ledger.version() < LIFE_CYCLE {
+    if ledger.version() < V8 {
         endpoint.macs.clear();
     }
-    let has_epochs = endpoint.tunnel_epoch.take().is_some() && ledger.version() >= LOSSES;
+    let has_epochs = endpoint.tunnel_epoch.take().is_some() && ledger.version() >= V11;
     if has_epochs && endpoint.vxlan_port != 0 {
         endpoint.tunnel_epoch = tunnel_epoch(ledger, ledger.node(node)?, &endpoint, silent_nodes);
     }
@@ -56,16 +56,16 @@ fn tunnel_epoch(
 ) -> Option<Revision> {
     let address = reported.addresses.first();
     let stored = node.endpoint.as_ref();
-    let stored = stored.filter(|own| own.addresses.first() == address);
-    let epoch = stored.and_then(|own| own.tunnel_epoch);
+    let stored = stored.filter(|endpoint| endpoint.addresses.first() == address);
+    let epoch = stored.and_then(|endpoint| endpoint.tunnel_epoch);
     let is_rival = |other: &Arc<Node>| {
-        let theirs = other.endpoint.as_ref().filter(|_| other.id != node.id);
-        theirs.is_some_and(|theirs| match theirs.addresses.first() {
+        let other_endpoint = other.endpoint.as_ref().filter(|_| other.id != node.id);
+        other_endpoint.is_some_and(|other_endpoint| match other_endpoint.addresses.first() {
             // The other node has no IP address any more, because its Node object was deleted. It
             // may have had our address. Treat that as a conflict if our node has only just taken
             // the address.
             None => stored.is_none(),
-            first => first == address && theirs.tunnel_epoch >= epoch,
+            first => first == address && other_endpoint.tunnel_epoch >= epoch,
         })
     };
     let has_rival = if stored.is_some() {
@@ -157,8 +157,8 @@ impl NodeSessions {
         is_new
             && ledger.open_session(node).is_some_and(|row| {
                 let problems = self.sessions.network_problems(row.epoch);
-                let mut peers = problems.iter().filter_map(|one| one.peer.as_ref());
-                peers.any(|peer| self.confirms(ledger, row.epoch, peer) == Some(false))
+                let mut peers = problems.iter().filter_map(|problem| problem.peer.as_ref());
+                peers.any(|peer| self.is_real_peer_problem(ledger, row.epoch, peer) == Some(false))
             })
     }
 
@@ -178,14 +178,15 @@ impl NodeSessions {
         };
         let mut problems = self.sessions.network_problems(session.epoch);
         problems.retain(|problem| {
-            let is_confirmed = |peer| self.confirms(ledger, session.epoch, peer) == Some(true);
+            let is_confirmed =
+                |peer| self.is_real_peer_problem(ledger, session.epoch, peer) == Some(true);
             problem.peer.as_ref().is_none_or(is_confirmed) && !self.is_deleted(ledger, &row.name)
         });
         // While the operator restarts, hide reports of pods that are blocked because they have no
         // NetworkPolicy rules yet. Such a pod was created after the operator's last report, and
         // gets its rules with the next report.
-        problems.retain(|one| {
-            one.reason != "PodClosed" || !self.reads.facts().is_operator_restarting()
+        problems.retain(|problem| {
+            problem.reason != "PodClosed" || !self.reads.facts().is_operator_restarting()
         });
         problems
     }
@@ -196,7 +197,12 @@ impl NodeSessions {
     /// The fault is real if both nodes have finished starting, and `peer` has renewed its session
     /// since the problem was reported. Returns `None` if `peer` is not renewing its session, or if
     /// its Node object is deleted.
-    fn confirms(&self, ledger: &Ledger, session: SessionEpoch, peer: &NodeName) -> Option<bool> {
+    fn is_real_peer_problem(
+        &self,
+        ledger: &Ledger,
+        session: SessionEpoch,
+        peer: &NodeName,
+    ) -> Option<bool> {
         let epoch = ledger.open_session(ledger.node_named(peer)?.id)?.epoch;
         let is_alive = self.sessions.is_renewing(epoch) && !self.is_deleted(ledger, peer);
         is_alive.then(|| {

@@ -11,7 +11,7 @@ use berth_domain::id::{
 };
 use berth_domain::outcome::{Answer, Outcome, Refusal};
 use berth_domain::row::{Allocation, Node, NodeEndpoint, Policy, UNKNOWN_NODES};
-use berth_domain::version::{AUDIT, LIFE_CYCLE};
+use berth_domain::version::{V7, V8};
 use berthd_allocator::request::{AddressRequest, Interface, Part, Pod, Source};
 use berthd_facts::Lookup;
 use berthd_facts::annotations::Link;
@@ -48,7 +48,7 @@ pub struct Report {
     /// unchanged.
     pub endpoint: Option<NodeEndpoint>,
     /// True if the node has seen changes that the ledger lacks. See
-    /// [`crate::guard::Standing::Ahead`].
+    /// [`crate::guard::PositionStatus::Ahead`].
     pub is_ahead: bool,
 }
 
@@ -113,7 +113,7 @@ impl Report {
             }
         }
         for live in &mut all {
-            live.bind.take_if(|_| ledger.version() < AUDIT);
+            live.bind.take_if(|_| ledger.version() < V7);
             if let Some(bind) = &mut live.bind
                 && let Some(claim) = bind
                     .claim
@@ -127,8 +127,8 @@ impl Report {
     }
 }
 
-fn is_same_link(one: &AttachmentKey, other: &AttachmentKey) -> bool {
-    one.container == other.container && one.interface == other.interface
+fn is_same_link(key: &AttachmentKey, other: &AttachmentKey) -> bool {
+    key.container == other.container && key.interface == other.interface
 }
 
 impl NodeSessions {
@@ -146,9 +146,8 @@ impl NodeSessions {
         let read = self.reads.read(move |ledger| {
             let node = registered(ledger, &report.node, report.identity.as_ref())?;
             let endpoint = endpoint_change(ledger, node, report.endpoint.as_ref(), &[]);
-            let is_outvoted = report.is_ahead
-                && ledger.version() >= LIFE_CYCLE
-                && !ledger.accepts_late_report(node);
+            let is_outvoted =
+                report.is_ahead && ledger.version() >= V8 && !ledger.accepts_late_report(node);
             let (word, live) = (Word::Report, report.sandboxes(ledger, node, cluster));
             Ok::<_, Failure>((endpoint, ConfirmNode { node, word, live }, is_outvoted))
         });
@@ -176,8 +175,8 @@ impl NodeSessions {
                 word: Word::Outvoted,
                 live: vec![live.clone()],
             });
-            for one in Vec::from_iter(each) {
-                propose(one).await?;
+            for single_report in Vec::from_iter(each) {
+                propose(single_report).await?;
             }
         }
         let mut answer = propose(confirm).await?;
@@ -216,7 +215,7 @@ impl NodeSessions {
     /// first, the agent would forget the pods that the ledger has lost.
     pub(super) async fn ask_for_report(&self, node: &Node, is_ahead: bool) -> Result<(), Failure> {
         let id = node.id;
-        let own = Refusal::Recovering {
+        let awaits_this_node = Refusal::Recovering {
             waiting: 1,
             first: node.name.to_string(),
         };
@@ -225,7 +224,7 @@ impl NodeSessions {
         let refusal = self.reads.read_stale(move |ledger, _| {
             match ledger.recovery().filter(|row| row.is_open()) {
                 Some(open) => Some(open.refusal(|id| Some(ledger.node(id)?.name.clone()))),
-                None => (is_ahead || ledger.accepts_late_report(id)).then_some(own),
+                None => (is_ahead || ledger.accepts_late_report(id)).then_some(awaits_this_node),
             }
         });
         refusal.await?.map_or(Ok(()), |refusal| Err(refusal.into()))
@@ -240,14 +239,14 @@ impl NodeSessions {
             let Some(bind) = bind.as_mut().filter(|bind| bind.claim.is_some()) else {
                 continue;
             };
-            let look = || {
+            let lookup_pod = || {
                 self.reads
                     .pod_facts(&key.cluster, &pod.namespace, &pod.name)
             };
-            while matches!(look(), Lookup::Missing(_)) && Instant::now() < deadline {
+            while matches!(lookup_pod(), Lookup::Missing(_)) && Instant::now() < deadline {
                 sleep(FACTS_POLL).await;
             }
-            let Lookup::Known(fact, _) = look() else {
+            let Lookup::Known(fact, _) = lookup_pod() else {
                 continue;
             };
             let pod = Pod::with_fact(
@@ -272,7 +271,7 @@ impl NodeSessions {
 /// A policy from a PodNetworking rule is ignored, because the restored rules may be out of date.
 /// The leader applies the rule's policy to the claim later.
 fn annotated_policy(ledger: &Ledger, pod: &Pod, key: &AttachmentKey) -> Option<Policy> {
-    let request = AddressRequest::of(pod, &Interface::named(Link::of(key)), ledger);
+    let request = AddressRequest::of(pod, &Interface::named(Link::from_attachment(key)), ledger);
     match request.asked.policy {
         Part::Set(policy, Source::Annotation(_)) => Some(policy),
         _ => None,
@@ -292,7 +291,7 @@ pub(super) fn registered(
         // Check the identity only if the node is already tied to a machine. That tie is made when a
         // session is opened, and the node's report comes first. So accept the report from any
         // machine that could open the session.
-        Some(said) if *said != row.identity && row.names_its_machine() => {
+        Some(reported) if *reported != row.identity && row.names_its_machine() => {
             let known = &row.identity;
             Err(Failure::Refused(Refusal::Invalid {
                 field: "identity",

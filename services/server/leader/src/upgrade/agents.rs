@@ -14,7 +14,7 @@ pub(super) fn nodes(ledger: &Ledger) -> BTreeSet<NodeName> {
     ledger
         .nodes()
         .filter(|node| ledger.last_session(node.id).is_some() && !node.zone.is_load_test())
-        .map(|node| node.name.small())
+        .map(|node| node.name.to_lowercase())
         .collect()
 }
 
@@ -46,9 +46,9 @@ fn is_down(reads: &Reads, node: &NodeName, all: &BTreeSet<NodeName>) -> bool {
     let mut is_down = false;
     for cluster in reads.facts().clusters_with_source() {
         match reads.facts().kubelet(&cluster, node.as_str(), is_ours) {
-            Kubelet::There { is_ready: true, .. } => return false,
-            Kubelet::There { .. } | Kubelet::Gone => is_down = true,
-            Kubelet::Unsaid => {}
+            Kubelet::Present { is_ready: true, .. } => return false,
+            Kubelet::Present { .. } | Kubelet::Gone => is_down = true,
+            Kubelet::Unknown => {}
         }
     }
     is_down

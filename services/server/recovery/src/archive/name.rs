@@ -1,7 +1,7 @@
 //! The file name of a scheduled backup. It holds enough information to choose and delete backups
 //! without reading them.
 
-use berthd_replica::backup::moment;
+use berthd_replica::backup::format_timestamp;
 use std::fmt;
 use std::time::UNIX_EPOCH;
 
@@ -60,14 +60,14 @@ impl Name {
     }
 
     /// Returns true if both backups were made by the same server of the same cluster.
-    pub fn has_maker_of(&self, other: &Self) -> bool {
+    pub fn is_from_same_server(&self, other: &Self) -> bool {
         (&self.cluster, &self.server) == (&other.cluster, &other.server)
     }
 }
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = moment(self.saved_s * 1_000).replace(':', "-");
+        let time = format_timestamp(self.saved_s * 1_000).replace(':', "-");
         let (revision, cluster, server) = (self.revision, &self.cluster, &self.server);
         write!(f, "berth_{time}_{revision}_{cluster}_{server}.snapshot")
     }

@@ -33,17 +33,17 @@ pub(super) struct Bucket {
 impl Bucket {
     pub fn open(bucket: &str, prefix: &str) -> Result<Self, Error> {
         let mut builder = AmazonS3Builder::from_env();
-        let said = |key| {
+        let setting = |key| {
             builder
                 .get_config_value(&key)
                 .filter(|text| !text.is_empty())
         };
         // Require explicit credentials. Without them, the library would query the machine's
         // metadata service, even in a cloud other than AWS.
-        if said(Key::AccessKeyId).is_none() || said(Key::SecretAccessKey).is_none() {
+        if setting(Key::AccessKeyId).is_none() || setting(Key::SecretAccessKey).is_none() {
             return Err(Error::NoKeys);
         }
-        let endpoint = said(Key::S3Endpoint).or(said(Key::Endpoint));
+        let endpoint = setting(Key::S3Endpoint).or(setting(Key::Endpoint));
         match endpoint
             .as_deref()
             .map(|text| (text, text.parse::<http::Uri>()))
@@ -88,7 +88,9 @@ impl Bucket {
     pub async fn list(&self) -> Result<Vec<String>, Error> {
         let listed = self.store.list_with_delimiter(Some(&self.prefix)).await;
         let objects = listed.map_err(failed)?.objects;
-        let names = objects.iter().filter_map(|one| one.location.filename());
+        let names = objects
+            .iter()
+            .filter_map(|object| object.location.filename());
         Ok(names.map(str::to_owned).collect())
     }
 

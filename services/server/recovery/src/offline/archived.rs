@@ -1,7 +1,7 @@
 //! Lists scheduled backups, and downloads a backup from S3 if needed.
 
 use crate::archive::{self, Archive, Location, Name};
-use berthd_replica::backup::{self, Backup, moment};
+use berthd_replica::backup::{self, Backup, format_timestamp};
 use serde::Serialize;
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -35,13 +35,13 @@ pub(super) struct LocalFile {
 
 /// A newer backup from which a restore takes the history. It is needed if the backup being restored
 /// contains only a ledger.
-pub(super) struct Donor {
+pub(super) struct HistoryDonor {
     pub file: LocalFile,
     pub first_revision: u64,
 }
 
 pub(super) fn list(location: &Location) -> Result<Listing, Box<dyn Error>> {
-    let names = wait(Archive::open(location)?.list())?;
+    let names = block_on(Archive::open(location)?.list())?;
     let backups = names.into_iter().map(|name| Listed {
         name: name.to_string(),
         saved_wall_ms: name.saved_s * 1_000,
@@ -54,7 +54,7 @@ pub(super) fn list(location: &Location) -> Result<Listing, Box<dyn Error>> {
     })
 }
 
-pub(super) fn wait<T>(
+pub(super) fn block_on<T>(
     work: impl Future<Output = Result<T, archive::Error>>,
 ) -> Result<T, Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -70,14 +70,21 @@ impl fmt::Display for Listing {
         }
         write!(f, "{:22}NAME", "MADE")?;
         let mut backups = self.backups.iter();
-        backups.try_for_each(|one| write!(f, "\n{:22}{}", moment(one.saved_wall_ms), one.name))
+        backups.try_for_each(|backup| {
+            write!(
+                f,
+                "\n{:22}{}",
+                format_timestamp(backup.saved_wall_ms),
+                backup.name
+            )
+        })
     }
 }
 
 impl LocalFile {
     /// Returns the backup at `path` as a local file. If the path is an `s3://` URL, downloads the
     /// backup into the temporary folder.
-    pub fn of(path: PathBuf) -> Result<Self, Box<dyn Error>> {
+    pub fn fetch(path: PathBuf) -> Result<Self, Box<dyn Error>> {
         Self::in_folder(path, &env::temp_dir())
     }
 
@@ -95,7 +102,7 @@ impl LocalFile {
             .filter(|text| text.starts_with("s3://"));
         if let Some(Location::S3 { bucket, key }) = location.map(str::parse).transpose()? {
             file.path = folder.join(format!("berth-{}.snapshot", uuid::Uuid::new_v4()));
-            wait(archive::download(&bucket, &key, &file.path))?;
+            block_on(archive::download(&bucket, &key, &file.path))?;
         }
         Ok(file)
     }
@@ -103,10 +110,13 @@ impl LocalFile {
     /// Finds another backup that can supply the history for `backup`, which contains only a ledger.
     /// Searches the same folder or bucket, newest first. Returns the first intact backup whose
     /// history includes the revision of `backup`, with the same hash.
-    pub fn donor(&self, backup: &Backup) -> Result<Option<Donor>, Box<dyn Error>> {
+    pub fn find_history_donor(
+        &self,
+        backup: &Backup,
+    ) -> Result<Option<HistoryDonor>, Box<dyn Error>> {
         let folder = self.origin.parent().filter(|path| *path != Path::new(""));
         let folder = folder.unwrap_or(Path::new("."));
-        let names = wait(Archive::open(&folder.to_string_lossy().parse()?)?.list())?;
+        let names = block_on(Archive::open(&folder.to_string_lossy().parse()?)?.list())?;
         let own = Name::new(0, backup.header.revision, &backup.header.cluster_id, "");
         let is_later = |name: &&Name| name.cluster == own.cluster && name.revision >= own.revision;
         for name in names.iter().rev().filter(is_later) {
@@ -119,7 +129,7 @@ impl LocalFile {
             });
             if has_revision && let Ok(later) = read {
                 let first_revision = later.header.history_first_revision;
-                return Ok(Some(Donor {
+                return Ok(Some(HistoryDonor {
                     file,
                     first_revision,
                 }));

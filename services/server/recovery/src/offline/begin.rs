@@ -8,8 +8,8 @@ use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersio
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Principal, Reason, RequestId};
 use berth_domain::row::RecoveryKind;
-use berth_domain::version::INTEGRITY;
-use berth_raft::start::{BOOTSTRAP_INDEX, found};
+use berth_domain::version::V10;
+use berth_raft::start::{BOOTSTRAP_INDEX, initialize_cluster};
 use berth_store::directory::{Directory, Found, Options};
 use berth_store::history::{HistoryWriter, Record};
 use berthd_replica::backup::copy::LoadedCopy;
@@ -94,14 +94,14 @@ pub fn recover_ledger(
 /// Builds an empty ledger, to be used in place of a backup when there is none. It has the cluster
 /// id and creation time of the installation that `copy` belongs to. The history therefore shows a
 /// gap from that creation until the recovery.
-pub fn founding(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
+pub fn empty_ledger_like(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
     let position = copy.position();
     let mut ledger = Ledger::new(position.first_cluster);
     let header = Header {
         ledger_time_ms: 0,
         wall_time_ms: position.founded_wall_ms,
     };
-    let command = Command::SetClusterVersion(SetClusterVersion { to: INTEGRITY });
+    let command = Command::SetClusterVersion(SetClusterVersion { to: V10 });
     let groups = ledger.apply(&header, vec![order.proposal(command)]).groups;
     Recovered { ledger, groups }
 }
@@ -149,11 +149,11 @@ fn apply_recovery(
     };
     let recover = Command::Recover(recover);
     let mut proposals = Vec::new();
-    if ledger.version() < INTEGRITY {
+    if ledger.version() < V10 {
         // Raise the cluster version first. The steps of a recovery need it: the nodes' reports,
         // repairs to the ledger, and the check that precedes changes in the cloud. Raising it is
         // safe, because this program is the new cluster's only member.
-        let to = INTEGRITY;
+        let to = V10;
         proposals.push(order.proposal(Command::SetClusterVersion(SetClusterVersion { to })));
     }
     proposals.push(order.proposal(recover));
@@ -169,7 +169,7 @@ fn apply_recovery(
 
 /// Makes an empty history start at revision `first`, as if all earlier revisions had been deleted
 /// for their age.
-pub(super) fn leave_out(history: &mut HistoryWriter, first: u64) -> Result<(), Error> {
+pub(super) fn start_history_at(history: &mut HistoryWriter, first: u64) -> Result<(), Error> {
     if first > 1 {
         history.skip_to(first)?;
         history.drop_before(first)?;
@@ -194,7 +194,7 @@ pub(super) fn put(history: &mut HistoryWriter, record: Record) -> Result<(), Err
 
 /// Returns true if a directory entry is not part of the store: `lost+found`, or a folder with data
 /// that was moved aside earlier.
-pub(super) fn is_beside_data(name: &str) -> bool {
+pub(super) fn is_outside_store(name: &str) -> bool {
     name == "lost+found" || name.starts_with("set-aside")
 }
 
@@ -224,7 +224,7 @@ pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
         let found = entry.file_name().to_string_lossy().into_owned();
         // Allow the lock file, which is all that remains if an earlier creation failed at its first
         // step.
-        if !is_beside_data(&found) && found != "lock" {
+        if !is_outside_store(&found) && found != "lock" {
             return Err(Error::NotEmpty {
                 path: path.into(),
                 found,
@@ -238,7 +238,7 @@ pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
 /// - calls `history`, which writes the old cluster's history
 /// - appends the events that record the recovery
 /// - stores the ledger as the raft log's first snapshot
-pub(super) fn make(
+pub(super) fn create_first_member(
     path: &Path,
     options: Options,
     recover_ledger: &Recovered,
@@ -253,13 +253,13 @@ pub(super) fn make(
         for group in &recover_ledger.groups {
             put(&mut writer, record(BOOTSTRAP_INDEX, group))?;
         }
-        writer.reach(BOOTSTRAP_INDEX);
+        writer.complete_through_index(BOOTSTRAP_INDEX);
         writer.commit()?;
         drop((writer, reader));
         let chunks = SnapshotChunks::new(recover_ledger.ledger.records());
         let chunks = chunks.chain(encode_clusters(with_facts));
         let mut log = directory.log()?;
-        found(&mut log, member, &[member], chunks)?;
+        initialize_cluster(&mut log, member, &[member], chunks)?;
         Ok::<(), Error>(())
     })?;
     let recovery = recover_ledger.ledger.recovery();

@@ -38,7 +38,7 @@ pub enum Snapshot {
         location: Location,
         /// The output options
         #[command(flatten)]
-        look: Look,
+        look: OutputOptions,
     },
     /// Verify a backup, and show what it contains
     Inspect {
@@ -46,7 +46,7 @@ pub enum Snapshot {
         file: PathBuf,
         /// The output options
         #[command(flatten)]
-        look: Look,
+        look: OutputOptions,
     },
     /// Restore a backup into an empty directory, as the first server of a new cluster
     ///
@@ -58,7 +58,7 @@ pub enum Snapshot {
         file: Option<PathBuf>,
         /// The target directory and the options of the restore
         #[command(flatten)]
-        begin: Begin,
+        begin: NewClusterOptions,
     },
 }
 
@@ -73,7 +73,7 @@ pub enum Recover {
         data_dir: PathBuf,
         /// The output options
         #[command(flatten)]
-        look: Look,
+        look: OutputOptions,
     },
     /// Abandon the old cluster, and create a new one from this server's data directory
     ///
@@ -92,13 +92,13 @@ pub enum Recover {
         without_history: bool,
         /// The target directory and the options of the recovery
         #[command(flatten)]
-        begin: Begin,
+        begin: NewClusterOptions,
     },
 }
 
 /// The options for creating a new cluster, shared by a restore and a forced recovery.
 #[derive(Args, Clone, Debug)]
-pub struct Begin {
+pub struct NewClusterOptions {
     /// Data directory for the new cluster's first server; it must be empty or not exist yet
     #[arg(long, value_name = "DIRECTORY", required_unless_present = "plan")]
     into: Option<PathBuf>,
@@ -124,12 +124,12 @@ pub struct Begin {
     copy: Option<PathBuf>,
     /// The output options
     #[command(flatten)]
-    look: Look,
+    look: OutputOptions,
 }
 
 /// The options that select the output format.
 #[derive(Args, Clone, Copy, Debug)]
-pub struct Look {
+pub struct OutputOptions {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Format::Table)]
     output: Format,
@@ -159,17 +159,18 @@ impl Offline {
                 look.print(&archived::list(&location)?)
             }
             Self::Snapshot(Snapshot::Inspect { file, look }) => {
-                let local = LocalFile::of(file)?;
+                let local = LocalFile::fetch(file)?;
                 let file = local.path();
-                let backup = watched(file, "checking", |watch| backup::verify(file, watch))?;
+                let backup =
+                    with_progress_bar(file, "checking", |watch| backup::verify(file, watch))?;
                 look.print(&backup.contents())
             }
             Self::Snapshot(Snapshot::Restore { file, begin }) => match file {
-                Some(file) => begin.restore(LocalFile::of(file)?),
+                Some(file) => begin.restore(LocalFile::fetch(file)?),
                 None => begin.restore_copy(),
             },
             Self::Recover(Recover::Inspect { data_dir, look }) => {
-                look.print(&force::survivor(&data_dir, Options::default())?)
+                look.print(&force::inspect_survivor(&data_dir, Options::default())?)
             }
             Self::Recover(Recover::Force {
                 data_dir,
@@ -183,37 +184,37 @@ impl Offline {
 
 // === impl Begin ===
 
-impl Begin {
+impl NewClusterOptions {
     fn restore(&self, local: LocalFile) -> Done {
         let file = &local.path().to_owned();
-        let order = self.order()?;
+        let order = self.recovery_request()?;
         let Some(into) = self.into() else {
-            let plan = watched(file, "checking", |watch| {
+            let plan = with_progress_bar(file, "checking", |watch| {
                 restore::restore_plan(file, &order, watch)
             })?;
             return self.look.print(&plan);
         };
         begin::check_empty(into)?;
-        let backup = watched(file, "checking", |watch| backup::verify(file, watch))?;
-        let source = restore::Source::of(local, &backup)?;
+        let backup = with_progress_bar(file, "checking", |watch| backup::verify(file, watch))?;
+        let source = restore::Source::new(local, &backup)?;
         let violations = backup.violations.iter().map(String::as_str);
         for warning in violations.chain(source.warning(&backup)) {
             berth_conventions::output::note(&format!("warning: {warning}"));
         }
-        let begun = watched(file, "restoring", |watch| {
+        let begun = with_progress_bar(file, "restoring", |watch| {
             restore::restore(&source, backup, into, &order, watch)
         })?;
         self.look.print(&Answer::new(begun, into))
     }
 
     fn restore_copy(&self) -> Done {
-        let order = self.order()?;
+        let order = self.recovery_request()?;
         let copy = order.copy.as_ref().ok_or("name a backup, or --copy")?;
         let Some(into) = self.into() else {
-            let empty = begin::founding(&copy.ledger, &order).ledger;
+            let empty = begin::empty_ledger_like(&copy.ledger, &order).ledger;
             return self
                 .look
-                .print(&Plan::of(&empty, RecoveryKind::Restored, &order)?);
+                .print(&Plan::compute(&empty, RecoveryKind::Restored, &order)?);
         };
         self.look.print(&Answer::new(
             restore::restore_copy(copy, into, &order)?,
@@ -222,25 +223,25 @@ impl Begin {
     }
 
     fn force(&self, from: &Path, confirmed: &str, without_history: bool) -> Done {
-        let order = self.order()?;
+        let order = self.recovery_request()?;
         let Some(into) = self.into() else {
             let plan = force::force_plan(from, Options::default(), &order)?;
             return self.look.print(&plan);
         };
         let spinner = ProgressBar::new_spinner().with_message("reading the member's log");
         spinner.enable_steady_tick(std::time::Duration::from_millis(100));
-        let wish = force::ForceOptions {
+        let options = force::ForceOptions {
             into,
             order: &order,
             confirmed,
             without_history,
         };
-        let begun = force::force(from, Options::default(), &wish);
+        let begun = force::force(from, Options::default(), &options);
         spinner.finish_and_clear();
         self.look.print(&Answer::new(begun?, into))
     }
 
-    fn order(&self) -> Result<RecoveryRequest, Box<dyn Error>> {
+    fn recovery_request(&self) -> Result<RecoveryRequest, Box<dyn Error>> {
         let cluster = self.cluster_id.as_deref().map(ClusterId::new);
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
         let reason = self.reason.as_deref().unwrap_or_default();
@@ -306,7 +307,7 @@ impl Display for Answer {
 
 // === impl Look ===
 
-impl Look {
+impl OutputOptions {
     fn print<T: Display + Serialize>(self, answer: &T) -> Done {
         let text = match self.output {
             Format::Table => answer.to_string(),
@@ -319,7 +320,7 @@ impl Look {
 
 /// Runs `run`, which reads through `file`, and shows a progress bar. The bar is hidden if stderr is
 /// not a terminal.
-fn watched<T, E>(
+fn with_progress_bar<T, E>(
     file: &Path,
     what: &'static str,
     run: impl FnOnce(&dyn Fn(u64)) -> Result<T, E>,

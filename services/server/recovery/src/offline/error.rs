@@ -65,11 +65,11 @@ pub enum Error {
     },
     /// The value of `--confirm` is not the id of the cluster in the source directory.
     #[error(
-        "--confirm {said:?} does not match the id of the cluster in this data directory, {cluster:?}; pass that id to confirm that you \
+        "--confirm {given:?} does not match the id of the cluster in this data directory, {cluster:?}; pass that id to confirm that you \
          are abandoning this cluster"
     )]
     Unconfirmed {
-        said: String,
+        given: String,
         /// The id of the cluster in the source directory, which `--confirm` must match.
         cluster: String,
     },

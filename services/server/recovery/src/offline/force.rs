@@ -61,7 +61,7 @@ pub struct Survivor {
 }
 
 /// A member's data directory that has been opened and replayed, as the source of a forced recovery.
-pub(super) struct Old {
+pub(super) struct SourceDirectory {
     pub survivor: Survivor,
     pub ledger: Ledger,
     with_facts: BTreeSet<ClusterName>,
@@ -78,7 +78,7 @@ pub(super) struct Old {
 /// # Errors
 /// Fails if the directory cannot be opened, or if this version of the program cannot read all of
 /// it.
-pub fn survivor(directory: &Path, options: Options) -> Result<Survivor, Error> {
+pub fn inspect_survivor(directory: &Path, options: Options) -> Result<Survivor, Error> {
     Ok(read(directory, options)?.survivor)
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn force_plan(
     order: &RecoveryRequest,
 ) -> Result<Plan, Error> {
     let old = read(directory, options)?;
-    Plan::of(&old.ledger, RecoveryKind::Forced, order)
+    Plan::compute(&old.ledger, RecoveryKind::Forced, order)
 }
 
 /// The options of a forced recovery.
@@ -117,19 +117,19 @@ pub struct ForceOptions<'a> {
 pub(crate) fn force(
     directory: &Path,
     options: Options,
-    wish: &ForceOptions<'_>,
+    force_options: &ForceOptions<'_>,
 ) -> Result<NewCluster, Error> {
     let ForceOptions {
         into,
         order,
         confirmed,
         without_history,
-    } = *wish;
+    } = *force_options;
     begin::check_empty(into)?;
     let old = read(directory, options)?;
     if confirmed != old.survivor.cluster_id {
         return Err(Error::Unconfirmed {
-            said: confirmed.into(),
+            given: confirmed.into(),
             cluster: old.survivor.cluster_id,
         });
     }
@@ -140,7 +140,7 @@ pub(crate) fn force(
         return Err(Error::Gap { first, last });
     }
     let recover_ledger = recover_ledger(old.ledger, RecoveryKind::Forced, order)?;
-    begin::make(
+    begin::create_first_member(
         into,
         options,
         &recover_ledger,
@@ -155,7 +155,7 @@ pub(crate) fn force(
     )
 }
 
-pub(super) fn read(path: &Path, options: Options) -> Result<Old, Error> {
+pub(super) fn read(path: &Path, options: Options) -> Result<SourceDirectory, Error> {
     let directory = Directory::open(path, options)?;
     let identity = directory.identity().clone();
     let cluster = ClusterId::new(&identity.cluster_id);
@@ -174,7 +174,7 @@ pub(super) fn read(path: &Path, options: Options) -> Result<Old, Error> {
         machine,
         tail,
         snapshot_revision,
-    } = replayed(&log, &loaded, cluster, through)?;
+    } = replay_log(&log, &loaded, cluster, through)?;
     let gaps = history.gaps();
     let mut missing: Vec<(u64, u64)> = gaps.iter().map(|gap| (gap.first, gap.last)).collect();
     if snapshot_revision > through.revision {
@@ -184,7 +184,7 @@ pub(super) fn read(path: &Path, options: Options) -> Result<Old, Error> {
         missing.push((through.revision + 1, snapshot_revision));
     }
     let ledger = machine.ledger().clone();
-    Ok(Old {
+    Ok(SourceDirectory {
         survivor: Survivor::of(&identity, &loaded, &ledger, missing),
         with_facts: machine.with_facts().clone(),
         ledger,
@@ -202,7 +202,7 @@ struct Replayed {
 
 /// Restores the snapshot and applies all log entries after it. Also collects the event groups that
 /// are newer than the stored history.
-fn replayed<S: LogStore>(
+fn replay_log<S: LogStore>(
     log: &S,
     loaded: &Loaded,
     cluster: ClusterId,
@@ -283,7 +283,7 @@ fn copy(
 ) -> Result<(), Error> {
     let behind = missing.iter().map(|(_, last)| last + 1).max();
     let first = behind.unwrap_or(1).max(reader.floor());
-    begin::leave_out(history, first)?;
+    begin::start_history_at(history, first)?;
     // Reset each record's raft index, because it refers to the old cluster's log.
     reader.read(first, |record| {
         begin::put(history, Record { index: 0, ..record })

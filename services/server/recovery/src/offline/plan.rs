@@ -6,7 +6,7 @@ use super::Error;
 use super::begin::{RecoveryRequest, recover_ledger};
 use berth_domain::Ledger;
 use berth_domain::row::{ClaimState, Node, RecoveryKind, UNKNOWN_NODES};
-use berthd_replica::backup::{VSwitchSummary, moment, vswitches};
+use berthd_replica::backup::{VSwitchSummary, format_timestamp, vswitches};
 use serde::Serialize;
 use std::fmt;
 
@@ -65,7 +65,7 @@ pub struct Waiting {
 // === impl Plan ===
 
 impl Plan {
-    pub(super) fn of(
+    pub(super) fn compute(
         ledger: &Ledger,
         kind: RecoveryKind,
         order: &RecoveryRequest,
@@ -91,14 +91,14 @@ impl Plan {
             allocations_kept: after.allocations_len() as u64,
             claims_kept: after.claims_len() as u64,
             claims_held: after.claims().filter(|claim| held(&claim.state)).count() as u64,
-            waits_for: nodes.map(|node| of_node(&after, node)).collect(),
+            waits_for: nodes.map(|node| waiting_node(&after, node)).collect(),
             unknown_nodes: waiting.contains(&UNKNOWN_NODES),
             vswitches: vswitches(&after),
         })
     }
 }
 
-fn of_node(ledger: &Ledger, node: &Node) -> Waiting {
+fn waiting_node(ledger: &Ledger, node: &Node) -> Waiting {
     let usage = ledger.usage(node.id).copied().unwrap_or_default();
     Waiting {
         node: node.name.to_string(),
@@ -118,13 +118,13 @@ impl fmt::Display for Plan {
         writeln!(
             f,
             "A new cluster would be created from cluster {former_cluster_id} at revision {follows_revision}, last changed at {}.",
-            moment(self.known_until_wall_ms)
+            format_timestamp(self.known_until_wall_ms)
         )?;
         if let Some(wall_ms) = self.copy_wall_ms {
             writeln!(
                 f,
                 "Its claims and settings would be those of Kubernetes' copy from {}.",
-                moment(wall_ms)
+                format_timestamp(wall_ms)
             )?;
         }
         writeln!(

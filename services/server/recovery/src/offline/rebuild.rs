@@ -4,16 +4,16 @@
 //! The rebuild chooses the source with which the least is lost: this server's own data, a backup,
 //! or the copy in Kubernetes. It then creates the new cluster in the server's own data directory.
 
-use super::archived::{LocalFile, wait};
+use super::archived::{LocalFile, block_on};
 use super::force::{self, ForceOptions};
 use super::{RecoveryRequest, begin, restore, summary_of};
 use crate::archive::{Archive, Location};
-use berth_conventions::rebuild::{OPERATOR, Order};
+use berth_conventions::rebuild::{OPERATOR, RebuildOrder};
 use berth_disks::{Candidate, Lineage, Summary, choose};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterId, Principal, Reason};
 use berth_store::directory::{Directory, Found, Options};
-use berthd_replica::backup::{self, Backup, moment};
+use berthd_replica::backup::{self, Backup, format_timestamp};
 use std::error::Error;
 use std::fs::{self, File};
 use std::io;
@@ -25,7 +25,7 @@ use tracing::warn;
 /// out.
 #[derive(Clone, Debug)]
 pub struct Rebuild {
-    pub order: Order,
+    pub order: RebuildOrder,
     pub data_directory: PathBuf,
     /// The folder in which the copy of the claims and settings from Kubernetes is mounted.
     pub copy_directory: PathBuf,
@@ -52,12 +52,12 @@ impl Rebuild {
         let loss = match (&backup, &own) {
             (Some((_, backup)), _) => format!(
                 "a backup; the history after {} is lost",
-                moment(backup.ledger.wall_time_ms())
+                format_timestamp(backup.ledger.wall_time_ms())
             ),
             (None, Some(own)) if own.has_whole_history => {
                 format!(
                     "a surviving server; any history after {} is lost",
-                    moment(own.changed_wall_ms)
+                    format_timestamp(own.changed_wall_ms)
                 )
             }
             (None, Some(_)) => "a server that was still joining; older history is lost".to_owned(),
@@ -65,7 +65,7 @@ impl Rebuild {
         };
         let reason = format!(
             "rebuilt from {loss}. Claims and settings are kept, at least as of {}",
-            moment(copy.ledger.wall_time_ms())
+            format_timestamp(copy.ledger.wall_time_ms())
         );
         let order = RecoveryRequest {
             cluster: Some(ClusterId::new(&self.order.cluster)?),
@@ -79,7 +79,7 @@ impl Rebuild {
         let into = &self.data_directory;
         match (backup, own) {
             (Some((file, backup)), _) => {
-                let source = restore::Source::of(file, &backup)?;
+                let source = restore::Source::new(file, &backup)?;
                 source
                     .warning(&backup)
                     .inspect(|warning| warn!("{warning}"));
@@ -92,7 +92,7 @@ impl Rebuild {
                     confirmed: &own.cluster_id,
                     without_history: true,
                 };
-                force::force(&self.aside(""), Options::default(), &options)?
+                force::force(&self.set_aside_path(""), Options::default(), &options)?
             }
             (None, None) => restore::restore_copy(&copy, into, &order)?,
         };
@@ -103,9 +103,9 @@ impl Rebuild {
     /// or from a different installation than `copy`.
     fn own_data(&self, copy: &Ledger) -> Result<Option<Summary>, Box<dyn Error>> {
         let mut path = self.data_directory.clone();
-        if self.aside("").exists() || self.aside(".partial").exists() {
+        if self.set_aside_path("").exists() || self.set_aside_path(".partial").exists() {
             self.set_aside()?;
-            path = self.aside("");
+            path = self.set_aside_path("");
         }
         if matches!(Directory::inspect(&path), Ok(Found::Absent)) {
             return Ok(None);
@@ -137,13 +137,16 @@ impl Rebuild {
             return Ok(None);
         };
         let folder = location.to_string();
-        let names = wait(Archive::open(location)?.list())?;
+        let names = block_on(Archive::open(location)?.list())?;
         let mut candidates = Vec::from_iter(names.into_iter().map(|name| {
             let path = format!("{}/{name}", folder.trim_end_matches('/'));
             Candidate::backup(path, &name.cluster, name.revision, name.saved_s * 1_000)
         }));
         candidates.extend(own.map(|own| Candidate::data("this server".to_owned(), own)));
-        let formers = copy.recovery().into_iter().flat_map(|row| row.formers());
+        let formers = copy
+            .recovery()
+            .into_iter()
+            .flat_map(|row| row.former_cluster_ids());
         let lineage = Lineage {
             summary: summary_of(copy, 0, &Default::default()),
             former_ids: formers.map(ToString::to_string).collect(),
@@ -156,7 +159,7 @@ impl Rebuild {
             let Some(at) = plan.source.filter(|at| candidates[*at].is_backup) else {
                 return Ok(None);
             };
-            let downloads = self.aside(".downloads");
+            let downloads = self.set_aside_path(".downloads");
             fs::create_dir_all(&downloads)?;
             let file = LocalFile::in_folder(candidates[at].label.clone().into(), &downloads)?;
             let obstacle = match backup::verify(file.path(), &|_| {}) {
@@ -169,7 +172,7 @@ impl Rebuild {
         }
     }
 
-    fn aside(&self, suffix: &str) -> PathBuf {
+    fn set_aside_path(&self, suffix: &str) -> PathBuf {
         self.data_directory
             .join(format!("set-aside-for-{}{suffix}", self.order.cluster))
     }
@@ -177,19 +180,19 @@ impl Rebuild {
     /// Moves the old data into a subfolder, because the data directory is a mount point and cannot
     /// be renamed. The subfolder gets its final name only after everything has been moved.
     fn set_aside(&self) -> io::Result<()> {
-        if self.aside("").exists() {
+        if self.set_aside_path("").exists() {
             return Ok(());
         }
-        let partial = self.aside(".partial");
+        let partial = self.set_aside_path(".partial");
         fs::create_dir_all(&partial)?;
         for entry in fs::read_dir(&self.data_directory)? {
             let name = entry?.file_name();
-            if !begin::is_beside_data(&name.to_string_lossy()) {
+            if !begin::is_outside_store(&name.to_string_lossy()) {
                 fs::rename(self.data_directory.join(&name), partial.join(&name))?;
             }
         }
         File::open(&partial)?.sync_all()?;
-        fs::rename(&partial, self.aside(""))?;
+        fs::rename(&partial, self.set_aside_path(""))?;
         File::open(&self.data_directory)?.sync_all()
     }
 }

@@ -1,6 +1,6 @@
 //! Creates a new cluster from a backup.
 
-use super::archived::{Donor, LocalFile};
+use super::archived::{HistoryDonor, LocalFile};
 use super::begin::{self, NewCluster, RecoveryRequest, check_empty, recover_ledger};
 use super::{Error, Plan};
 use berth_domain::id::Revision;
@@ -16,14 +16,14 @@ use std::path::Path;
 /// history is taken.
 pub(super) struct Source {
     file: LocalFile,
-    donor: Option<Donor>,
+    donor: Option<HistoryDonor>,
 }
 
 impl Source {
-    pub fn of(file: LocalFile, backup: &Backup) -> Result<Self, Box<dyn std::error::Error>> {
+    pub fn new(file: LocalFile, backup: &Backup) -> Result<Self, Box<dyn std::error::Error>> {
         let mut donor = None;
         if !backup.has_history() {
-            donor = file.donor(backup)?;
+            donor = file.find_history_donor(backup)?;
         }
         Ok(Self { file, donor })
     }
@@ -49,7 +49,7 @@ pub(crate) fn restore_plan(
     watch: &dyn Fn(u64),
 ) -> Result<Plan, Error> {
     let backup = backup::verify(file, watch)?;
-    Plan::of(&backup.ledger, RecoveryKind::Restored, order)
+    Plan::compute(&backup.ledger, RecoveryKind::Restored, order)
 }
 
 /// Creates the data directory of a new cluster from a verified backup. A directory that is not
@@ -72,13 +72,13 @@ pub(super) fn restore(
         Some(donor) => (&donor.file, donor.first_revision),
         None => (&source.file, backup.header.history_first_revision),
     };
-    begin::make(
+    begin::create_first_member(
         directory,
         Options::default(),
         &recover_ledger,
         &order.with_facts(&backup.with_facts),
         |history| {
-            begin::leave_out(history, floor)?;
+            begin::start_history_at(history, floor)?;
             copy(file.path(), before, history, watch)?;
             let after = Revision(history.through().revision);
             if after != before {
@@ -97,10 +97,10 @@ pub(crate) fn restore_copy(
     directory: &Path,
     order: &RecoveryRequest,
 ) -> Result<NewCluster, Error> {
-    let founding = begin::founding(&copy.ledger, order);
+    let founding = begin::empty_ledger_like(&copy.ledger, order);
     let mut recovered = recover_ledger(founding.ledger, RecoveryKind::Restored, order)?;
     recovered.groups.splice(..0, founding.groups);
-    begin::make(
+    begin::create_first_member(
         directory,
         Options::default(),
         &recovered,

@@ -13,7 +13,7 @@ const LARGE_BYTES: u64 = 64 << 20;
 
 /// The size and free space of the disk on which a backup is written, measured before writing.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Room {
+pub(super) struct DiskSpace {
     pub size_bytes: u64,
     pub free_bytes: u64,
     /// The least space that any backup must leave free. The same disk may hold the data directory,
@@ -21,10 +21,10 @@ pub(super) struct Room {
     pub reserve_min_bytes: u64,
 }
 
-impl Room {
+impl DiskSpace {
     /// Measures the disk that holds `folder`. If the file system reports no size, the space is
     /// treated as unlimited, and a full disk simply makes the write fail.
-    pub fn of(folder: &Path, reserve_min_bytes: u64) -> Self {
+    pub fn measure(folder: &Path, reserve_min_bytes: u64) -> Self {
         let disk = rustix::fs::statvfs(folder).ok();
         let disk = disk.filter(|disk| disk.f_blocks > 0);
         let bytes = |blocks: fn(&rustix::fs::StatVfs) -> u64| {
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_backup_crosses_no_threshold() {
         let reserve_gib = |free_gib: u64, backup_mib: u64| {
-            let room = Room {
+            let room = DiskSpace {
                 size_bytes: 100 << 30,
                 free_bytes: free_gib << 30,
                 reserve_min_bytes: 0,

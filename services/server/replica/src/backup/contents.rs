@@ -85,7 +85,7 @@ pub struct FamilySummary {
 // === impl Contents ===
 
 impl Contents {
-    pub(super) fn of(backup: &Backup) -> Self {
+    pub(super) fn from_backup(backup: &Backup) -> Self {
         let (header, ledger) = (&backup.header, &backup.ledger);
         let bound = |state: &ClaimState| matches!(state, ClaimState::Bound { .. });
         Self {
@@ -103,15 +103,18 @@ impl Contents {
             allocations: ledger.allocations_len() as u64,
             claims: ledger.claims_len() as u64,
             claims_bound: ledger.claims().filter(|claim| bound(&claim.state)).count() as u64,
-            nodes: ledger.nodes().map(|node| of_node(ledger, node)).collect(),
+            nodes: ledger
+                .nodes()
+                .map(|node| summarize_node(ledger, node))
+                .collect(),
             vswitches: vswitches(ledger),
-            recovery_waits_for: waits_for(ledger),
+            recovery_waits_for: recovery_waits_for(ledger),
             violations: backup.violations.clone(),
         }
     }
 }
 
-fn of_node(ledger: &Ledger, node: &Node) -> NodeSummary {
+fn summarize_node(ledger: &Ledger, node: &Node) -> NodeSummary {
     let usage = ledger.usage(node.id).copied().unwrap_or_default();
     NodeSummary {
         name: node.name.to_string(),
@@ -122,7 +125,7 @@ fn of_node(ledger: &Ledger, node: &Node) -> NodeSummary {
 }
 
 /// Formats a time in milliseconds since 1970 as an RFC 3339 timestamp in UTC.
-pub fn moment(wall_ms: u64) -> String {
+pub fn format_timestamp(wall_ms: u64) -> String {
     let moment = UNIX_EPOCH.checked_add(Duration::from_millis(wall_ms));
     moment.map_or_else(
         || format!("{wall_ms} ms since 1970"),
@@ -132,16 +135,16 @@ pub fn moment(wall_ms: u64) -> String {
 
 /// Returns a summary of each vSwitch, with the number of its addresses in each state.
 pub fn vswitches(ledger: &Ledger) -> Vec<VSwitchSummary> {
-    let one = |row: &std::sync::Arc<berth_domain::row::VSwitch>| {
+    let summarize = |row: &std::sync::Arc<berth_domain::row::VSwitch>| {
         let counts = ledger.counts(row.id).unwrap_or_default();
         let families = counts.families().map(|(family, counts)| {
-            let there = counts.states().into_iter().filter(|(_, count)| *count > 0);
+            let non_empty = counts.states().into_iter().filter(|(_, count)| *count > 0);
             FamilySummary {
                 cidr: row
                     .subnet(family)
                     .map_or_else(String::new, |subnet| subnet.cidr.to_string()),
                 size: counts.size.to_string(),
-                states: there
+                states: non_empty
                     .map(|(state, count)| (state, count.to_string()))
                     .collect(),
             }
@@ -151,10 +154,10 @@ pub fn vswitches(ledger: &Ledger) -> Vec<VSwitchSummary> {
             families: families.collect(),
         }
     };
-    ledger.vswitches().map(one).collect()
+    ledger.vswitches().map(summarize).collect()
 }
 
-fn waits_for(ledger: &Ledger) -> Option<Vec<String>> {
+fn recovery_waits_for(ledger: &Ledger) -> Option<Vec<String>> {
     let recovery = ledger.recovery().filter(|recovery| recovery.is_open())?;
     let name = |node: &berth_domain::id::NodeId| match ledger.node(*node) {
         Some(node) => node.name.to_string(),
@@ -172,7 +175,10 @@ impl fmt::Display for Contents {
             self.revision,
             &self.chain[..16.min(self.chain.len())]
         )?;
-        let (saved, changed) = (moment(self.saved_wall_ms), moment(self.wall_time_ms));
+        let (saved, changed) = (
+            format_timestamp(self.saved_wall_ms),
+            format_timestamp(self.wall_time_ms),
+        );
         writeln!(
             f,
             "made         {saved}, by berthd {}",

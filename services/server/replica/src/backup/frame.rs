@@ -37,7 +37,7 @@ pub enum Kind {
 /// Reads the frames of a backup file. It counts and hashes what it reads, so that the final digest
 /// can be checked.
 #[derive(Debug)]
-pub struct Reading<R> {
+pub struct FrameReader<R> {
     input: R,
     hasher: blake3::Hasher,
     bytes: u64,
@@ -59,7 +59,7 @@ pub struct Frame {
 /// Encodes the frames of a backup file into a buffer. It counts and hashes them, because the last
 /// frame records those totals.
 #[derive(Debug)]
-pub struct Writing {
+pub struct FrameWriter {
     is_compact: bool,
     hasher: blake3::Hasher,
     bytes: u64,
@@ -68,7 +68,7 @@ pub struct Writing {
     pub waiting: Vec<u8>,
 }
 
-impl Writing {
+impl FrameWriter {
     pub fn new(is_compact: bool) -> Self {
         let mut writing = Self {
             is_compact,
@@ -120,7 +120,7 @@ impl Kind {
         }
     }
 
-    pub(super) fn of(number: u8) -> Option<Self> {
+    pub(super) fn from_number(number: u8) -> Option<Self> {
         [Self::Header, Self::Ledger, Self::History, Self::End]
             .into_iter()
             .find(|kind| kind.number() == number & !COMPRESSED)
@@ -157,7 +157,7 @@ fn encode_as(kind: u8, payload: &[u8]) -> Vec<u8> {
 
 // === impl Reading ===
 
-impl<R: Read> Reading<R> {
+impl<R: Read> FrameReader<R> {
     /// Starts reading a backup, and checks the magic bytes at its beginning.
     pub fn new(input: R) -> Result<Self, Error> {
         let mut reading = Self {
@@ -182,7 +182,7 @@ impl<R: Read> Reading<R> {
         let mut head = [0; HEAD_BYTES];
         self.fill(&mut head)?;
         let damaged = |what: &'static str| Error::Damaged { at, what };
-        let kind = Kind::of(head[0]).ok_or_else(|| damaged("unknown record type"))?;
+        let kind = Kind::from_number(head[0]).ok_or_else(|| damaged("unknown record type"))?;
         let length = u32::from_le_bytes([head[1], head[2], head[3], head[4]]) as usize;
         if length > PAYLOAD_BYTES_MAX {
             return Err(damaged("the record exceeds the maximum length"));
@@ -252,13 +252,13 @@ mod tests {
         #[test]
         fn fuzz_backups(at in any::<prop::sample::Index>(), noise in prop::collection::vec(any::<u8>(), 0..20)) {
             let frames = [(Kind::Header, &b"head"[..]), (Kind::Ledger, b"rows"), (Kind::End, b"")];
-            let mut writing = Writing::new(noise.len() % 2 == 0);
+            let mut writing = FrameWriter::new(noise.len() % 2 == 0);
             frames.iter().for_each(|(kind, payload)| writing.frame(*kind, payload));
             let mut file = writing.waiting;
             let at = at.index(file.len());
             let end = file.len().min(at + noise.len());
             file.splice(at..end, noise);
-            let Ok(mut reading) = Reading::new(&file[..]) else { return Ok(()) };
+            let Ok(mut reading) = FrameReader::new(&file[..]) else { return Ok(()) };
             while let Ok(frame) = reading.next() {
                 prop_assert!(frames.contains(&(frame.kind, &frame.payload)));
             }

@@ -1,7 +1,7 @@
 //! Produces a backup while the replica keeps running. The backup holds a frozen copy of the ledger,
 //! followed by the history up to that ledger's revision.
 
-use super::frame::{Kind, Writing};
+use super::frame::{FrameWriter, Kind};
 use crate::codec::{SnapshotChunks, decode_group, encode_clusters};
 use crate::failure::Failure;
 use crate::history::{Query, Reader, Walk};
@@ -20,7 +20,7 @@ const CHUNKS_PER_MESSAGE: usize = 16;
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// The most backup messages that may wait to be sent. This limits memory use to a few MiB, however
 /// slowly the receiver writes them.
-const AHEAD: usize = 4;
+const QUEUED_MESSAGES_MAX: usize = 4;
 
 /// The data and settings from which a backup is made.
 pub struct Source {
@@ -38,7 +38,7 @@ pub struct Source {
 
 /// One piece of the backup file, with the progress so far. The pieces are delivered in order.
 #[derive(Clone, Debug, Default)]
-pub struct Frames {
+pub struct BackupPiece {
     /// The next bytes of the file.
     pub bytes: Bytes,
     /// The revision of the ledger that is being backed up.
@@ -50,18 +50,18 @@ pub struct Frames {
 }
 
 /// The state of a backup that is being produced.
-struct Making {
-    file: Writing,
+struct BackupInProgress {
+    file: FrameWriter,
     revision: u64,
     history_through: u64,
 }
 
-type Sender = mpsc::Sender<Result<Frames, Failure>>;
+type Sender = mpsc::Sender<Result<BackupPiece, Failure>>;
 
 /// Starts producing a backup in the background, and returns a channel that delivers it piece by
 /// piece. The last item is either an error, or the piece that carries the file's digest.
-pub fn frames(source: Source) -> mpsc::Receiver<Result<Frames, Failure>> {
-    let (sender, receiver) = mpsc::channel(AHEAD);
+pub fn frames(source: Source) -> mpsc::Receiver<Result<BackupPiece, Failure>> {
+    let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
     tokio::spawn(async move {
         if let Err(failure) = make(source, &sender).await
             && sender.send(Err(failure)).await.is_err()
@@ -78,10 +78,10 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
     // Stop old history from being deleted while the backup is made. Then check that the history is
     // complete before sending anything. If this server is still fetching missing records, the
     // caller thus gets an error at once.
-    let _whole = history.keep_whole();
-    let floor = history.whole_from(revision).await?;
-    let mut making = Making {
-        file: Writing::new(source.is_compact),
+    let _whole = history.suspend_retention();
+    let floor = history.wait_for_whole_history(revision).await?;
+    let mut making = BackupInProgress {
+        file: FrameWriter::new(source.is_compact),
         revision: revision.0,
         history_through: floor.0.saturating_sub(1),
     };
@@ -104,7 +104,7 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
             });
         };
         after = Revision(*last);
-        walk = verified(walk, groups.clone()).await?;
+        walk = verify_chain(walk, groups.clone()).await?;
         let groups = groups.into_iter();
         let groups = groups.map(|(revision, group)| v1::BackupGroup { revision, group });
         let page = v1::BackupHistory {
@@ -112,28 +112,32 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
         };
         making.file.frame(Kind::History, &page.encode_to_vec());
         making.history_through = after.0;
-        making.hand_over(sender).await?;
+        making.send_pending(sender).await?;
     }
     let digest = making.file.end();
-    making.hand_over(sender).await?;
-    let last = Frames {
+    making.send_pending(sender).await?;
+    let last = BackupPiece {
         digest: Some(digest),
-        ..making.frames_of(Bytes::new())
+        ..making.piece_with(Bytes::new())
     };
-    sender.send(Ok(last)).await.map_err(|_| given_up())
+    sender
+        .send(Ok(last))
+        .await
+        .map_err(|_| client_disconnected())
 }
 
 /// Verifies the history's hash chain across these event groups. A backup with a broken chain would
 /// be useless, because a restore would refuse it.
-async fn verified(mut walk: Walk, groups: Vec<(u64, Bytes)>) -> Result<Walk, Failure> {
+async fn verify_chain(mut walk: Walk, groups: Vec<(u64, Bytes)>) -> Result<Walk, Failure> {
     let followed = tokio::task::spawn_blocking(move || {
         for (_, bytes) in groups {
             let group = decode_group(&bytes).map_err(|error| error.to_string())?;
-            walk.follow(&group).map_err(|error| error.to_string())?;
+            walk.verify_next(&group)
+                .map_err(|error| error.to_string())?;
         }
         Ok(walk)
     });
-    followed.await.map_err(|_| given_up())?.map_err(|cause: String| Failure::Unavailable {
+    followed.await.map_err(|_| client_disconnected())?.map_err(|cause: String| Failure::Unavailable {
         reason: format!("cannot make a backup, because this server's history is damaged: {cause}; ask another server with --endpoint"),
     })
 }
@@ -159,15 +163,21 @@ fn header(source: &Source, floor: Revision) -> v1::BackupHeader {
 /// Encodes the ledger into the backup, and sends the pieces. This runs on a blocking thread,
 /// because encoding a million rows takes a second or two. That would stall the thread that serves
 /// requests.
-async fn ledger(source: Source, mut making: Making, sender: Sender) -> Result<Making, Failure> {
+async fn ledger(
+    source: Source,
+    mut making: BackupInProgress,
+    sender: Sender,
+) -> Result<BackupInProgress, Failure> {
     let encoded = tokio::task::spawn_blocking(move || {
         let chunks = SnapshotChunks::new(source.ledger.records());
         let chunks = chunks.chain(encode_clusters(&source.with_facts));
         for (number, chunk) in chunks.enumerate() {
             making.file.frame(Kind::Ledger, &chunk);
             if number % CHUNKS_PER_MESSAGE == 0 {
-                for message in making.taken() {
-                    sender.blocking_send(Ok(message)).map_err(|_| given_up())?;
+                for message in making.take_pieces() {
+                    sender
+                        .blocking_send(Ok(message))
+                        .map_err(|_| client_disconnected())?;
                 }
             }
         }
@@ -182,7 +192,7 @@ async fn ledger(source: Source, mut making: Making, sender: Sender) -> Result<Ma
     })
 }
 
-fn given_up() -> Failure {
+fn client_disconnected() -> Failure {
     Failure::Unavailable {
         reason: "the client that requested the backup has disconnected".into(),
     }
@@ -190,21 +200,21 @@ fn given_up() -> Failure {
 
 // === impl Making ===
 
-impl Making {
+impl BackupInProgress {
     /// Takes the bytes encoded since the last call, and splits them into pieces of at most
     /// `MESSAGE_BYTES_MAX`.
-    fn taken(&mut self) -> Vec<Frames> {
+    fn take_pieces(&mut self) -> Vec<BackupPiece> {
         let mut bytes = Bytes::from(std::mem::take(&mut self.file.waiting));
         let mut messages = Vec::new();
         while !bytes.is_empty() {
             let next = bytes.split_to(bytes.len().min(MESSAGE_BYTES_MAX));
-            messages.push(self.frames_of(next));
+            messages.push(self.piece_with(next));
         }
         messages
     }
 
-    fn frames_of(&self, bytes: Bytes) -> Frames {
-        Frames {
+    fn piece_with(&self, bytes: Bytes) -> BackupPiece {
+        BackupPiece {
             bytes,
             revision: self.revision,
             history_through: self.history_through,
@@ -212,9 +222,12 @@ impl Making {
         }
     }
 
-    async fn hand_over(&mut self, sender: &Sender) -> Result<(), Failure> {
-        for message in self.taken() {
-            sender.send(Ok(message)).await.map_err(|_| given_up())?;
+    async fn send_pending(&mut self, sender: &Sender) -> Result<(), Failure> {
+        for message in self.take_pieces() {
+            sender
+                .send(Ok(message))
+                .await
+                .map_err(|_| client_disconnected())?;
         }
         Ok(())
     }

@@ -2,12 +2,12 @@
 //! consistency rules that the ledger violates. If the history is complete from the first revision,
 //! replaying it must also reproduce the ledger.
 
-use super::frame::{Frame, Kind, Reading};
+use super::frame::{Frame, FrameReader, Kind};
 use super::trim::has_history;
 use super::{Contents, Error};
 use crate::codec::decode_group;
 use crate::history::Walk;
-use crate::machine::restored;
+use crate::machine::ledger_from_chunks;
 use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Revision};
@@ -64,8 +64,8 @@ pub fn read<E: From<Error>>(
     take: &mut dyn FnMut(History) -> Result<(), E>,
 ) -> Result<Backup, E> {
     let mut reading = open(path)?;
-    let (header, ledger, with_facts, mut next) = state(&mut reading)?;
-    let mut checking = Checking::new(&header)?;
+    let (header, ledger, with_facts, mut next) = read_header_and_ledger(&mut reading)?;
+    let mut checking = HistoryCheck::new(&header)?;
     loop {
         match next.kind {
             Kind::History => {
@@ -78,7 +78,7 @@ pub fn read<E: From<Error>>(
         watch(next.at);
         next = reading.next()?;
     }
-    let bytes = ended(&next)?;
+    let bytes = check_end_frame(&next)?;
     reading.end()?;
     let (groups, replayed) = checking.ended(&header, &ledger)?;
     Ok(Backup {
@@ -99,50 +99,50 @@ pub fn read<E: From<Error>>(
 ///
 /// # Errors
 /// Fails if the file cannot be read or is damaged.
-pub fn check_sums(path: &Path) -> Result<bool, Error> {
+pub fn verify_checksums(path: &Path) -> Result<bool, Error> {
     let mut reading = open(path)?;
     let mut has_history = false;
     loop {
         let frame = reading.next()?;
         has_history |= frame.kind == Kind::History;
         if frame.kind == Kind::End {
-            ended(&frame)?;
+            check_end_frame(&frame)?;
             return reading.end().map(|()| has_history);
         }
     }
 }
 
-fn open(path: &Path) -> Result<Reading<BufReader<File>>, Error> {
+fn open(path: &Path) -> Result<FrameReader<BufReader<File>>, Error> {
     let file = File::open(path).map_err(|source| Error::Open {
         path: path.into(),
         source,
     })?;
-    Reading::new(BufReader::with_capacity(1 << 20, file))
+    FrameReader::new(BufReader::with_capacity(1 << 20, file))
 }
 
 type Beginning = (v1::BackupHeader, Ledger, BTreeSet<ClusterName>, Frame);
 
 /// Reads the backup's header and ledger, and checks that they match. Also returns the first frame
 /// after the ledger.
-fn state(reading: &mut Reading<BufReader<File>>) -> Result<Beginning, Error> {
+fn read_header_and_ledger(reading: &mut FrameReader<BufReader<File>>) -> Result<Beginning, Error> {
     let first = reading.next()?;
     if first.kind != Kind::Header {
         return Err(out_of_order(&first));
     }
     let header = v1::BackupHeader::decode(&first.payload[..]);
     let header = header.map_err(|error| Error::frame(first.at, error))?;
-    let mut behind = None;
+    let mut following = None;
     let chunks = std::iter::from_fn(|| match reading.next() {
         Ok(frame) if frame.kind == Kind::Ledger => Some(frame.payload),
         other => {
-            behind = Some(other);
+            following = Some(other);
             None
         }
     });
-    let ledger = restored(&mut chunks.fuse());
+    let ledger = ledger_from_chunks(&mut chunks.fuse());
     // Check for a frame error before the ledger's error. A damaged frame also makes the ledger look
     // incomplete, and the frame error is the real cause.
-    let behind = match behind {
+    let behind = match following {
         Some(behind) => behind?,
         None => reading.next()?,
     };
@@ -170,12 +170,12 @@ fn out_of_order(frame: &Frame) -> Error {
 
 /// Checks that the digest and counts in the final frame match the rest of the file. Returns the
 /// file's size.
-fn ended(end: &Frame) -> Result<u64, Error> {
-    let said = v1::BackupEnd::decode(&end.payload[..]);
-    let said = said.map_err(|error| Error::frame(end.at, error))?;
-    let fits = said.digest[..] == end.digest_before[..]
-        && said.frames == end.frames_before
-        && said.bytes == end.at;
+fn check_end_frame(end: &Frame) -> Result<u64, Error> {
+    let recorded = v1::BackupEnd::decode(&end.payload[..]);
+    let recorded = recorded.map_err(|error| Error::frame(end.at, error))?;
+    let fits = recorded.digest[..] == end.digest_before[..]
+        && recorded.frames == end.frames_before
+        && recorded.bytes == end.at;
     match fits {
         true => Ok(end.at + super::frame::encode(Kind::End, &end.payload).len() as u64),
         false => Err(Error::Digest),
@@ -183,13 +183,13 @@ fn ended(end: &Frame) -> Result<u64, Error> {
 }
 
 /// Verifies a backup's history page by page while it is being read.
-struct Checking {
+struct HistoryCheck {
     walk: Walk,
 }
 
 // === impl Checking ===
 
-impl Checking {
+impl HistoryCheck {
     fn new(header: &v1::BackupHeader) -> Result<Self, Error> {
         let cluster = ClusterId::new(&header.cluster_id);
         let cluster =
@@ -212,7 +212,7 @@ impl Checking {
             Ok((group, part.group))
         });
         let groups = decoded.collect::<Result<History, Error>>()?;
-        let mut walked = groups.iter().map(|(group, _)| self.walk.follow(group));
+        let mut walked = groups.iter().map(|(group, _)| self.walk.verify_next(group));
         walked.try_for_each(|followed| followed.map_err(Error::History))?;
         Ok(groups)
     }
@@ -221,7 +221,7 @@ impl Checking {
         if !has_history(header) && self.walk.groups() == 0 {
             return Ok((0, false));
         }
-        let (last, chain) = self.walk.reached();
+        let (last, chain) = self.walk.last_checked();
         let first = self.walk.first();
         let first = first.map_or(header.history_first_revision, |first| first.0);
         if (first, last.0) != (header.history_first_revision, header.revision) {
@@ -237,7 +237,7 @@ impl Checking {
                 "its history's hash does not match its header",
             ));
         }
-        let replayed = self.walk.gives(ledger).map_err(Error::History)?;
+        let replayed = self.walk.reproduces(ledger).map_err(Error::History)?;
         Ok((self.walk.groups(), replayed))
     }
 }
@@ -253,6 +253,6 @@ impl Backup {
 
     /// Returns a summary of the backup for display.
     pub fn contents(&self) -> Contents {
-        Contents::of(self)
+        Contents::from_backup(self)
     }
 }

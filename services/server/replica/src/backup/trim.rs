@@ -2,7 +2,7 @@
 //! history too.
 
 use super::Error;
-use super::frame::{HEAD_BYTES, Kind, MAGIC, Reading, Writing};
+use super::frame::{FrameReader, FrameWriter, HEAD_BYTES, Kind, MAGIC};
 use berth_proto::log::v1;
 use prost::Message;
 
@@ -11,7 +11,7 @@ use prost::Message;
 pub struct LedgerPart {
     bytes: Vec<u8>,
     /// The total size of the header and ledger frames found so far.
-    passed: usize,
+    scanned_bytes: usize,
 }
 
 impl LedgerPart {
@@ -20,17 +20,20 @@ impl LedgerPart {
     pub fn push(&mut self, bytes: &[u8]) -> bool {
         self.bytes.extend_from_slice(bytes);
         while let Some(head) = self.next_head() {
-            if !matches!(Kind::of(head[0]), Some(Kind::Header | Kind::Ledger)) {
+            if !matches!(
+                Kind::from_number(head[0]),
+                Some(Kind::Header | Kind::Ledger)
+            ) {
                 return false;
             }
             let length = u32::from_le_bytes([head[1], head[2], head[3], head[4]]);
-            self.passed += HEAD_BYTES + length as usize;
+            self.scanned_bytes += HEAD_BYTES + length as usize;
         }
         true
     }
 
     fn next_head(&self) -> Option<[u8; HEAD_BYTES]> {
-        let rest = self.bytes.get(MAGIC.len() + self.passed..)?;
+        let rest = self.bytes.get(MAGIC.len() + self.scanned_bytes..)?;
         rest.first_chunk().copied()
     }
 
@@ -46,7 +49,7 @@ impl LedgerPart {
         &self,
         is_ours: impl Fn(&[u8]) -> bool,
     ) -> Result<Option<Vec<u8>>, Error> {
-        let mut reading = Reading::new(&self.bytes[..])?;
+        let mut reading = FrameReader::new(&self.bytes[..])?;
         let first = reading.next()?;
         let header = v1::BackupHeader::decode(&first.payload[..]);
         let mut header = header.map_err(|error| Error::frame(first.at, error))?;
@@ -54,14 +57,14 @@ impl LedgerPart {
             return Ok(None);
         }
         header.history_first_revision = header.revision + 1;
-        let mut writing = Writing::new(true);
+        let mut writing = FrameWriter::new(true);
         writing.frame(Kind::Header, &header.encode_to_vec());
-        while reading.position() < (MAGIC.len() + self.passed) as u64 {
+        while reading.position() < (MAGIC.len() + self.scanned_bytes) as u64 {
             writing.frame(Kind::Ledger, &reading.next()?.payload);
         }
         if self
             .next_head()
-            .and_then(|head| Kind::of(head[0]))
+            .and_then(|head| Kind::from_number(head[0]))
             .is_none()
         {
             // No valid frame header follows the ledger, so the ledger may be incomplete. Try to

@@ -11,7 +11,7 @@ use berth_domain::command::{Command, Header, Rehearse, SetClusterVersion};
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::{Principal, Reason, RequestId, Revision};
 use berth_domain::row::Change;
-use berth_domain::version::{BASE, CARE, ClusterVersion, REHEARSAL, applies};
+use berth_domain::version::{ClusterVersion, REHEARSAL, V1, V2, supported_versions};
 use proptest::prelude::*;
 
 fn entry(commands: Vec<Command>) -> Entry {
@@ -24,7 +24,7 @@ fn entry(commands: Vec<Command>) -> Entry {
         leader_boot: [3; 16],
         batch: 9,
         proposals,
-        version: CARE,
+        version: V2,
     }
 }
 
@@ -146,11 +146,11 @@ fn an_unknown_command_is_an_error() {
 #[test]
 fn a_version_beyond_ours_is_an_error() {
     let mut later = entry(Vec::new());
-    later.version = ClusterVersion(applies().highest.0 + 1);
+    later.version = ClusterVersion(supported_versions().highest.0 + 1);
     let error = decode_entry(&encode_entry(&later)).expect_err("a later one");
     assert!(matches!(error, Error::Version { .. }), "{error:?}");
     let read = decode_entry(&field(3, &[0; 16])).expect("the first");
-    assert_eq!(read.version, BASE);
+    assert_eq!(read.version, V1);
     // And the raise to such a version, in an entry that denies it.
     let to = later.version;
     let raise = entry(vec![Command::SetClusterVersion(SetClusterVersion { to })]);
@@ -175,7 +175,7 @@ fn a_known_command_of_a_later_version_is_an_error() {
     let rehearse = encode_entry(&entry(vec![Command::Rehearse(Rehearse)]));
     match decode_entry(&rehearse) {
         Ok(_) => assert!(
-            applies().contains(REHEARSAL),
+            supported_versions().contains(REHEARSAL),
             "only a program of the next version reads it"
         ),
         Err(error) => assert!(matches!(
@@ -186,7 +186,7 @@ fn a_known_command_of_a_later_version_is_an_error() {
             }
         )),
     }
-    let raise = Command::SetClusterVersion(SetClusterVersion { to: CARE });
+    let raise = Command::SetClusterVersion(SetClusterVersion { to: V2 });
     decode_entry(&encode_entry(&entry(vec![raise]))).expect("ours");
 }
 

@@ -39,9 +39,9 @@ fn each_hears_its_own() {
     groups.extend(apply(&mut ledger, stock(1, 3, "10.0.0.1")));
     groups.extend(apply(&mut ledger, stock(2, 4, "10.0.1.1")));
     let mut batches = Batches::default();
-    batches.take(&groups);
+    batches.add_groups(&groups);
     assert_eq!(batches.revision, Revision(6));
-    let dates = |changes: &[Dated]| {
+    let dates = |changes: &[RevisionedChange]| {
         changes
             .iter()
             .map(|(revision, _)| revision.0)
@@ -53,10 +53,10 @@ fn each_hears_its_own() {
     assert_eq!(dates(&batches.nodes[&NodeId(4)]), [4, 6]);
     assert_eq!(dates(&batches.rows), [1, 2, 3, 4]);
     assert_eq!(
-        later(batches.nodes[&NodeId(3)].clone(), Revision(3)).len(),
+        changes_after(batches.nodes[&NodeId(3)].clone(), Revision(3)).len(),
         1
     );
-    assert!(later(batches.nodes[&NodeId(3)].clone(), Revision(5)).is_empty());
+    assert!(changes_after(batches.nodes[&NodeId(3)].clone(), Revision(5)).is_empty());
 }
 
 /// Promise: a change of a row from one node to another is heard by both, and its claim's watchers hear of it.
@@ -101,7 +101,7 @@ fn a_move_is_heard_by_both() {
         }
     }
     let mut batches = Batches::default();
-    batches.take(&groups);
+    batches.add_groups(&groups);
     let heard: Vec<u64> = batches.nodes.keys().map(|node| node.0).collect();
     assert_eq!(heard, [2, 9]);
     assert_eq!(batches.claims, [name]);
@@ -118,6 +118,6 @@ fn what_rests_on_an_eni_is_its_nodes() {
             eni: eni.map(|eni| EniId::new(eni).expect("a name")),
         })
     };
-    assert_eq!(stands_on(&cooling(Some("eni-1"))), Some(NodeId(3)));
-    assert_eq!(stands_on(&cooling(None)), None);
+    assert_eq!(tracking_node(&cooling(Some("eni-1"))), Some(NodeId(3)));
+    assert_eq!(tracking_node(&cooling(None)), None);
 }

@@ -26,7 +26,7 @@ pub struct Correction {
     pub revisions: Range<u64>,
     /// The period of real time that is affected. For a moment within it, we cannot be sure which of
     /// these events had already happened.
-    pub doubt: Period,
+    pub uncertain_period: Period,
     /// The difference between the clock that recorded these events and the clock that recorded the
     /// other events.
     pub error_ms: u64,
@@ -58,7 +58,7 @@ impl Corrections {
     /// Computes the corrections for the clock jumps that leaders have recorded, oldest first. If a
     /// leader's clock jumped several times in one raft term, the time after the last jump is
     /// assumed to be right.
-    pub(super) fn of_steps(steps: &[ClockStep]) -> Self {
+    pub(super) fn from_steps(steps: &[ClockStep]) -> Self {
         let mut shifts = Vec::new();
         let mut by_ms = 0_i64;
         let mut next_since = None;
@@ -79,7 +79,7 @@ impl Corrections {
             {
                 shifts.push(Correction {
                     revisions: since.0..step.revision.0,
-                    doubt: Period {
+                    uncertain_period: Period {
                         from_wall_ms: began_ms.saturating_add_signed(by_ms.min(0)),
                         until_wall_ms: step.from_wall_ms.saturating_add_signed(by_ms.max(0)),
                     },
@@ -131,8 +131,8 @@ impl Corrections {
     /// Returns the corrections for the clock errors that affect any part of `period`.
     pub fn during(&self, period: Period) -> impl Iterator<Item = &Correction> {
         self.0.iter().filter(move |correction| {
-            correction.doubt.from_wall_ms <= period.until_wall_ms
-                && correction.doubt.until_wall_ms >= period.from_wall_ms
+            correction.uncertain_period.from_wall_ms <= period.until_wall_ms
+                && correction.uncertain_period.until_wall_ms >= period.from_wall_ms
         })
     }
 
@@ -144,11 +144,11 @@ impl Corrections {
             // the clock at the same moments as the events' timestamps.
             let doubts = self.during(period).map(|correction| Period {
                 from_wall_ms: correction
-                    .doubt
+                    .uncertain_period
                     .from_wall_ms
                     .saturating_sub(CLOCKS_DIFFER_MS),
                 until_wall_ms: correction
-                    .doubt
+                    .uncertain_period
                     .until_wall_ms
                     .saturating_add(CLOCKS_DIFFER_MS),
             });
@@ -165,7 +165,7 @@ impl Corrections {
 /// wrong clock is corrected only once, so several jumps in a row are more likely pauses of the
 /// machine.
 fn is_repeated(step: &ClockStep, steps: &[ClockStep]) -> bool {
-    let is_forward = |one: &ClockStep| one.since.is_some() && one.to_wall_ms > one.from_wall_ms;
+    let is_forward = |jump: &ClockStep| jump.since.is_some() && jump.to_wall_ms > jump.from_wall_ms;
     let is_next = |other: &ClockStep| {
         other.since == Some(step.revision) || step.since == Some(other.revision)
     };

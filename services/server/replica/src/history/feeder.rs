@@ -1,7 +1,7 @@
 //! Passes applied events from the raft thread to the history's writer thread, in order.
 
 use super::fetcher::Batch;
-use super::progress::{Place, Progress};
+use super::progress::{HistoryPosition, Progress};
 use berth_domain::event::EventGroup;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -17,7 +17,7 @@ pub enum Message {
         groups: Arc<[EventGroup]>,
     },
     /// The replica installed a snapshot, which moved the ledger to this position.
-    Restored(Place),
+    Restored(HistoryPosition),
     /// Events that were fetched from another replica, because this replica's history is missing
     /// them.
     Fetched(Batch),
@@ -45,24 +45,24 @@ impl Feeder {
     pub fn applied(&self, index: u64, groups: &Arc<[EventGroup]>) {
         self.progress.add(groups.len());
         let groups = Arc::clone(groups);
-        self.hand_over(Message::Applied { index, groups });
+        self.send(Message::Applied { index, groups });
     }
 
     /// Reports that the ledger was replaced by a snapshot, and is now at `place`. The snapshot
     /// contains no events, so the events in between must be fetched from other replicas.
-    pub fn restored(&self, place: Place) {
-        self.hand_over(Message::Restored(place));
+    pub fn restored(&self, place: HistoryPosition) {
+        self.send(Message::Restored(place));
     }
 
     pub(super) fn end(&self) {
-        self.hand_over(Message::End);
+        self.send(Message::End);
     }
 
     pub(super) fn fetched(&self, batch: Batch) -> bool {
         self.sender.send(Message::Fetched(batch)).is_ok()
     }
 
-    fn hand_over(&self, message: Message) {
+    fn send(&self, message: Message) {
         if self.sender.send(message).is_err() {
             // The writer only stops when the process is ending, or after a fatal error, so the
             // message can be dropped.

@@ -2,7 +2,7 @@
 //! and decodes them. While the writer stores one batch, this thread already fetches the next.
 
 use super::feeder::Feeder;
-use super::writer::{bare, give_way};
+use super::writer::{lower_priority, record_without_body};
 use super::{Error, posting};
 use crate::codec::decode_group;
 use berth_domain::id::Revision;
@@ -57,7 +57,7 @@ pub(super) fn start(mut source: Box<dyn Source>, feeder: Feeder) -> std::io::Res
     std::thread::Builder::new()
         .name("history-fetch".into())
         .spawn(move || {
-            give_way();
+            lower_priority();
             run(&mut *source, &gaps, &feeder);
         })?;
     Ok(sender)
@@ -136,7 +136,7 @@ fn fetch(
             body,
             // Use raft index 0. The index only matters for entries that this replica applied
             // itself.
-            ..bare(0, &group)
+            ..record_without_body(0, &group)
         });
     }
     Ok(Some(batch(Ok(records))))

@@ -43,7 +43,7 @@ impl Reader {
     /// Returns one page of the holdings (who held which address, and when) that match `query`.
     /// `present` contains the page's cursor, and the ledger data that was copied for this page.
     pub async fn holdings(&self, query: Arc<Query>, present: Present) -> Result<Page, Failure> {
-        self.whole_from(present.revision).await?;
+        self.wait_for_whole_history(present.revision).await?;
         let reader = self.clone();
         blocking(move || listing::page(&reader, &query, &present)).await
     }
@@ -70,16 +70,16 @@ impl Reader {
             let Some(record) = store.record(revision.0).map_err(unreadable)? else {
                 return Ok(None);
             };
-            let group = Self::decoded(record.revision, &record.body)?;
+            let group = Self::decode_group_body(record.revision, &record.body)?;
             let handover = holder::handovers(&group).remove(&address);
             let Some(holder) = handover.and_then(|handover| handover.before) else {
                 return Ok(None);
             };
-            let began = holder.beginning(store, address, revision.0 - 1)?;
+            let began = holder.find_start_event(store, address, revision.0 - 1)?;
             let mut holding = Holding::new(address, holder, coverage::oldest_wall_ms(store)?);
             holding.set_events(
-                began.as_ref().map(End::of).as_deref(),
-                Some(End::of(&group)),
+                began.as_ref().map(End::from_group).as_deref(),
+                Some(End::from_group(&group)),
             );
             holding.correct(&*reader.read_corrections()?);
             Ok(Some(holding))

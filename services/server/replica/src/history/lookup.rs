@@ -18,7 +18,7 @@ impl Reader {
         if let Some(known) = self.last_untagged.get() {
             return Ok(*known);
         }
-        let last = self.store.last_without(posting::TAGGED);
+        let last = self.store.last_revision_without_key(posting::TAGGED);
         let last = last.map_err(unreadable)?;
         Ok(*self.last_untagged.get_or_init(|| last))
     }
@@ -52,7 +52,7 @@ impl Reader {
             let (records, more) = if part.last_revision <= last_untagged {
                 find(&self.store, &Subject::All, &part)?
             } else {
-                find_under(&self.store, keys.iter().cloned(), &part)?
+                find_by_keys(&self.store, keys.iter().cloned(), &part)?
             };
             all.extend(records);
             if more {
@@ -69,13 +69,13 @@ pub(super) fn find(
     subject: &Subject,
     bounds: &history::Query,
 ) -> Result<(Vec<Record>, bool), Failure> {
-    let page = match (posting::of_subject(subject), subject) {
+    let page = match (posting::subject_key(subject), subject) {
         (_, Subject::Address(at @ IpAddr::V4(_))) => {
-            return find_under(store, address_keys(*at), bounds);
+            return find_by_keys(store, address_keys(*at), bounds);
         }
         (_, Subject::AddressAndReservation(at)) => {
-            let keys = address_keys(*at).chain(posting::of_subject(&Subject::VSwitches));
-            return find_under(store, keys, bounds);
+            let keys = address_keys(*at).chain(posting::subject_key(&Subject::VSwitches));
+            return find_by_keys(store, keys, bounds);
         }
         (Some(key), _) => store.by_key(&key, bounds),
         (None, Subject::Node(name, now)) => {
@@ -83,7 +83,7 @@ pub(super) fn find(
             // Also add the node's current id. The lookup by name misses it if the node's
             // registration is so old that it has been deleted from the history.
             ids.extend(*now);
-            return find_under(store, ids.into_iter().map(posting::node), bounds);
+            return find_by_keys(store, ids.into_iter().map(posting::node), bounds);
         }
         (None, _) => store.range(bounds),
     };
@@ -99,7 +99,7 @@ pub fn address_keys(address: IpAddr) -> impl Iterator<Item = Vec<u8>> {
         IpAddr::V6(_) => None,
     };
     let spellings = std::iter::once(address).chain(mapped);
-    spellings.filter_map(|at| posting::of_subject(&Subject::Address(at)))
+    spellings.filter_map(|at| posting::subject_key(&Subject::Address(at)))
 }
 
 /// Returns the ids of all nodes that have had this name, as far back as the history goes.
@@ -117,7 +117,7 @@ pub(super) fn node_ids(
     let called = |name: &NodeName| store.by_key(&posting::node_name(name), &everything);
     let (mut name, mut named) = (name.clone(), called(name).map_err(unreadable)?);
     if named.records.is_empty() {
-        name = name.small();
+        name = name.to_lowercase();
         named = called(&name).map_err(unreadable)?;
     }
     let mut ids = BTreeSet::new();
@@ -179,7 +179,7 @@ pub(super) fn find_first(
 
 /// Returns a page of the records that have any of these index keys, without duplicates, and whether
 /// more records follow.
-fn find_under(
+fn find_by_keys(
     store: &HistoryReader,
     keys: impl Iterator<Item = Vec<u8>>,
     bounds: &history::Query,

@@ -35,7 +35,7 @@ pub(super) enum Key<'a> {
 }
 
 impl<'a> Key<'a> {
-    pub(super) fn of(key: &'a [u8]) -> Self {
+    pub(super) fn parse(key: &'a [u8]) -> Self {
         match key {
             [b'a', octets @ ..] => <[u8; 4]>::try_from(octets)
                 .map(IpAddr::from)
@@ -80,12 +80,12 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 ..
             } => {
                 keys.push(address(*at));
-                keys.extend(before.iter().chain(after).filter_map(carrier).map(eni));
+                keys.extend(before.iter().chain(after).filter_map(eni_of).map(eni));
                 keys.extend(
                     [before, after]
                         .into_iter()
                         .flatten()
-                        .filter_map(standing_on)
+                        .filter_map(node_of)
                         .map(node),
                 );
             }
@@ -106,7 +106,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                     [before, after]
                         .into_iter()
                         .flatten()
-                        .flat_map(|row| of_claim(row)),
+                        .flat_map(|row| claim_keys(row)),
                 );
             }
             Change::Node { id, before, after } => {
@@ -183,8 +183,8 @@ pub(super) fn is_clock_step(group: &EventGroup) -> bool {
 /// Adds the index keys for the vSwitch, the namespace and the workload that a change concerns.
 fn add_tags(change: &Change, keys: &mut Vec<Vec<u8>>) {
     keys.extend(vswitch_of(change).map(vswitch_id));
-    let mut add = |of: &Namespace, pod: &str, owners: Option<&Owners>| {
-        keys.push(namespace(of.as_str()));
+    let mut add = |pod_namespace: &Namespace, pod: &str, owners: Option<&Owners>| {
+        keys.push(namespace(pod_namespace.as_str()));
         keys.extend(workload_stems(pod, owners).map(workload));
     };
     match change {
@@ -227,11 +227,11 @@ pub fn vswitch_of(change: &Change) -> Option<VSwitchId> {
 }
 
 pub(super) fn namespace(name: &str) -> Vec<u8> {
-    text(b's', &[&name.to_ascii_lowercase()])
+    text_key(b's', &[&name.to_ascii_lowercase()])
 }
 
 pub(super) fn workload(name: &str) -> Vec<u8> {
-    text(b'w', &[&name.to_ascii_lowercase()])
+    text_key(b'w', &[&name.to_ascii_lowercase()])
 }
 
 pub(super) fn vswitch_id(id: VSwitchId) -> Vec<u8> {
@@ -239,7 +239,7 @@ pub(super) fn vswitch_id(id: VSwitchId) -> Vec<u8> {
 }
 
 /// Returns the index key of a subject, or `None` if the subject does not map to a single key.
-pub(super) fn of_subject(subject: &Subject) -> Option<Vec<u8>> {
+pub(super) fn subject_key(subject: &Subject) -> Option<Vec<u8>> {
     match subject {
         Subject::All
         | Subject::Node(..)
@@ -264,15 +264,15 @@ pub(super) fn node(id: NodeId) -> Vec<u8> {
 /// Returns the index key of a node name. Changes to a node's own row are indexed by both its name
 /// and its id. Those events can therefore be used to find out which ids a name has had.
 pub(super) fn node_name(name: &NodeName) -> Vec<u8> {
-    text(b'N', &[name.as_str()])
+    text_key(b'N', &[name.as_str()])
 }
 
-fn of_claim(row: &Claim) -> impl Iterator<Item = Vec<u8>> {
+fn claim_keys(row: &Claim) -> impl Iterator<Item = Vec<u8>> {
     let own = row.name.pod().map(|name| pod(&row.name.namespace, name));
     std::iter::once(claim(&row.name)).chain(own)
 }
 
-fn standing_on(state: &AddressState) -> Option<NodeId> {
+fn node_of(state: &AddressState) -> Option<NodeId> {
     match state {
         AddressState::Reserved { node, .. }
         | AddressState::Idle { node, .. }
@@ -283,7 +283,7 @@ fn standing_on(state: &AddressState) -> Option<NodeId> {
     }
 }
 
-fn carrier(state: &AddressState) -> Option<&EniId> {
+fn eni_of(state: &AddressState) -> Option<&EniId> {
     match state {
         AddressState::Idle { eni, .. }
         | AddressState::Lent { eni, .. }
@@ -294,7 +294,7 @@ fn carrier(state: &AddressState) -> Option<&EniId> {
 }
 
 fn eni(id: &EniId) -> Vec<u8> {
-    text(b'e', &[id.as_str()])
+    text_key(b'e', &[id.as_str()])
 }
 
 fn address(address: IpAddr) -> Vec<u8> {
@@ -305,11 +305,11 @@ fn address(address: IpAddr) -> Vec<u8> {
 }
 
 pub(super) fn pod(namespace: &Namespace, name: &PodName) -> Vec<u8> {
-    text(b'p', &[namespace.as_str(), name.as_str()])
+    text_key(b'p', &[namespace.as_str(), name.as_str()])
 }
 
 fn claim(name: &ClaimName) -> Vec<u8> {
-    text(
+    text_key(
         b'c',
         &[
             name.cluster.as_str(),
@@ -332,13 +332,13 @@ pub(super) fn node_addresses() -> Vec<u8> {
 }
 
 fn vswitch(name: &VSwitchName) -> Vec<u8> {
-    text(b'v', &[name.as_str()])
+    text_key(b'v', &[name.as_str()])
 }
 
 /// Builds an index key from a kind byte and some names. The names are joined by slashes, which is
 /// unambiguous because no name contains one. If the key would exceed `KEY_BYTES_MAX`, its hash is
 /// used instead.
-fn text(kind: u8, parts: &[&str]) -> Vec<u8> {
+fn text_key(kind: u8, parts: &[&str]) -> Vec<u8> {
     let mut key = Vec::with_capacity(parts.iter().map(|part| 1 + part.len()).sum());
     for part in parts {
         key.push(if key.is_empty() { kind } else { b'/' });

@@ -4,22 +4,22 @@
 
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;
-use berth_domain::version::{ClusterVersion, MACHINES};
+use berth_domain::version::{ClusterVersion, V5};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// The server refuses new work while the events of more than this many revisions are waiting to be
 /// written to the history. That is about two seconds of work at full speed.
-pub const BEHIND_MAX: usize = 65_536;
+pub const BACKLOG_MAX: usize = 65_536;
 /// The raft thread blocks while the events of more than this many revisions are waiting to be
 /// written. This bounds the memory that they use. The server refuses new work much earlier, so only
 /// a replay of the log reaches this limit.
-const BEHIND_HARD_MAX: usize = 4 * BEHIND_MAX;
+const BACKLOG_HARD_MAX: usize = 4 * BACKLOG_MAX;
 
 /// A position in the history: a raft index, with the ledger's revision and hash at that index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct HistoryPosition {
     /// The index of the last raft entry that this position includes.
     pub index: u64,
     /// The ledger's revision at this position.
@@ -38,7 +38,7 @@ pub struct Progress {
     last_clock_change: AtomicU64,
     /// Code that reads the whole history holds a clone of this guard. No old events are deleted
     /// while any clone exists.
-    whole: Arc<()>,
+    retention_guard: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -69,15 +69,14 @@ impl Progress {
             waiters: AtomicUsize::new(0),
             is_upgraded: AtomicBool::new(false),
             last_clock_change: AtomicU64::new(0),
-            whole: Arc::default(),
+            retention_guard: Arc::default(),
         }
     }
 
     /// Tells the history's writer the ledger's current cluster version. The writer keeps a second
     /// copy of the history for a rollback to release 0.1.0, until the version rules that out.
-    pub(crate) fn note_version(&self, version: ClusterVersion) {
-        self.is_upgraded
-            .store(version >= MACHINES, Ordering::Relaxed);
+    pub(crate) fn record_version(&self, version: ClusterVersion) {
+        self.is_upgraded.store(version >= V5, Ordering::Relaxed);
     }
 
     /// Returns true if the cluster version is too high for release 0.1.0. The copy of the history
@@ -88,7 +87,7 @@ impl Progress {
 
     /// Records that the clock may have jumped at `revision`, so that readers search the history for
     /// clock jumps again.
-    pub(super) fn note_clock_change(&self, revision: u64) {
+    pub(super) fn record_clock_change(&self, revision: u64) {
         self.last_clock_change.fetch_max(revision, Ordering::AcqRel);
     }
 
@@ -98,14 +97,14 @@ impl Progress {
 
     /// Returns a guard that stops old events from being deleted. Deletion resumes when the guard is
     /// dropped.
-    pub(super) fn keep_whole(&self) -> Arc<()> {
-        Arc::clone(&self.whole)
+    pub(super) fn suspend_retention(&self) -> Arc<()> {
+        Arc::clone(&self.retention_guard)
     }
 
-    /// Returns true while any guard from `keep_whole` exists, which means that no old events may be
+    /// Returns true while any guard from `suspend_retention` exists, which means that no old events may be
     /// deleted.
-    pub(super) fn is_kept_whole(&self) -> bool {
-        Arc::strong_count(&self.whole) > 1
+    pub(super) fn is_retention_suspended(&self) -> bool {
+        Arc::strong_count(&self.retention_guard) > 1
     }
 
     /// Returns the revision up to which the history is durable.
@@ -140,7 +139,7 @@ impl Progress {
 
     /// Waits until `revision` is durable. Returns false if the channel that reports progress closes
     /// first.
-    pub async fn reached(&self, revision: Revision) -> bool {
+    pub async fn wait_until_durable(&self, revision: Revision) -> bool {
         let _waiter = Waiter::new(self);
         let mut through = self.through.subscribe();
         through
@@ -150,11 +149,11 @@ impl Progress {
     }
 
     /// Records that the events of `groups` more revisions are waiting to be written. If more than
-    /// `BEHIND_HARD_MAX` are already waiting, first blocks the calling thread until the writer has
+    /// `BACKLOG_HARD_MAX` are already waiting, first blocks the calling thread until the writer has
     /// caught up enough.
     pub fn add(&self, groups: usize) {
         let mut state = self.state();
-        while state.behind > BEHIND_HARD_MAX && !state.closed {
+        while state.behind > BACKLOG_HARD_MAX && !state.closed {
             state = self
                 .changed
                 .wait(state)
@@ -165,7 +164,7 @@ impl Progress {
 
     /// Records that the history is now durable up to revision `through`, and wakes the callers that
     /// wait for that. `groups` is the number of revisions that were just written.
-    pub fn reach(&self, through: Revision, groups: usize) {
+    pub fn record_durable(&self, through: Revision, groups: usize) {
         let mut state = self.state();
         state.through = through;
         state.behind = state.behind.saturating_sub(groups);

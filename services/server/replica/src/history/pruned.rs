@@ -2,7 +2,7 @@
 //! been deleted from the history. This is possible because every change also records the previous
 //! state, so the next change can be used instead.
 
-use super::reader::{Query, Reader, Subject, lay_in};
+use super::reader::{Query, Reader, Subject, containing_vswitch_change};
 use super::who_has::WhoHas;
 use crate::failure::Failure;
 use berth_domain::id::{NodeId, NodeName, Revision};
@@ -17,7 +17,7 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The current state of an address in the ledger. It is the answer for any past moment too, if the
 /// history contains no change of that address.
 #[derive(Clone, Debug, Default)]
-pub struct Now {
+pub struct CurrentState {
     /// The vSwitch whose subnet contains the address.
     pub vswitch: Option<Arc<VSwitch>>,
     /// The address's state, or `None` if the ledger has no row for it.
@@ -47,21 +47,26 @@ impl Reader {
     ///
     /// # Errors
     /// Returns `Refused` if that time is before the retained history.
-    pub async fn at(
+    pub async fn address_state_at(
         &self,
         (address, at_wall_ms): (IpAddr, u64),
         at_least: Revision,
-        now: Now,
+        now: CurrentState,
     ) -> Result<(Option<Arc<VSwitch>>, WhoHas), Failure> {
         let since_ms = self.kept_since().await?;
         if let Some(since_ms) = since_ms.filter(|since_ms| at_wall_ms < *since_ms) {
-            return Err(before_what_is_kept(since_ms));
+            return Err(before_retained_history(since_ms));
         }
-        let first = self.lay(address, Some(at_wall_ms), at_least).await?;
+        let first = self
+            .find_containing_vswitch(address, Some(at_wall_ms), at_least)
+            .await?;
         let vswitch = match first {
             Some(known) => known,
             None if since_ms.is_none() => None,
-            None => match self.lay(address, None, at_least).await? {
+            None => match self
+                .find_containing_vswitch(address, None, at_least)
+                .await?
+            {
                 Some(before) => before,
                 None => now.vswitch.clone(),
             },
@@ -100,7 +105,7 @@ impl Reader {
     ///
     /// Returns `None` if no change concerns the address. Returns `Some(None)` if the address was in
     /// no vSwitch.
-    pub(super) async fn lay(
+    pub(super) async fn find_containing_vswitch(
         &self,
         address: IpAddr,
         until_wall_ms: Option<u64>,
@@ -122,12 +127,12 @@ impl Reader {
             let mut groups = page.groups.iter();
             let found = groups.find_map(|group| {
                 let mut changes = group.changes.iter();
-                let says = |change| lay_in(change, address);
+                let vswitch_change = |change| containing_vswitch_change(change, address);
                 // One revision can contain several changes. When searching for the latest change,
                 // go through them backwards too.
                 match is_last {
-                    true => changes.rev().find_map(says),
-                    false => changes.find_map(says),
+                    true => changes.rev().find_map(vswitch_change),
+                    false => changes.find_map(vswitch_change),
                 }
             });
             if let Some((before, after)) = found {
@@ -196,7 +201,7 @@ fn name_in(change: &Change, node: NodeId) -> Option<NodeName> {
     }
 }
 
-fn before_what_is_kept(since_ms: u64) -> Failure {
+fn before_retained_history(since_ms: u64) -> Failure {
     let since = UNIX_EPOCH + Duration::from_millis(since_ms);
     let since = humantime::format_rfc3339_seconds(since);
     Failure::Refused(Refusal::Invalid {

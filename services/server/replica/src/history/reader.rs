@@ -156,7 +156,7 @@ impl Reader {
 
     /// Returns the revision up to which the history is durable, or 0 if it has a gap that this
     /// replica must still fetch.
-    pub fn whole_through(&self) -> Revision {
+    pub fn complete_through(&self) -> Revision {
         match self.store.gaps().is_empty() {
             true => self.through(),
             false => Revision(0),
@@ -165,8 +165,8 @@ impl Reader {
 
     /// Stops old events from being deleted until the returned guard is dropped. Use it while
     /// reading the whole history.
-    pub fn keep_whole(&self) -> Arc<()> {
-        self.progress.keep_whole()
+    pub fn suspend_retention(&self) -> Arc<()> {
+        self.progress.suspend_retention()
     }
 
     /// Returns the oldest revision that is still kept. Older events have been deleted.
@@ -176,8 +176,8 @@ impl Reader {
 
     /// Waits until the history is durable up to `at_least`, and returns the oldest revision that is
     /// still kept. Fails if this replica is still fetching missing events from another replica.
-    pub async fn whole_from(&self, at_least: Revision) -> Result<Revision, Failure> {
-        self.complete(at_least, Revision(0)).await?;
+    pub async fn wait_for_whole_history(&self, at_least: Revision) -> Result<Revision, Failure> {
+        self.wait_until_complete(at_least, Revision(0)).await?;
         Ok(self.floor())
     }
 
@@ -195,7 +195,7 @@ impl Reader {
     /// Returns a page of the event groups that match `query`. First waits until the history is
     /// durable up to `at_least`.
     pub async fn list(&self, query: Query, at_least: Revision) -> Result<Page, Failure> {
-        let revision = self.complete(at_least, Revision(0)).await?;
+        let revision = self.wait_until_complete(at_least, Revision(0)).await?;
         let reader = self.clone();
         blocking(move || {
             let bounds = query.bounds(&query.revisions(&reader)?);
@@ -221,7 +221,7 @@ impl Reader {
         at_wall_ms: u64,
         at_least: Revision,
     ) -> Result<WhoHas, Failure> {
-        let revision = self.complete(at_least, Revision(0)).await?;
+        let revision = self.wait_until_complete(at_least, Revision(0)).await?;
         let reader = self.clone();
         let (corrections, last_revision) =
             blocking(move || Ok((reader.read_corrections()?, reader.revision_at(at_wall_ms)?)))
@@ -287,7 +287,9 @@ impl Reader {
         at_wall_ms: u64,
         at_least: Revision,
     ) -> Result<Option<Arc<VSwitch>>, Failure> {
-        let known = self.lay(address, Some(at_wall_ms), at_least).await?;
+        let known = self
+            .find_containing_vswitch(address, Some(at_wall_ms), at_least)
+            .await?;
         Ok(known.flatten())
     }
 
@@ -312,7 +314,7 @@ impl Reader {
     ///
     /// # Errors
     /// Returns `Unavailable` if this version of the program cannot decode it.
-    pub fn decoded(revision: u64, body: &Bytes) -> Result<EventGroup, Failure> {
+    pub fn decode_group_body(revision: u64, body: &Bytes) -> Result<EventGroup, Failure> {
         group(revision, body)
     }
 
@@ -335,7 +337,8 @@ impl Reader {
         limit: usize,
     ) -> Result<Vec<(u64, Bytes)>, Failure> {
         let first = after.0.saturating_add(1);
-        self.complete(Revision(first), Revision(first)).await?;
+        self.wait_until_complete(Revision(first), Revision(first))
+            .await?;
         let floor = self.store.floor();
         if first < floor {
             return Err(Failure::Refused(Refusal::Invalid {
@@ -363,12 +366,12 @@ impl Reader {
 
     /// Waits until revision `at_least` is durable, and returns the newest durable revision. Fails
     /// if the history has a gap at or after revision `from`.
-    pub(super) async fn complete(
+    pub(super) async fn wait_until_complete(
         &self,
         at_least: Revision,
         from: Revision,
     ) -> Result<Revision, Failure> {
-        if !self.progress.reached(at_least).await {
+        if !self.progress.wait_until_durable(at_least).await {
             return Err(unavailable("this server has stopped recording its history, because it is shutting down or hit an error; try another server".into()));
         }
         match self.store.gaps().iter().find(|gap| gap.last >= from.0) {
@@ -382,11 +385,14 @@ impl Reader {
 }
 
 /// The vSwitch that contained an address, or `None` if it was in no vSwitch.
-type Place = Option<Arc<VSwitch>>;
+type ContainingVSwitch = Option<Arc<VSwitch>>;
 
 /// If the change is to a vSwitch that contains `address` before or after it, returns the address's
 /// vSwitch before and after the change. Otherwise returns `None`.
-pub(super) fn lay_in(change: &Change, address: IpAddr) -> Option<(Place, Place)> {
+pub(super) fn containing_vswitch_change(
+    change: &Change,
+    address: IpAddr,
+) -> Option<(ContainingVSwitch, ContainingVSwitch)> {
     let Change::VSwitch { before, after, .. } = change else {
         return None;
     };

@@ -14,15 +14,15 @@ pub struct Retention {
 }
 
 /// The longest interval between two checks for history to delete.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The shortest interval between two checks for history to delete.
-const LOOK_EVERY_LEAST: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Limits how fast events are deleted for their age. The limit is this many times the rate at which
 /// a steadily growing history would expire.
 ///
 /// This protects the history from a wrong clock. If the clock is years ahead for an hour, only the
 /// oldest few hours of history are lost.
-const HASTE: f64 = 10.0;
+const EXPIRY_SPEEDUP_MAX: f64 = 10.0;
 
 // === impl Retention ===
 
@@ -39,19 +39,19 @@ impl Default for Retention {
 impl Retention {
     /// Returns the interval between two checks for history to delete: a tenth of the age limit, but
     /// between a second and a minute.
-    pub(super) fn every(&self) -> Duration {
-        let tenth = self.age.map_or(LOOK_EVERY, |age| age / 10);
-        tenth.clamp(LOOK_EVERY_LEAST, LOOK_EVERY)
+    pub(super) fn check_interval(&self) -> Duration {
+        let tenth = self.age.map_or(CHECK_INTERVAL_MAX, |age| age / 10);
+        tenth.clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX)
     }
 
     /// Returns how many blocks of the history one check may delete for their age. `blocks` is the
     /// total number of blocks, and `elapsed` is the time since the previous check.
-    pub(super) fn by_age(&self, blocks: usize, elapsed: Duration) -> usize {
+    pub(super) fn max_expired_blocks(&self, blocks: usize, elapsed: Duration) -> usize {
         let Some(age) = self.age else { return 0 };
         let part = elapsed.as_secs_f64() / age.as_secs_f64().max(1.0);
         // The product is capped at the total number of blocks, and the cast rounds it down. Add
         // one, so that every check can delete at least one block.
-        1 + (blocks as f64 * (part * HASTE).min(1.0)) as usize
+        1 + (blocks as f64 * (part * EXPIRY_SPEEDUP_MAX).min(1.0)) as usize
     }
 }
 
@@ -65,10 +65,12 @@ mod tests {
         let year = Retention::default();
         let hour = Duration::from_secs(3_600);
         let (blocks, looks) = (1_000_000, 60);
-        let lost: usize = (0..looks).map(|_| year.by_age(blocks, hour / looks)).sum();
+        let lost: usize = (0..looks)
+            .map(|_| year.max_expired_blocks(blocks, hour / looks))
+            .sum();
         let hourly = blocks / (365 * 24);
         assert!((hourly..hourly * 11).contains(&lost), "{lost}");
         let none = Retention { age: None, ..year };
-        assert_eq!(none.by_age(blocks, hour), 0);
+        assert_eq!(none.max_expired_blocks(blocks, hour), 0);
     }
 }

@@ -421,7 +421,7 @@ fn a_gap_is_filled_from_elsewhere() {
     let place = |number: usize| {
         let (index, groups) = &entries[number];
         let last = groups.last().expect("two");
-        Place {
+        HistoryPosition {
             index: *index,
             revision: last.revision,
             chain: last.chain,
@@ -483,8 +483,8 @@ fn keys_fit() {
         })
     };
     let (one, other) = (
-        posting::of_subject(&long("a")).expect("a key"),
-        posting::of_subject(&long("b")).expect("a key"),
+        posting::subject_key(&long("a")).expect("a key"),
+        posting::subject_key(&long("b")).expect("a key"),
     );
     assert!(one.len() <= berth_store::history::KEY_BYTES_MAX);
     assert_ne!(one, other);

@@ -23,7 +23,7 @@ impl Words {
     /// Splits a search text into words, or returns `None` if it has none. Slashes and equals signs
     /// also separate words, because the parts of `namespace/name` or `key=value` are stored
     /// separately.
-    pub fn of(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let words = text.split(|c: char| c.is_whitespace() || ['/', '='].contains(&c));
         let words: Vec<_> = words
             .filter(|word| !word.is_empty())
@@ -34,7 +34,7 @@ impl Words {
 
     /// Adds the words of `text` to the search.
     pub fn and(mut self, text: &str) -> Self {
-        self.0.extend(Self::of(text).unwrap_or_default().0);
+        self.0.extend(Self::parse(text).unwrap_or_default().0);
         self
     }
 
@@ -60,7 +60,7 @@ impl Words {
         {
             return Ok(None);
         }
-        let group = Reader::decoded(record.revision, &record.body)?;
+        let group = Reader::decode_group_body(record.revision, &record.body)?;
         if self.0.is_empty() {
             return Ok(Some(group));
         }
@@ -99,16 +99,16 @@ fn names(change: &Change) -> Option<String> {
         Change::VSwitch { before, after, .. } => {
             let [old, new] =
                 [before, after].map(|row| row.as_ref().map_or(&[][..], |row| row.reservations()));
-            let has = |all: &[Reservation], one: &Reservation| {
-                let place = all.binary_search_by_key(&one.range, |other| other.range);
-                place.is_ok_and(|place| all[place] == *one)
+            let has = |all: &[Reservation], reservation: &Reservation| {
+                let place = all.binary_search_by_key(&reservation.range, |other| other.range);
+                place.is_ok_and(|place| all[place] == *reservation)
             };
             let changed = old
                 .iter()
                 .chain(new)
-                .filter(|one| has(old, one) != has(new, one));
+                .filter(|reservation| has(old, reservation) != has(new, reservation));
             let words: String = changed
-                .map(|one| format!(" {} {}", one.owner, one.comment))
+                .map(|reservation| format!(" {} {}", reservation.owner, reservation.comment))
                 .collect();
             format!("{}{words}", either(before, after)?.name)
         }
@@ -140,7 +140,7 @@ fn is_about(subject: &Subject, record: &Record) -> Result<bool, Failure> {
     let Subject::AddressAndReservation(address) = subject else {
         return Ok(true);
     };
-    let group = Reader::decoded(record.revision, &record.body)?;
+    let group = Reader::decode_group_body(record.revision, &record.body)?;
     let keys = posting::keys(&group);
     Ok(address_keys(*address).any(|key| keys.contains(&key))
         || reservation_change(&group, *address).is_some())
@@ -157,7 +157,7 @@ impl Reader {
         mut is_wanted: impl FnMut(&EventGroup) -> bool + Send + 'static,
         at_least: Revision,
     ) -> Result<(Page, Revision), Failure> {
-        let revision = self.complete(at_least, Revision(0)).await?;
+        let revision = self.wait_until_complete(at_least, Revision(0)).await?;
         let reader = self.clone();
         let limit = std::mem::replace(&mut query.limit, Query::LIMIT_MAX);
         blocking(move || {

@@ -49,7 +49,7 @@ impl Reader {
     /// Waits until the history is complete up to `at_least`, and returns the estimates for events
     /// that were recorded with a wrong clock.
     pub async fn corrections(&self, at_least: Revision) -> Result<Arc<Corrections>, Failure> {
-        self.whole_from(at_least).await?;
+        self.wait_for_whole_history(at_least).await?;
         let reader = self.clone();
         blocking(move || reader.read_corrections()).await
     }
@@ -62,7 +62,7 @@ impl Reader {
         if let Some(known) = &clocks.corrections {
             return Ok(Arc::clone(known));
         }
-        let mut corrections = Corrections::of_steps(&clocks.steps);
+        let mut corrections = Corrections::from_steps(&clocks.steps);
         let end = self.store.through().revision + 1;
         // A correction shifts the times of a range of events. That can make time appear to go
         // backwards at the start of the range, so treat that revision as a clock jump too.
@@ -89,7 +89,7 @@ impl Reader {
         let mut scan = self.store.index_scan(1..=through, vec![term]);
         while scan.position().is_some() {
             for record in scan.step().map_err(unreadable)? {
-                for change in Self::decoded(record.revision, &record.body)?.changes {
+                for change in Self::decode_group_body(record.revision, &record.body)?.changes {
                     if let Change::Cluster { after, .. } = change {
                         let is_new = |step: &ClockStep| step.revision.0 == record.revision;
                         steps.extend(after.clock_step.filter(is_new));
@@ -98,7 +98,7 @@ impl Reader {
             }
         }
         let jumps = &mut clocks.jumps;
-        jumps.extend(self.store.steps_back().map_err(unreadable)?);
+        jumps.extend(self.store.clock_regressions().map_err(unreadable)?);
         jumps.extend(steps.iter().map(|step| step.revision.0));
         jumps.retain(|jump| *jump > self.store.floor());
         clocks.steps = steps;
@@ -141,7 +141,7 @@ impl Reader {
             };
             Correction {
                 revisions: too_late,
-                doubt: bounds.spanning(Period::at(before_ms)),
+                uncertain_period: bounds.spanning(Period::at(before_ms)),
                 error_ms,
                 rule: Rule::Before(bounds),
             }
@@ -153,7 +153,7 @@ impl Reader {
             };
             Correction {
                 revisions: too_early,
-                doubt: bounds.spanning(Period::at(after_ms)),
+                uncertain_period: bounds.spanning(Period::at(after_ms)),
                 error_ms,
                 rule: Rule::After(bounds),
             }

@@ -40,7 +40,7 @@ impl Walk {
     ///
     /// # Errors
     /// Returns the rule that the group violates. The verification cannot continue after that.
-    pub fn follow(&mut self, group: &EventGroup) -> Result<(), Violation> {
+    pub fn verify_next(&mut self, group: &EventGroup) -> Result<(), Violation> {
         self.first.get_or_insert(group.revision);
         self.groups += 1;
         self.last = Some(match self.last {
@@ -79,7 +79,7 @@ impl Walk {
 
     /// Returns the revision and running hash of the last event group checked. Both are zero before
     /// the first group.
-    pub fn reached(&self) -> (Revision, Chain) {
+    pub fn last_checked(&self) -> (Revision, Chain) {
         self.last.unwrap_or_default()
     }
 
@@ -93,7 +93,7 @@ impl Walk {
     ///
     /// # Errors
     /// Returns a violation of rule H2 if the replay produced a different ledger.
-    pub fn gives(&self, ledger: &Ledger) -> Result<bool, Violation> {
+    pub fn reproduces(&self, ledger: &Ledger) -> Result<bool, Violation> {
         match &self.replayed {
             None => Ok(false),
             Some(replayed) if replayed.digest() == ledger.digest() => Ok(true),

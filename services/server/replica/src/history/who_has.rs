@@ -1,7 +1,7 @@
 //! Determines the state and holder of an address at a past moment, from the address's last change
 //! before that moment.
 
-use berth_domain::address::lists;
+use berth_domain::address::contains_address;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{Revision, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Change};
@@ -31,7 +31,7 @@ pub struct WhoHas {
 /// address without changing it. For example, a node may report a sandbox that uses the address but
 /// has no allocation in the ledger.
 pub(super) fn changes_address(group: &EventGroup, address: IpAddr) -> bool {
-    let is_its = |change: &Change| matches!(change, Change::Address { address: at, .. } if lists(&[*at], address));
+    let is_its = |change: &Change| matches!(change, Change::Address { address: at, .. } if contains_address(&[*at], address));
     group.changes.iter().any(is_its)
 }
 
@@ -55,13 +55,13 @@ impl WhoHas {
                     address: at,
                     after,
                     ..
-                } if lists(&[*at], address) => {
+                } if contains_address(&[*at], address) => {
                     answer.vswitch = Some(*vswitch);
                     answer.state.clone_from(after);
                 }
                 Change::Allocation {
                     after: Some(row), ..
-                } if lists(&row.addresses, address) && !row.is_standby => {
+                } if contains_address(&row.addresses, address) && !row.is_standby => {
                     answer.allocation = Some(Arc::clone(row));
                 }
                 _ => {}

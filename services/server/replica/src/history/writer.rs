@@ -4,7 +4,7 @@
 
 use super::feeder::{Feeder, Message};
 use super::fetcher::{self, Batch, Source};
-use super::progress::{Place, Progress};
+use super::progress::{HistoryPosition, Progress};
 use super::{Error, Retention, posting};
 use crate::codec::encode_group;
 use berth_domain::event::{Chain, EventGroup};
@@ -61,7 +61,7 @@ struct Work {
     is_fetching: bool,
     retention: Retention,
     /// The time of the last check for history to delete.
-    looked: Instant,
+    retention_checked_at: Instant,
     /// The timestamp of the most recent events, used to detect a clock that goes backwards. It
     /// starts at `u64::MAX`, so that the first events always count as a possible clock jump.
     wall_ms: u64,
@@ -95,13 +95,13 @@ impl Writer {
             gaps,
             is_fetching: false,
             retention,
-            looked: Instant::now(),
+            retention_checked_at: Instant::now(),
             wall_ms: u64::MAX,
         };
         let thread = std::thread::Builder::new()
             .name("history".into())
             .spawn(move || {
-                give_way();
+                lower_priority();
                 let result = work.run(&*reports.durable);
                 work.progress.close();
                 if let Err(error) = result {
@@ -132,7 +132,7 @@ impl Writer {
 impl Work {
     fn run(&mut self, durable: &dyn Fn(u64)) -> Result<(), Error> {
         durable(self.store.through().index);
-        self.look_for_gaps();
+        self.request_missing_history();
         loop {
             let message = match self.next() {
                 Ok(message) => message,
@@ -147,7 +147,9 @@ impl Work {
             if self.is_due() {
                 self.commit(durable)?;
             }
-            if self.looked.elapsed() >= self.retention.every() && !self.progress.is_kept_whole() {
+            if self.retention_checked_at.elapsed() >= self.retention.check_interval()
+                && !self.progress.is_retention_suspended()
+            {
                 self.drop_old()?;
             }
         }
@@ -163,7 +165,10 @@ impl Work {
             Err(TryRecvError::Empty) => {}
         }
         let Some(since) = self.since else {
-            return self.inbox.recv_timeout(self.retention.every()).map(Some);
+            return self
+                .inbox
+                .recv_timeout(self.retention.check_interval())
+                .map(Some);
         };
         // Keep the sleep short, so that a caller that starts waiting in the meantime is noticed
         // soon.
@@ -194,21 +199,21 @@ impl Work {
                 // not encode those again, because the store only compares their hashes.
                 let through = self.store.through().revision;
                 let needed = |group: &EventGroup| match group.revision.0 <= through {
-                    true => bare(index, group),
+                    true => record_without_body(index, group),
                     false => record(index, group),
                 };
                 self.uncommitted += groups.len();
                 for group in groups.iter() {
                     let before_ms = std::mem::replace(&mut self.wall_ms, group.wall_time_ms);
                     if group.wall_time_ms < before_ms || posting::is_clock_step(group) {
-                        self.progress.note_clock_change(group.revision.0);
+                        self.progress.record_clock_change(group.revision.0);
                     }
                 }
-                for run in groups.chunk_by(|one, next| next.revision.0 == one.revision.0 + 1) {
+                for run in groups.chunk_by(|group, next| next.revision.0 == group.revision.0 + 1) {
                     self.skip_before(&run[0])?;
                     self.store.append(run.iter().map(needed).collect())?;
                 }
-                self.store.reach(index);
+                self.store.complete_through_index(index);
                 self.since.get_or_insert_with(Instant::now);
             }
             Message::Restored(place) => self.restored(place)?,
@@ -233,22 +238,22 @@ impl Work {
     /// Handles a snapshot that this replica has installed. A snapshot contains no events, so the
     /// history now lacks the revisions up to the snapshot. They are recorded as a gap, and then
     /// fetched from another replica.
-    fn restored(&mut self, place: Place) -> Result<(), Error> {
+    fn restored(&mut self, place: HistoryPosition) -> Result<(), Error> {
         self.store.commit()?;
         if self.store.through().revision >= place.revision.0 {
             return Ok(());
         }
-        self.store.jump(Through {
+        self.store.jump_to_snapshot(Through {
             revision: place.revision.0,
             index: place.index,
             chain: place.chain.0,
         })?;
         let groups = std::mem::take(&mut self.uncommitted);
-        self.progress.note_clock_change(place.revision.0);
+        self.progress.record_clock_change(place.revision.0);
         self.wall_ms = u64::MAX;
-        self.progress.reach(place.revision, groups);
+        self.progress.record_durable(place.revision, groups);
         self.since = None;
-        self.look_for_gaps();
+        self.request_missing_history();
         Ok(())
     }
 
@@ -277,20 +282,22 @@ impl Work {
         }
         self.store.import(records)?;
         self.is_fetching = false;
-        self.look_for_gaps();
+        self.request_missing_history();
         Ok(())
     }
 
     /// Deletes the oldest events if the history exceeds its age or size limit.
     fn drop_old(&mut self) -> Result<(), Error> {
-        let elapsed = std::mem::replace(&mut self.looked, Instant::now()).elapsed();
-        let by_age = self.retention.by_age(self.store.blocks(), elapsed);
+        let elapsed = std::mem::replace(&mut self.retention_checked_at, Instant::now()).elapsed();
+        let by_age = self
+            .retention
+            .max_expired_blocks(self.store.blocks(), elapsed);
         let age = self.retention.age.unwrap_or(Duration::MAX);
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
         let oldest = since_1970.unwrap_or_default().saturating_sub(age);
         let oldest_ms = u64::try_from(oldest.as_millis()).unwrap_or(0);
         let bytes = self.retention.bytes.unwrap_or(u64::MAX);
-        let floor = self.store.floor_of(oldest_ms, by_age, bytes);
+        let floor = self.store.retention_floor(oldest_ms, by_age, bytes);
         if floor > self.reader.floor() {
             tracing::info!(
                 floor,
@@ -301,7 +308,7 @@ impl Work {
         Ok(())
     }
 
-    fn look_for_gaps(&mut self) {
+    fn request_missing_history(&mut self) {
         if let (Some(gap), Some(fetcher)) = (self.reader.gaps().first(), &self.gaps)
             && !std::mem::replace(&mut self.is_fetching, true)
             && fetcher.send(*gap).is_err()
@@ -315,7 +322,7 @@ impl Work {
 
     fn commit(&mut self, durable: &dyn Fn(u64)) -> Result<(), Error> {
         let through = self.store.commit()?;
-        self.progress.reach(
+        self.progress.record_durable(
             Revision(through.revision),
             std::mem::take(&mut self.uncommitted),
         );
@@ -334,12 +341,12 @@ pub fn record(index: u64, group: &EventGroup) -> Record {
     Record {
         keys: posting::keys(group),
         body: encode_group(group).into(),
-        ..bare(index, group)
+        ..record_without_body(index, group)
     }
 }
 
 /// Converts an event group to a record with only its metadata and hash, and no index keys or body.
-pub(super) fn bare(index: u64, group: &EventGroup) -> Record {
+pub(super) fn record_without_body(index: u64, group: &EventGroup) -> Record {
     let Chain(chain) = group.chain;
     Record {
         revision: group.revision.0,
@@ -355,7 +362,7 @@ pub(super) fn bare(index: u64, group: &EventGroup) -> Record {
 ///
 /// The thread still gets about a third of a normal share of CPU time. It must not be starved,
 /// because the server refuses new work if the history falls far behind.
-pub(super) fn give_way() {
+pub(super) fn lower_priority() {
     if let Err(error) = rustix::process::nice(NICE) {
         tracing::debug!(%error, "the history's thread keeps its priority");
     }

@@ -11,7 +11,7 @@ use berth_actors::Reply;
 use berth_domain::command::{Command, Header, Live, Proposal};
 use berth_domain::id::Principal;
 use berth_domain::outcome::{Answer, Refusal};
-use berth_domain::version::{ClusterVersion, LOSSES};
+use berth_domain::version::{ClusterVersion, V11};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use tracing::Span;
@@ -21,10 +21,10 @@ use tracing::Span;
 pub(crate) const COMMANDS_MAX: usize = 512;
 /// The target size limit for a raft entry. It is half of what raft accepts, so the estimates of
 /// command sizes need not be exact.
-const ENTRY_BYTES_ABOUT: usize = 512 * 1024;
+const ENTRY_TARGET_BYTES: usize = 512 * 1024;
 /// The assumed size of an encoded command. Few commands are larger. For commands that contain
-/// lists, [`weight`] adds an estimate for the list.
-const COMMAND_BYTES_ABOUT: usize = 512;
+/// lists, [`estimated_bytes`] adds an estimate for the list.
+const COMMAND_ESTIMATED_BYTES: usize = 512;
 /// The most raft entries in flight at once: one being synced and sent, and one being packed or
 /// applied. Allowing more would only make each entry smaller.
 pub(crate) const ENTRIES_MAX: usize = 2;
@@ -137,13 +137,13 @@ impl JournalState {
     /// Starts a term in which this replica is the leader. `version` is the ledger's cluster
     /// version. Any commands left from an earlier term are failed.
     pub fn begin(&mut self, clock: LedgerClock, version: ClusterVersion) {
-        self.lose();
+        self.fail_all_pending();
         self.term = Some(Term { clock, version });
     }
 
     /// Records that the cluster version has risen, so that new entries are written with that
     /// version.
-    pub(crate) fn raised(&mut self, version: ClusterVersion) {
+    pub(crate) fn raise_version(&mut self, version: ClusterVersion) {
         if let Some(term) = &mut self.term {
             term.version = term.version.max(version);
         }
@@ -151,11 +151,11 @@ impl JournalState {
 
     /// Fails all pending commands because the leadership was lost. Those already proposed to raft
     /// fail with an unknown outcome. Those still queued had no effect, and fail with `NotLeader`.
-    pub fn lose(&mut self) {
+    pub fn fail_all_pending(&mut self) {
         self.term = None;
         for (_, entry) in std::mem::take(&mut self.under_way) {
             for waiting in entry.waiting {
-                waiting.reply.answer(Err(lost()));
+                waiting.reply.answer(Err(leadership_lost()));
             }
         }
         for pending in self.queue.drain(..) {
@@ -169,7 +169,7 @@ impl JournalState {
         let Some(term) = &self.term else {
             return propose.reply.answer(Err(not_leader()));
         };
-        if let Some(refusal) = untimely(&propose.proposal, term.version) {
+        if let Some(refusal) = version_refusal(&propose.proposal, term.version) {
             return propose.reply.answer(Err(Failure::Refused(refusal)));
         }
         if self.queue.len() >= self.limits.queue {
@@ -187,7 +187,7 @@ impl JournalState {
         }
         let version = self.term.as_ref()?.version;
         if let Some(step) = self.steps.read(now_ms, wall_ms)
-            && version >= LOSSES
+            && version >= V11
         {
             // Record the clock jump as the entry's first command. Events before that command's
             // revision were then dated by the old clock, and later events by the new one.
@@ -199,7 +199,7 @@ impl JournalState {
                 reply: Reply::call(|_| {}),
             });
         }
-        let (proposals, waiting) = self.gather(now_ms);
+        let (proposals, waiting) = self.take_next_batch(now_ms);
         if proposals.is_empty() {
             return None;
         }
@@ -214,7 +214,7 @@ impl JournalState {
         self.batch += 1;
         let batch = self.batch;
         for entry in &waiting {
-            spans::packed(&entry.commit, batch, waiting.len());
+            spans::record_batch(&entry.commit, batch, waiting.len());
         }
         // Copy the bytes into an allocation of exactly the right size, because the raft log keeps
         // them in memory for a long time.
@@ -234,29 +234,32 @@ impl JournalState {
         Some((batch, data))
     }
 
-    fn gather(&mut self, now_ms: u64) -> (Vec<Proposal>, Vec<Waiting>) {
+    fn take_next_batch(&mut self, now_ms: u64) -> (Vec<Proposal>, Vec<Waiting>) {
         let count = self.queue.len().min(self.limits.commands);
         let (mut proposals, mut waiting) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let mut bytes = 0;
-        while proposals.len() < self.limits.commands && bytes < ENTRY_BYTES_ABOUT {
-            let next = self.queue.front().map(|next| weight(&next.proposal));
+        while proposals.len() < self.limits.commands && bytes < ENTRY_TARGET_BYTES {
+            let next = self
+                .queue
+                .front()
+                .map(|next| estimated_bytes(&next.proposal));
             // Leave a command for the next entry if it would make this one too large, because raft
             // rejects oversized entries. A very large command thus gets an entry of its own.
-            if next.is_some_and(|next| bytes > 0 && bytes + next > ENTRY_BYTES_ABOUT) {
+            if next.is_some_and(|next| bytes > 0 && bytes + next > ENTRY_TARGET_BYTES) {
                 break;
             }
-            let Some(next_one) = self.queue.pop_front() else {
+            let Some(pending) = self.queue.pop_front() else {
                 break;
             };
-            if next_one.until_ms.is_some_and(|until_ms| until_ms < now_ms) {
-                next_one.reply.answer(Err(busy()));
+            if pending.until_ms.is_some_and(|until_ms| until_ms < now_ms) {
+                pending.reply.answer(Err(busy()));
                 continue;
             }
             bytes += next.unwrap_or_default();
-            proposals.push(next_one.proposal);
+            proposals.push(pending.proposal);
             waiting.push(Waiting {
-                reply: next_one.reply,
-                commit: next_one.span,
+                reply: pending.reply,
+                commit: pending.span,
             });
         }
         (proposals, waiting)
@@ -272,20 +275,20 @@ impl JournalState {
             return;
         };
         for (waiting, answer) in entry.waiting.into_iter().zip(answers) {
-            spans::applied(&waiting.commit, index);
+            spans::record_log_index(&waiting.commit, index);
             waiting.reply.answer(Ok(answer));
         }
     }
 
     /// Returns the bytes of an entry that raft could not accept, so that it can be proposed again.
     /// After `OFFERS_MAX` attempts, fails the entry's commands with `Busy` and returns `None`.
-    pub fn refused(&mut self, batch: u64) -> Option<Bytes> {
+    pub fn next_retry(&mut self, batch: u64) -> Option<Bytes> {
         let entry = self.under_way.get_mut(&batch)?;
         if entry.offers < OFFERS_MAX {
             entry.offers += 1;
             return Some(entry.data.clone());
         }
-        self.fail(batch, &passed());
+        self.fail(batch, &raft_busy());
         None
     }
 
@@ -318,8 +321,8 @@ impl JournalState {
 
 /// Returns a refusal if the command needs a higher cluster version than the current one. Some
 /// member might still run a release that cannot apply such a command.
-fn untimely(proposal: &Proposal, current: ClusterVersion) -> Option<Refusal> {
-    let needed = proposal.command.since();
+fn version_refusal(proposal: &Proposal, current: ClusterVersion) -> Option<Refusal> {
+    let needed = proposal.command.min_version();
     (needed > current).then(|| Refusal::VersionTooLow {
         command: proposal.command.name(),
         needed,
@@ -333,7 +336,7 @@ fn written_at(current: ClusterVersion, proposals: &[Proposal]) -> ClusterVersion
 }
 
 /// Estimates the encoded size of a command, in bytes.
-fn weight(proposal: &Proposal) -> usize {
+fn estimated_bytes(proposal: &Proposal) -> usize {
     let addresses = match &proposal.command {
         Command::Stock(stock) => stock.addresses.len(),
         Command::Reclaim(reclaim) => reclaim.addresses.len(),
@@ -342,7 +345,7 @@ fn weight(proposal: &Proposal) -> usize {
         _ => 0,
     };
     let living = match &proposal.command {
-        Command::ConfirmNode(confirm) => confirm.live.iter().map(live_weight).sum(),
+        Command::ConfirmNode(confirm) => confirm.live.iter().map(estimated_live_bytes).sum(),
         _ => 0,
     };
     let binds = match &proposal.command {
@@ -350,13 +353,13 @@ fn weight(proposal: &Proposal) -> usize {
         _ => 1,
     };
     if let Command::Import(import) = &proposal.command {
-        return COMMAND_BYTES_ABOUT + import.size_bytes();
+        return COMMAND_ESTIMATED_BYTES + import.size_bytes();
     }
     // An encoded address takes at most 20 bytes, including its protobuf tags.
-    COMMAND_BYTES_ABOUT * binds + addresses * 20 + living
+    COMMAND_ESTIMATED_BYTES * binds + addresses * 20 + living
 }
 
-fn live_weight(live: &Live) -> usize {
+fn estimated_live_bytes(live: &Live) -> usize {
     let (key, pod) = (&live.key, &live.pod);
     let names = [
         key.cluster.as_str(),
@@ -374,7 +377,7 @@ fn live_weight(live: &Live) -> usize {
     names + 80 + live.addresses.len() * 20
 }
 
-fn lost() -> Failure {
+fn leadership_lost() -> Failure {
     match planted::has(Planted::UnknownIsFailure) {
         true => not_leader(),
         false => Failure::Unknown {
@@ -395,7 +398,7 @@ fn busy() -> Failure {
 /// Returns the failure for a command whose entry raft did not accept, so that the command had no
 /// effect. Either all retries failed, or the entry could not be retried because a later one was
 /// already in flight.
-pub(super) fn passed() -> Failure {
+pub(super) fn raft_busy() -> Failure {
     Failure::Busy {
         what: "raft replication to the other servers cannot accept more changes yet",
         retry_after_ms: RETRY_AFTER_MS,

@@ -7,7 +7,7 @@ use berth_actors::{MonotonicClock, Reply, Spawner, Waiting};
 use berth_domain::command::{Command, DeleteVSwitch};
 use berth_domain::id::{Revision, VSwitchName};
 use berth_domain::outcome::{Answer, Outcome};
-use berth_domain::version::{BASE, CARE};
+use berth_domain::version::{V1, V2};
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::pin;
@@ -20,7 +20,7 @@ const BOOT: [u8; 16] = [1; 16];
 
 fn leading() -> JournalState {
     let mut state = JournalState::new(BOOT);
-    state.begin(LedgerClock::start(5_000, 100), BASE);
+    state.begin(LedgerClock::start(5_000, 100), V1);
     state
 }
 
@@ -105,7 +105,7 @@ fn a_lost_leadership_leaves_the_outcome_unknown() {
     let flying = propose(&mut state);
     let (batch, _) = state.pack(100, 0).expect("an entry");
     let queued = propose(&mut state);
-    state.lose();
+    state.fail_all_pending();
     assert!(matches!(told(flying), Some(Err(Failure::Unknown { .. }))));
     assert!(matches!(told(queued), Some(Err(Failure::NotLeader { .. }))));
     assert!(matches!(
@@ -114,7 +114,7 @@ fn a_lost_leadership_leaves_the_outcome_unknown() {
     ));
     assert!(state.pack(100, 0).is_none());
     // That it is committed after all is nobody's answer any more, also not in a new term.
-    state.begin(LedgerClock::start(6_000, 200), BASE);
+    state.begin(LedgerClock::start(6_000, 200), V1);
     let next = propose(&mut state);
     state.applied(BOOT, batch, 9, vec![answer(1)]);
     assert_eq!(told(next), None);
@@ -184,7 +184,7 @@ fn a_refused_entry_is_offered_again() {
     let waiting = propose(&mut state);
     let (batch, data) = state.pack(100, 0).expect("an entry");
     let mut offers = 1;
-    while let Some(again) = state.refused(batch) {
+    while let Some(again) = state.next_retry(batch) {
         assert_eq!(again, data);
         offers += 1;
     }
@@ -228,7 +228,7 @@ fn one_turn_is_one_entry() {
         journal.deliver(Begin {
             steps: StepDetector::default(),
             clock: LedgerClock::start(0, 0),
-            version: BASE,
+            version: V1,
         });
         let waiting: Vec<_> = (0..50)
             .map(|_| {
@@ -254,7 +254,7 @@ fn one_turn_is_one_entry() {
             entries.borrow()[0].proposals.len(),
         );
         assert_eq!(count, 50);
-        journal.deliver(Settle(vec![Settled::Applied {
+        journal.deliver(EntryOutcomes(vec![EntryOutcome::Applied {
             leader_boot: BOOT,
             batch,
             index: 9,
@@ -295,7 +295,7 @@ fn nothing_is_passed() {
         journal.deliver(Begin {
             steps: StepDetector::default(),
             clock: LedgerClock::start(0, 0),
-            version: BASE,
+            version: V1,
         });
         let ask = || {
             let (reply, waiting) = Reply::new();
@@ -320,18 +320,18 @@ fn nothing_is_passed() {
         let batches: Vec<u64> = taken.borrow().iter().map(|(batch, _)| *batch).collect();
         assert_eq!(batches, [1, 2]);
 
-        let dropped = |number: usize| Settled::Dropped {
+        let dropped = |number: usize| EntryOutcome::Dropped {
             data: taken.borrow()[number].1.clone(),
             reason: DropReason::Busy,
         };
-        journal.deliver(Settle(vec![dropped(0), dropped(1)]));
+        journal.deliver(EntryOutcomes(vec![dropped(0), dropped(1)]));
         let given_back = first.await.expect("told").expect_err("given back");
         assert!(matches!(given_back, Failure::Busy { .. }), "{given_back}");
         while taken.borrow().len() < 3 {
             tokio::task::yield_now().await;
         }
         assert_eq!(taken.borrow()[2].0, 2, "offered again");
-        journal.deliver(Settle(vec![Settled::Applied {
+        journal.deliver(EntryOutcomes(vec![EntryOutcome::Applied {
             leader_boot: BOOT,
             batch: 2,
             index: 9,
@@ -346,7 +346,7 @@ fn nothing_is_passed() {
 #[test]
 fn a_command_ahead_of_its_version_is_refused() {
     let mut state = JournalState::new(BOOT);
-    state.begin(LedgerClock::start(5_000, 100), BASE);
+    state.begin(LedgerClock::start(5_000, 100), V1);
     let repair = || {
         Command::Repair(berth_domain::command::Repair::FreeAddress {
             address: "10.0.0.1".parse().expect("an address"),
@@ -362,7 +362,7 @@ fn a_command_ahead_of_its_version_is_refused() {
         "{refusal}"
     );
     assert!(state.pack(200, 2_000).is_none(), "nothing is proposed");
-    let to = CARE;
+    let to = V2;
     let raise = Command::SetClusterVersion(berth_domain::command::SetClusterVersion { to });
     let raised = proposed(&mut state, raise);
     let (batch, data) = state
@@ -372,16 +372,16 @@ fn a_command_ahead_of_its_version_is_refused() {
     assert_eq!(told(raised), Some(Ok(answer(1))));
     assert_eq!(
         decode_entry(&data).expect("ours").version,
-        CARE,
+        V2,
         "of the version that it sets"
     );
-    state.raised(CARE);
+    state.raise_version(V2);
     let allowed = proposed(&mut state, repair());
     let (_, data) = state.pack(200, 2_000).expect("now it is proposed");
-    assert_eq!(decode_entry(&data).expect("ours").version, CARE);
+    assert_eq!(decode_entry(&data).expect("ours").version, V2);
     assert!(told(allowed).is_none(), "it waits for its commit");
     // A new term starts from its own ledger's version.
-    state.begin(LedgerClock::start(6_000, 300), BASE);
+    state.begin(LedgerClock::start(6_000, 300), V1);
     let refused = told(proposed(&mut state, repair()));
     assert!(matches!(refused, Some(Err(Failure::Refused(_)))));
 }

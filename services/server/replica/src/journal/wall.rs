@@ -14,21 +14,21 @@
 /// those over NTP, are smaller.
 const STEP_MS: i64 = 1_000;
 /// A new setting of the wall clock is always accepted as correct once it has lasted this long.
-const PATIENCE_MS: u64 = 600_000;
+const ACCEPT_AFTER_MS: u64 = 600_000;
 
 /// A wall clock that ignores a backward jump until the new time has persisted for a while.
 #[derive(Debug, Default)]
 pub struct SteadyClock {
     /// The clock setting that is currently accepted as correct, or `None` before the first reading.
-    right: Option<Lasting>,
+    accepted: Option<ClockOffset>,
     /// The setting that the clock has jumped to, if it has not been accepted yet.
-    other: Option<Lasting>,
+    pending: Option<ClockOffset>,
 }
 
 /// A setting of the wall clock: its offset from the monotonic clock, and the monotonic time at
 /// which that offset was first seen.
 #[derive(Clone, Copy, Debug)]
-struct Lasting {
+struct ClockOffset {
     ahead_ms: i64,
     since_ms: u64,
 }
@@ -41,33 +41,33 @@ impl SteadyClock {
     ///
     /// Call this often. After a jump, the new time is only accepted once it has lasted a while, and
     /// that is measured from the first call that sees it.
-    pub fn at(&mut self, now_ms: u64, wall_ms: u64) -> u64 {
+    pub fn timestamp_ms(&mut self, now_ms: u64, wall_ms: u64) -> u64 {
         let ahead_ms = signed(wall_ms).saturating_sub(signed(now_ms));
-        let seen = Lasting {
+        let seen = ClockOffset {
             ahead_ms,
             since_ms: now_ms,
         };
-        let right = *self.right.get_or_insert(seen);
-        if right.is_about(ahead_ms) {
-            self.right = Some(Lasting { ahead_ms, ..right });
-            self.other = None;
+        let right = *self.accepted.get_or_insert(seen);
+        if right.is_close_to(ahead_ms) {
+            self.accepted = Some(ClockOffset { ahead_ms, ..right });
+            self.pending = None;
             return wall_ms;
         }
-        let other = self.other.filter(|other| other.is_about(ahead_ms));
-        let other = Lasting {
+        let other = self.pending.filter(|other| other.is_close_to(ahead_ms));
+        let other = ClockOffset {
             ahead_ms,
             since_ms: other.map_or(now_ms, |other| other.since_ms),
         };
         let is_behind = ahead_ms < right.ahead_ms;
         let patience_ms = match is_behind {
-            true => PATIENCE_MS.min(other.since_ms.saturating_sub(right.since_ms)),
-            false => PATIENCE_MS,
+            true => ACCEPT_AFTER_MS.min(other.since_ms.saturating_sub(right.since_ms)),
+            false => ACCEPT_AFTER_MS,
         };
         if now_ms.saturating_sub(other.since_ms) >= patience_ms {
-            (self.right, self.other) = (Some(other), None);
+            (self.accepted, self.pending) = (Some(other), None);
             return wall_ms;
         }
-        self.other = Some(other);
+        self.pending = Some(other);
         match is_behind {
             true => u64::try_from(signed(now_ms).saturating_add(right.ahead_ms)).unwrap_or(0),
             false => wall_ms,
@@ -77,8 +77,8 @@ impl SteadyClock {
 
 // === impl Lasting ===
 
-impl Lasting {
-    fn is_about(&self, ahead_ms: i64) -> bool {
+impl ClockOffset {
+    fn is_close_to(&self, ahead_ms: i64) -> bool {
         self.ahead_ms.saturating_sub(ahead_ms).saturating_abs() <= STEP_MS
     }
 }
@@ -100,7 +100,7 @@ mod tests {
         for _ in 0..seconds {
             *now_ms += 1_000;
             let right_ms = NOON_MS + *now_ms as i64;
-            let at_ms = steady.at(*now_ms, (right_ms + off_ms) as u64);
+            let at_ms = steady.timestamp_ms(*now_ms, (right_ms + off_ms) as u64);
             shown = at_ms as i64 - right_ms;
         }
         shown

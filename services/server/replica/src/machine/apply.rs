@@ -1,8 +1,8 @@
 //! Applies raft entries to the ledger, and takes and restores the ledger's snapshots.
 
-use super::decoding::decoded;
+use super::decoding::decode_in_parallel;
 use crate::codec::{self, SnapshotChunks, decode_clusters, decode_entry, encode_clusters};
-use crate::history::{Place, Progress};
+use crate::history::{HistoryPosition, Progress};
 use crate::planted::{self, Planted};
 use crate::versions::Versions;
 use berth_domain::Ledger;
@@ -12,7 +12,7 @@ use berth_domain::id::{ClusterId, ClusterName};
 use berth_domain::ledger::{self, Position};
 use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::Member;
-use berth_domain::version::{ClusterVersion, MACHINES, applies};
+use berth_domain::version::{ClusterVersion, V5, supported_versions};
 use berth_raft::state_machine::{Error, StateMachine};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -43,7 +43,7 @@ pub struct LedgerMachine {
 #[derive(Clone, Debug)]
 pub struct Restored {
     /// The raft index, revision and hash at which the snapshot was taken.
-    pub place: Place,
+    pub place: HistoryPosition,
     /// The cluster members that are registered in the snapshot.
     pub members: Vec<Arc<Member>>,
     /// The snapshot's identity records, which include the revoked identities.
@@ -99,7 +99,7 @@ pub enum RestoreError {
     /// The snapshot has a cluster version that this program does not support.
     #[error(
         "the snapshot has cluster version {found}, but this berthd supports only {applies}; run the same release as the other servers",
-        applies = applies()
+        applies = supported_versions()
     )]
     Version {
         /// The snapshot's cluster version.
@@ -152,8 +152,8 @@ impl LedgerMachine {
     }
 
     fn publish(&self) {
-        self.versions.reach(self.ledger.version());
-        self.history.note_version(self.ledger.version());
+        self.versions.set_current(self.ledger.version());
+        self.history.record_version(self.ledger.version());
         *self.position.lock().unwrap_or_else(PoisonError::into_inner) = self.ledger.position();
     }
 
@@ -175,15 +175,16 @@ impl LedgerMachine {
     /// not. If such a command creates an allocation, its cluster no longer has an operator, and the
     /// caller removes it. Repeated ADDs and binds of existing claims need no reports, so they say
     /// nothing about the operator.
-    fn remember_facts(&mut self, proposals: &[Proposal]) -> Vec<usize> {
+    fn track_clusters_with_facts(&mut self, proposals: &[Proposal]) -> Vec<usize> {
         let mut without = Vec::new();
         for (number, proposal) in proposals.iter().enumerate() {
             // Each load test uses a new cluster name, so these names would accumulate. Forget such
             // a name when the test deletes its vSwitch, whose name starts with the cluster name.
             if let berth_domain::command::Command::DeleteVSwitch(deleted) = &proposal.command {
                 let name = deleted.name.as_str();
-                self.with_facts
-                    .retain(|one| !(one.is_load_test() && name.starts_with(one.as_str())));
+                self.with_facts.retain(|cluster_name| {
+                    !(cluster_name.is_load_test() && name.starts_with(cluster_name.as_str()))
+                });
             }
             let Some(bind) = proposal.command.decided_bind() else {
                 continue;
@@ -218,7 +219,7 @@ impl StateMachine for LedgerMachine {
         if planted::has(Planted::ForgetRepeats) {
             forget_repeats(index, &mut entry.proposals);
         }
-        let without = self.remember_facts(&entry.proposals);
+        let without = self.track_clusters_with_facts(&entry.proposals);
         let applied = self.ledger.apply(&entry.header, entry.proposals);
         for number in without {
             if let Ok(Outcome::Bound {
@@ -255,7 +256,7 @@ impl StateMachine for LedgerMachine {
             if !planted::has(Planted::SnapshotBeforeHistory) {
                 image.history.await_revision(image.ledger.revision());
             }
-            let compresses = image.ledger.version() >= MACHINES;
+            let compresses = image.ledger.version() >= V5;
             // Leave the first chunk uncompressed. An older program can then still read the cluster
             // version from it, and report that it does not support that version.
             let stored = move |(number, chunk)| match compresses && number > 0 {
@@ -281,7 +282,7 @@ impl StateMachine for LedgerMachine {
             source: Box::new(error),
         })?;
         self.publish();
-        let place = Place {
+        let place = HistoryPosition {
             index,
             revision: self.ledger.revision(),
             chain: self.ledger.chain(),
@@ -317,7 +318,7 @@ fn restore(
     chunks: &mut dyn Iterator<Item = Vec<u8>>,
     own: &ClusterId,
 ) -> Result<(Ledger, BTreeSet<ClusterName>), RestoreError> {
-    let (ledger, with_facts) = restored(chunks)?;
+    let (ledger, with_facts) = ledger_from_chunks(chunks)?;
     match ledger.cluster() == own {
         true => Ok((ledger, with_facts)),
         false => Err(RestoreError::Cluster {
@@ -330,7 +331,7 @@ fn restore(
 /// Builds a ledger from snapshot chunks. Also returns the Kubernetes clusters that have an operator
 /// which reports their state. The records are streamed, so that a large snapshot is not in memory
 /// twice.
-pub(crate) fn restored(
+pub(crate) fn ledger_from_chunks(
     chunks: &mut dyn Iterator<Item = Vec<u8>>,
 ) -> Result<(Ledger, BTreeSet<ClusterName>), RestoreError> {
     let mut broken = None;
@@ -343,7 +344,7 @@ pub(crate) fn restored(
             }
         }
     });
-    let ledger = decoded(&mut chunks, |chunks| {
+    let ledger = decode_in_parallel(&mut chunks, |chunks| {
         let records = chunks.map_while(|(number, records)| match records {
             Ok(records) => Some(records),
             Err(source) => {
@@ -359,7 +360,7 @@ pub(crate) fn restored(
     let ledger = ledger?;
     let with_facts = with_facts.map_err(RestoreError::Clusters)?;
     let found = ledger.version();
-    if !applies().contains(found) {
+    if !supported_versions().contains(found) {
         return Err(RestoreError::Version { found });
     }
     Ok((ledger, with_facts.into_iter().collect()))

@@ -11,7 +11,7 @@ use std::thread;
 const THREADS_MAX: usize = 3;
 /// How many chunks each decoding thread may have in progress. That is a few hundred KiB, so the
 /// snapshot is never in memory twice.
-const AHEAD: usize = 8;
+const CHUNKS_AHEAD: usize = 8;
 
 /// A chunk's number, paired with its decoded records or the decoding error.
 pub type Decoded = (usize, Result<Vec<Record>, Error>);
@@ -24,7 +24,7 @@ struct Thread {
 
 /// Decodes the chunks on worker threads, and calls `build` with an iterator over the results, in
 /// the chunks' original order.
-pub fn decoded<T>(
+pub fn decode_in_parallel<T>(
     chunks: &mut dyn Iterator<Item = Vec<u8>>,
     build: impl FnOnce(&mut dyn Iterator<Item = Decoded>) -> T,
 ) -> T {
@@ -32,8 +32,8 @@ pub fn decoded<T>(
     let threads = processors.saturating_sub(1).clamp(1, THREADS_MAX);
     thread::scope(|scope| {
         let start = || {
-            let (chunks, for_thread) = sync_channel::<(usize, Vec<u8>)>(AHEAD);
-            let (from_thread, records) = sync_channel(AHEAD);
+            let (chunks, for_thread) = sync_channel::<(usize, Vec<u8>)>(CHUNKS_AHEAD);
+            let (from_thread, records) = sync_channel(CHUNKS_AHEAD);
             scope.spawn(move || {
                 for (number, chunk) in for_thread {
                     // Stop if the receiver is gone, which happens after a chunk has failed to
@@ -68,8 +68,8 @@ struct InOrder<'a> {
 impl InOrder<'_> {
     /// Sends more chunks to the decoding threads to keep them busy. Never exceeds the capacity of
     /// their channels, so sending does not block.
-    fn hand_out(&mut self) {
-        while self.under_way.len() < AHEAD * self.threads.len() {
+    fn dispatch_chunks(&mut self) {
+        while self.under_way.len() < CHUNKS_AHEAD * self.threads.len() {
             let Some(chunk) = self.chunks.next() else {
                 return;
             };
@@ -91,7 +91,7 @@ impl Iterator for InOrder<'_> {
     type Item = Decoded;
 
     fn next(&mut self) -> Option<Decoded> {
-        self.hand_out();
+        self.dispatch_chunks();
         let thread = self.under_way.pop_front()?;
         // Receiving only fails if the thread panicked. `thread::scope` then propagates the panic.
         self.threads[thread].records.recv().ok()
@@ -121,7 +121,7 @@ mod tests {
         let chunks: Vec<Vec<u8>> = SnapshotChunks::new(ledger.records()).collect();
         assert!(chunks.len() > 30, "{} are too few to tell", chunks.len());
         let expected: Vec<Record> = ledger.records().collect();
-        let seen = decoded(&mut chunks.clone().into_iter(), |records| {
+        let seen = decode_in_parallel(&mut chunks.clone().into_iter(), |records| {
             let all = records.flat_map(|(_, records)| records.expect("good"));
             all.collect::<Vec<Record>>()
         });
@@ -129,7 +129,7 @@ mod tests {
 
         let mut damaged = chunks;
         damaged[5] = vec![0xff; 9];
-        let broken = decoded(&mut damaged.into_iter(), |records| {
+        let broken = decode_in_parallel(&mut damaged.into_iter(), |records| {
             let mut records = records;
             Iterator::find_map(&mut records, |(number, records)| {
                 records.is_err().then_some(number)

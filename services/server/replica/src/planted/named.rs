@@ -34,12 +34,12 @@ const OF_LEDGER: [(Planted, OfLedger); 2] = [
     (Planted::NextVersion, OfLedger::NextVersion),
 ];
 
-static SAID: OnceLock<Vec<Planted>> = OnceLock::new();
+static ENABLED: OnceLock<Vec<Planted>> = OnceLock::new();
 
 /// Returns the deliberate bugs that are enabled for the whole process. The list is empty unless the
-/// program has called [`take_out`].
-pub(super) fn named() -> &'static [Planted] {
-    SAID.get().map_or(&[], Vec::as_slice)
+/// program has called [`enable_from_env`].
+pub(super) fn enabled_for_process() -> &'static [Planted] {
+    ENABLED.get().map_or(&[], Vec::as_slice)
 }
 
 /// Enables the deliberate bugs listed in `BERTH_PLANTED` for the whole process, and returns them.
@@ -47,8 +47,8 @@ pub(super) fn named() -> &'static [Planted] {
 /// # Panics
 /// Panics on an unknown name. Otherwise a misspelt name would enable no bug, and the test would not
 /// check what it is meant to.
-pub fn take_out() -> &'static [Planted] {
-    SAID.get_or_init(|| {
+pub fn enable_from_env() -> &'static [Planted] {
+    ENABLED.get_or_init(|| {
         let said = std::env::var(VARIABLE).unwrap_or_default();
         let names = said.split(',').filter(|name| !name.is_empty());
         let known = names.map(|name| {
@@ -80,24 +80,26 @@ pub(crate) fn wall_jump_ms(wall_ms: u64, now_ms: u64) -> u64 {
 
 /// Returns the deliberate bug to enable in the raft replica, if one is enabled for this process.
 pub fn mutant() -> Option<Mutant> {
-    named().iter().find_map(|planted| match planted {
-        Planted::AcknowledgeEarly => Some(Mutant::SendBeforePersist),
-        Planted::ReadAlone => Some(Mutant::ReadWithoutQuorum),
-        Planted::ReadAloneAfterPause => Some(Mutant::ReadAloneAfterPause),
-        Planted::CommitAlone => Some(Mutant::CommitAlone),
-        Planted::TrustAnyStore => Some(Mutant::TrustAnyStore),
-        Planted::IgnoreRollback => Some(Mutant::IgnoreRollback),
-        _ => None,
-    })
+    enabled_for_process()
+        .iter()
+        .find_map(|planted| match planted {
+            Planted::AcknowledgeEarly => Some(Mutant::SendBeforePersist),
+            Planted::ReadAlone => Some(Mutant::ReadWithoutQuorum),
+            Planted::ReadAloneAfterPause => Some(Mutant::ReadAloneAfterPause),
+            Planted::CommitAlone => Some(Mutant::CommitAlone),
+            Planted::TrustAnyStore => Some(Mutant::TrustAnyStore),
+            Planted::IgnoreRollback => Some(Mutant::IgnoreRollback),
+            _ => None,
+        })
 }
 
 /// Returns the store's options, with a safeguard disabled if this process has such a deliberate bug
 /// enabled.
 pub fn database() -> DatabaseOptions {
-    if named().contains(&Planted::NoBarrier) {
+    if enabled_for_process().contains(&Planted::NoBarrier) {
         DatabaseOptions::broken_without_barrier()
-    } else if named().contains(&Planted::IgnoreSyncErrors) {
-        DatabaseOptions::broken_heedless()
+    } else if enabled_for_process().contains(&Planted::IgnoreSyncErrors) {
+        DatabaseOptions::broken_ignoring_sync_errors()
     } else {
         DatabaseOptions::default()
     }

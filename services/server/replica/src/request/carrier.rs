@@ -17,7 +17,7 @@ pub struct Carrier {
 impl Carrier {
     /// Describes the ENI `id`, given all ENIs of its node and the node's pool. Returns `None` if
     /// the node has no such ENI.
-    pub fn of<'a>(
+    pub fn find<'a>(
         id: &EniId,
         enis: impl Iterator<Item = &'a Arc<Eni>>,
         pool: &NodePool,
@@ -28,7 +28,7 @@ impl Carrier {
         let trunk = enis
             .iter()
             .find(|row| is_member && row.kind == EniKind::Trunk && row.state == EniState::InUse);
-        let mode = match (is_member, pool.mode.shares(), pool.acceleration) {
+        let mode = match (is_member, pool.mode.shares_enis(), pool.acceleration) {
             (true, ..) => "trunk",
             (_, false, _) => "exclusive",
             (.., true) => "ipvlan",

@@ -32,7 +32,8 @@ impl DefinedSubnet {
     fn link(&self, request: &Allocate, row: &VSwitch) -> Option<Subnet> {
         let (own, its) = (self.subnet, row.subnet(self.subnet.family())?);
         let plugin = request.plugin.as_ref();
-        let needs_gateway = plugin.is_some_and(|one| one.is_gateway || one.routes_subnets);
+        let needs_gateway =
+            plugin.is_some_and(|main_plugin| main_plugin.is_gateway || main_plugin.routes_subnets);
         // A subnet that is set with the Whereabouts key `range` gets no default gateway. Routes
         // without `gw` then stay on-link.
         let is_complete = own.gateway.is_some() || !self.may_create && !needs_gateway;
@@ -57,7 +58,7 @@ impl Definition {
     pub fn links(&self, request: &Allocate, row: &VSwitch) -> Vec<Subnet> {
         self.subnets
             .iter()
-            .filter_map(|one| one.link(request, row))
+            .filter_map(|defined| defined.link(request, row))
             .collect()
     }
 
@@ -66,7 +67,9 @@ impl Definition {
     /// broadcast addresses of the original subnets are removed from those ranges.
     pub fn as_part_of(&self, request: &Allocate, row: &VSwitch) -> Self {
         let links = self.links(request, row);
-        let special = links.iter().flat_map(|one| one.excluded_by_rule(row.kind));
+        let special = links
+            .iter()
+            .flat_map(|link| link.excluded_by_rule(row.kind));
         let special = without(merge(special.collect()), &row.excluded);
         let mut part = self.clone();
         part.ranges = without(self.ranges.to_vec(), &special).into();
@@ -84,7 +87,8 @@ impl Allocated {
     pub fn with_links_of(mut self, request: &Allocate) -> Self {
         let definition = request.definition.as_ref();
         let definition = definition.filter(|_| self.allocation.provenance() == Provenance::Defined);
-        let mut links = definition.map_or_else(Vec::new, |one| one.links(request, &self.vswitch));
+        let mut links =
+            definition.map_or_else(Vec::new, |defined| defined.links(request, &self.vswitch));
         // Use only the configured subnets that contain an allocated address. A static address may
         // lie outside them, because it is kept even if the subnet is later made smaller.
         links.retain(|link| {

@@ -37,7 +37,7 @@ impl Named {
     ///
     /// Use this only for attachments on the same node, because a sandbox on another node may have
     /// the same id.
-    pub fn may_be(&self, key: &AttachmentKey) -> bool {
+    pub fn matches_sandbox(&self, key: &AttachmentKey) -> bool {
         let interface = self.interface.as_ref();
         key.container == self.container && interface.is_none_or(|name| *name == key.interface)
     }

@@ -1,10 +1,10 @@
 //! Who can apply what, and when that is enough.
 
 use super::*;
-use berth_domain::version::CARE;
+use berth_domain::version::V2;
 
-fn seen(id: u64, is_active: bool) -> Seen {
-    Seen {
+fn seen(id: u64, is_active: bool) -> MemberView {
+    MemberView {
         id: MemberId(id),
         is_me: id == 1,
         is_active,
@@ -18,23 +18,32 @@ fn everybody_counts() {
     let two = MemberId(2);
     let members = [seen(1, false), seen(2, true)];
     assert_eq!(
-        versions.common(&members),
-        Err(Wait::Unheard { member: two })
+        versions.highest_common_version(&members),
+        Err(Wait::NotReported { member: two })
     );
     versions.admit(two, range(0, 0)).expect("the first version");
     let behind = Wait::Behind {
         member: two,
-        applies: BASE,
-        wanted: applies().highest,
+        applies: V1,
+        wanted: supported_versions().highest,
     };
-    assert_eq!(versions.common(&members), Err(behind));
+    assert_eq!(versions.highest_common_version(&members), Err(behind));
     versions.admit(two, range(1, 99)).expect("any version");
-    assert_eq!(versions.common(&members), Ok(applies().highest));
+    assert_eq!(
+        versions.highest_common_version(&members),
+        Ok(supported_versions().highest)
+    );
     let silent = [seen(1, false), seen(2, false)];
-    assert_eq!(versions.common(&silent), Err(Wait::Silent { member: two }));
+    assert_eq!(
+        versions.highest_common_version(&silent),
+        Err(Wait::Unresponsive { member: two })
+    );
     // Nobody has to be there for a version that the cluster has already.
-    versions.reach(applies().highest);
-    assert_eq!(versions.common(&silent), Ok(applies().highest));
+    versions.set_current(supported_versions().highest);
+    assert_eq!(
+        versions.highest_common_version(&silent),
+        Ok(supported_versions().highest)
+    );
 }
 
 /// Promise: a program that cannot apply the cluster's version is turned away, with both versions and the way out; a later
@@ -45,7 +54,7 @@ fn who_cannot_apply_it_is_turned_away() {
     versions
         .admit(MemberId(2), range(0, 0))
         .expect("at the first version");
-    versions.reach(CARE);
+    versions.set_current(V2);
     let refused = versions
         .admit(MemberId(2), range(0, 0))
         .expect_err("too old");

@@ -5,7 +5,7 @@ use berth_conventions::reason::Reason;
 use berth_domain::command::*;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{AddressState, Policy};
-use berthd_facts::audit::{Audit, Kind, Kubernetes, PodReport, Sighting};
+use berthd_facts::audit::{Audit, Kind, PodReport, ReporterStatus, Sighting};
 use std::net::IpAddr;
 
 pub(super) fn ip(last: u8) -> IpAddr {
@@ -52,7 +52,7 @@ impl World {
             .audit
             .findings(&self.ledger)
             .iter()
-            .map(|one| one.reason.clone())
+            .map(|finding| finding.reason.clone())
             .collect();
         reasons.dedup();
         reasons
@@ -274,7 +274,7 @@ fn a_new_leader_waits_for_all_witnesses() {
     let operator = |heard_ms| {
         [(
             pod("any").cluster,
-            Kubernetes {
+            ReporterStatus {
                 heard_ms,
                 is_expected: true,
                 lacks_addresses: false,

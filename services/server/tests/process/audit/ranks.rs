@@ -71,7 +71,7 @@ fn a_scan_refutes_a_pod_without_a_sandbox() {
         world.run(10, &[]);
         world
             .audit
-            .report_part(node(1), scan.clone(), "hidden".into(), world.now_ms);
+            .report_partial_scan(node(1), scan.clone(), "hidden".into(), world.now_ms);
         world.round();
         assert!(world.is_withheld(ip(7)), "{report:?}");
         world.run(1, &[&scan]);

@@ -6,7 +6,7 @@ use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::invariant;
 use berth_domain::row::{Announce, Outside};
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use berthd_facts::audit::{Audit, Kind, PodKey, PodReport, Sighting};
 use std::net::IpAddr;
 
@@ -56,7 +56,7 @@ impl World {
             audit: Audit::default(),
             now_ms: 1,
         };
-        world.apply(Command::SetClusterVersion(SetClusterVersion { to: AUDIT }));
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to: V7 }));
         world.create_vswitch("pods", cidr);
         for number in 1..=nodes {
             world.apply(Command::RegisterNode(RegisterNode {
@@ -157,7 +157,7 @@ impl World {
         assert!(applied.answers[0].result.is_ok(), "{:?}", applied.answers);
         for group in &applied.groups {
             assert_eq!(
-                invariant::steps_allowed(group).and(invariant::cooled_down(group)),
+                invariant::steps_allowed(group).and(invariant::cooling_period_respected(group)),
                 Ok(())
             );
         }

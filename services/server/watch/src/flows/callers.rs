@@ -79,7 +79,7 @@ pub fn narrow_by_block(mut blocks: Vec<BlockSuspects<'_>>) -> Vec<BlockSuspects<
 
 impl Sighting {
     /// Returns the start and the end of the observed period, extended by the margin on both sides.
-    pub fn near(&self) -> [u64; 2] {
+    pub fn period_with_margin(&self) -> [u64; 2] {
         [
             self.from_wall_ms.saturating_sub(self.margin_ms),
             self.until_wall_ms.saturating_add(self.margin_ms),
@@ -94,12 +94,12 @@ impl Sighting {
     ///
     /// That normally needs a peer or a port. Without them, any connection could match, even one
     /// opened days ago. An egress claim's address is an exception, because only a few pods use it.
-    pub fn names_a_call(&self) -> bool {
+    pub fn can_use_flow_records(&self) -> bool {
         self.is_egress || !self.peers.is_empty() || !self.ports.is_empty()
     }
 
     fn overlaps(&self, from_wall_ms: u64, until_wall_ms: u64) -> bool {
-        let [near_from_ms, near_until_ms] = self.near();
+        let [near_from_ms, near_until_ms] = self.period_with_margin();
         from_wall_ms <= near_until_ms && near_from_ms <= until_wall_ms
     }
 
@@ -124,12 +124,12 @@ impl Sighting {
         lost: &[HistoryGap],
         limit: usize,
     ) -> Callers {
-        suspects.sort_by_key(|one| {
+        suspects.sort_by_key(|suspect| {
             (
-                one.holding.kind != "node",
-                !one.has_called,
-                &one.holding.namespace,
-                &one.holding.pod,
+                suspect.holding.kind != "node",
+                !suspect.has_called,
+                &suspect.holding.namespace,
+                &suspect.holding.pod,
             )
         });
         suspects.dedup_by_key(|suspect| suspect.holding);
@@ -159,26 +159,28 @@ impl NodeView {
     /// accepts any of the node's addresses as the source. A gateway may have translated another of
     /// the node's addresses to the observed one.
     pub fn selector(&self, sighting: &Sighting) -> FlowSelector {
-        let [from_wall_ms, until_wall_ms] = sighting.near();
-        let is_own = |address: &IpAddr| {
+        let [from_wall_ms, until_wall_ms] = sighting.period_with_margin();
+        let is_node_address = |address: &IpAddr| {
             !sighting.is_egress
                 && address.is_ipv4() == sighting.address.is_ipv4()
                 && self
                     .holders
                     .of(*address)
                     .iter()
-                    .any(|one| one.kind == "node")
+                    .any(|holding| holding.kind == "node")
         };
-        let own = self
+        let node_addresses = self
             .holders
             .addresses()
-            .filter(is_own)
+            .filter(is_node_address)
             .chain([sighting.address]);
         FlowSelector {
             from_wall_ms,
             until_wall_ms,
             with_lingering: true,
-            seen_as: own.map(|address| octets(address).into()).collect(),
+            seen_as: node_addresses
+                .map(|address| octets(address).into())
+                .collect(),
             destinations: sighting
                 .peers
                 .iter()
@@ -192,7 +194,7 @@ impl NodeView {
     /// Returns the gaps in the node's flow records that could hide the observed connection.
     fn gaps(&self, sighting: &Sighting) -> Vec<FlowGap> {
         let hides = |gap: &&FlowGap| match gap.cause.as_str() {
-            _ if !sighting.names_a_call() => false,
+            _ if !sighting.can_use_flow_records() => false,
             gaps::DENIALS_FULL => false,
             gaps::OPEN_UNKNOWN if sighting.is_start => false,
             _ => sighting.overlaps(gap.from_wall_ms, gap.until_wall_ms),
@@ -225,7 +227,7 @@ impl NodeView {
         let mut holdings: Vec<&Holding> = Vec::new();
         for record in &records {
             let holders = self.holders.during(record.source, record);
-            let mut callers = Vec::from_iter(holders.filter(|one| one.kind == "pod"));
+            let mut callers = Vec::from_iter(holders.filter(|holding| holding.kind == "pod"));
             if callers.is_empty() {
                 if is_block {
                     // Only pods use an egress port block, so this unidentified connection may be
@@ -242,8 +244,8 @@ impl NodeView {
                     gaps.push(gaps::during(gaps::UNNAMED, &node.node, record));
                 }
             }
-            callers.retain(|one| {
-                !holdings.contains(one) && (!record.is_coarse || sighting.is_near(one))
+            callers.retain(|caller| {
+                !holdings.contains(caller) && (!record.is_coarse || sighting.is_near(caller))
             });
             holdings.extend(callers);
         }
@@ -263,14 +265,14 @@ impl NodeView {
                     !self.unmasqueraded.contains(&pod.vswitch)
                 }
             };
-            let pods = self.holders.all().filter(|one| {
-                one.kind == "pod"
-                    && one.address.contains(':') == sighting.address.is_ipv6()
-                    && sighting.is_near(one)
-                    && is_translated(one)
+            let pods = self.holders.all().filter(|holding| {
+                holding.kind == "pod"
+                    && holding.address.contains(':') == sighting.address.is_ipv6()
+                    && sighting.is_near(holding)
+                    && is_translated(holding)
             });
             let all = pods.chain((!is_block).then_some(node));
-            let others = Vec::from_iter(all.filter(|one| !holdings.contains(one)));
+            let others = Vec::from_iter(all.filter(|holding| !holdings.contains(holding)));
             holdings.extend(others);
         }
         let suspect = |(place, holding)| Suspect {

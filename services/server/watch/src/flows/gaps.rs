@@ -19,8 +19,14 @@ pub(super) fn whole(cause: &str, query: &FlowQuery) -> FlowGap {
     let selectors = || query.selectors.iter();
     FlowGap {
         cause: cause.into(),
-        from_wall_ms: selectors().map(|one| one.from_wall_ms).min().unwrap_or(0),
-        until_wall_ms: selectors().map(|one| one.until_wall_ms).max().unwrap_or(0),
+        from_wall_ms: selectors()
+            .map(|selector| selector.from_wall_ms)
+            .min()
+            .unwrap_or(0),
+        until_wall_ms: selectors()
+            .map(|selector| selector.until_wall_ms)
+            .max()
+            .unwrap_or(0),
         ..FlowGap::default()
     }
 }
@@ -38,7 +44,7 @@ pub(super) fn during(cause: &str, node: &str, record: &Record) -> FlowGap {
 
 /// Validates the gaps in an agent's reply. An unknown cause, as from a newer release, is treated as
 /// "not recorded".
-pub(super) fn checked(mut gaps: Vec<FlowGap>) -> Vec<FlowGap> {
+pub(super) fn validate(mut gaps: Vec<FlowGap>) -> Vec<FlowGap> {
     gaps.truncate(OF_NODE_MAX);
     for gap in &mut gaps {
         if ![FULL, DENIALS_FULL, CUT, CLOCK, TIMEOUT, OPEN_UNKNOWN].contains(&gap.cause.as_str()) {
@@ -49,7 +55,7 @@ pub(super) fn checked(mut gaps: Vec<FlowGap>) -> Vec<FlowGap> {
 }
 
 /// Merges numerous gaps of the same cause into one, and adds a message for the user to each gap.
-pub fn explained(gaps: impl IntoIterator<Item = FlowGap>) -> Vec<FlowGap> {
+pub fn with_messages(gaps: impl IntoIterator<Item = FlowGap>) -> Vec<FlowGap> {
     let mut by_cause: BTreeMap<String, Vec<FlowGap>> = BTreeMap::new();
     for gap in gaps {
         by_cause.entry(gap.cause.clone()).or_default().push(gap);
@@ -57,7 +63,7 @@ pub fn explained(gaps: impl IntoIterator<Item = FlowGap>) -> Vec<FlowGap> {
     let mut all = Vec::new();
     for (cause, gaps) in by_cause {
         if gaps.len() > LISTED_MAX || cause == NO_ANSWER {
-            all.push(with_message(joined(cause, &gaps), "at times between"));
+            all.push(with_message(merge_gaps(cause, &gaps), "at times between"));
         } else {
             all.extend(gaps.into_iter().map(|gap| with_message(gap, "between")));
         }
@@ -65,7 +71,7 @@ pub fn explained(gaps: impl IntoIterator<Item = FlowGap>) -> Vec<FlowGap> {
     all
 }
 
-fn joined(cause: String, gaps: &[FlowGap]) -> FlowGap {
+fn merge_gaps(cause: String, gaps: &[FlowGap]) -> FlowGap {
     let nodes = BTreeSet::from_iter(gaps.iter().flat_map(|gap| &gap.nodes));
     FlowGap {
         nodes: nodes.into_iter().cloned().collect(),
@@ -135,7 +141,7 @@ fn with_message(gap: FlowGap, between: &str) -> FlowGap {
 fn named(nodes: &[String]) -> String {
     let (listed, others) = nodes.split_at(nodes.len().min(LISTED_MAX));
     match (listed, others.len()) {
-        ([one], _) => format!("node {one}"),
+        ([only], _) => format!("node {only}"),
         (_, 0) => format!("the nodes {}", listed.join(", ")),
         (_, more) => format!("the nodes {} and {more} more", listed.join(", ")),
     }

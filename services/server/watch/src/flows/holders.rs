@@ -60,16 +60,18 @@ impl Holders {
             ..
         } = *record;
         let all = self.of(address).iter();
-        all.filter(move |one| distance_ms(one, first_wall_ms, last_wall_ms) <= CLOCKS_DIFFER_MS)
+        all.filter(move |holding| {
+            distance_ms(holding, first_wall_ms, last_wall_ms) <= CLOCKS_DIFFER_MS
+        })
     }
 
     /// Returns true if we cannot tell which pod or node a flow record means by this address. That
     /// is the case if the record is coarse (aggregated over a long time), and the address changed
     /// hands during that time.
-    pub(super) fn are_mixed(&self, address: IpAddr, record: &Record) -> bool {
+    pub(super) fn is_ambiguous(&self, address: IpAddr, record: &Record) -> bool {
         let mut names = self
             .during(address, record)
-            .map(|one| [&one.namespace, &one.pod, &one.node]);
+            .map(|holding| [&holding.namespace, &holding.pod, &holding.node]);
         record.is_coarse
             && names
                 .next()
@@ -85,7 +87,7 @@ impl Holders {
                 let moments = self
                     .of(address)
                     .iter()
-                    .flat_map(|one| [one.from_wall_ms, one.until_wall_ms]);
+                    .flat_map(|holding| [holding.from_wall_ms, holding.until_wall_ms]);
                 let inside = moments.filter(|moment| {
                     record.first_wall_ms < *moment && *moment <= record.last_wall_ms
                 });

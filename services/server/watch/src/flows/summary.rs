@@ -76,7 +76,7 @@ pub fn flows(
     let mut summary = Summary::default();
     for record in answers.iter().flat_map(|answer| &answer.records) {
         let ends = [record.source, record.destination].into_iter();
-        let mixed = ends.filter(|end| holders.are_mixed(*end, record));
+        let mixed = ends.filter(|end| holders.is_ambiguous(*end, record));
         summary.mixed.extend(mixed.map(|end| end_key(end, record)));
     }
     let mut coarse = HashSet::new();
@@ -133,10 +133,10 @@ impl Wanted {
             // Identify the pod by the time at which it got the address, and ignore when it lost the
             // address. The two sides come from separate history queries, and the pod may have ended
             // between them.
-            (Self::Pods(pods), Holder::Known(one)) => pods
+            (Self::Pods(pods), Holder::Known(holding)) => pods
                 .of(address)
                 .iter()
-                .any(|pod| pod.from_wall_ms == one.from_wall_ms),
+                .any(|pod| pod.from_wall_ms == holding.from_wall_ms),
             (Self::Pods(pods), _) => holder == Holder::Mixed && !pods.of(address).is_empty(),
         })
     }
@@ -148,14 +148,14 @@ impl<'a> Summary<'a> {
             let last_ms = record.last_wall_ms;
             let nearest = holders
                 .during(address, record)
-                .min_by_key(|one| distance_ms(one, last_ms, last_ms));
+                .min_by_key(|holding| distance_ms(holding, last_ms, last_ms));
             let holder = match nearest {
-                Some(one)
-                    if one.kind == "pod" && self.mixed.contains(&end_key(address, record)) =>
+                Some(holding)
+                    if holding.kind == "pod" && self.mixed.contains(&end_key(address, record)) =>
                 {
                     Holder::Mixed
                 }
-                Some(one) => Holder::Known(one),
+                Some(holding) => Holder::Known(holding),
                 None if GATEWAYS.contains(&address) => Holder::Gateway(node),
                 None => Holder::Outside,
             };
@@ -240,7 +240,7 @@ impl<'a> Summary<'a> {
         } else {
             visible.destination
         };
-        let has_gap = matches!(poorer.holder, Holder::Known(one) if self.has_gap(&one.node, |gap| gap.cause != gaps::OPEN_UNKNOWN));
+        let has_gap = matches!(poorer.holder, Holder::Known(holding) if self.has_gap(&holding.node, |gap| gap.cause != gaps::OPEN_UNKNOWN));
         if has_gap && sent != arrived.calls() {
             return None;
         }
@@ -322,7 +322,7 @@ fn overlaps(gap: &FlowGap, tally: Tally) -> bool {
 impl<'a> End<'a> {
     fn pod_node(self) -> Option<&'a str> {
         match self.holder {
-            Holder::Known(one) if one.kind == "pod" => Some(&one.node),
+            Holder::Known(holding) if holding.kind == "pod" => Some(&holding.node),
             _ => None,
         }
     }

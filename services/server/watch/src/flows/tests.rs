@@ -321,7 +321,7 @@ fn many_gaps_become_one() {
         cause: gaps::NO_ANSWER.into(),
         ..FlowGap::default()
     });
-    let [gap] = &gaps::explained(silent)[..] else {
+    let [gap] = &gaps::with_messages(silent)[..] else {
         panic!("one gap")
     };
     assert_eq!(gap.nodes.len(), 2_000);

@@ -57,7 +57,7 @@ impl Tally {
             self.open = self.open.max(other.open);
             let both = self.called_wall_ms.into_iter().chain(other.called_wall_ms);
             self.called_wall_ms =
-                both.reduce(|one, other| [one[0].min(other[0]), one[1].max(other[1])]);
+                both.reduce(|times, other| [times[0].min(other[0]), times[1].max(other[1])]);
         }
     }
 
@@ -159,12 +159,12 @@ impl Counts<'_> {
     /// is normally the highest count of any node. But if a node denied some connections, its count
     /// is used, because only those that it passed could arrive.
     pub fn sent(&self) -> Tally {
-        let passed = |one: &Stages| largest([one.passed, one.sent]);
+        let passed = |stages: &Stages| largest([stages.passed, stages.sent]);
         let denying = self
             .on_the_way
             .values()
-            .filter(|one| !one.denied.is_empty());
-        let fewest = denying.map(passed).min_by_key(|one| one.calls);
+            .filter(|stages| !stages.denied.is_empty());
+        let fewest = denying.map(passed).min_by_key(|tally| tally.calls);
         fewest.unwrap_or_else(|| largest(self.on_the_way.values().map(passed)))
     }
 
@@ -187,8 +187,8 @@ impl Counts<'_> {
         }
         let nodes = || self.on_the_way.values().chain([&self.arrived]);
         let mut denied = Tally::default();
-        nodes().for_each(|one| denied.add(one.denied));
-        let mut audited = largest(nodes().map(|one| one.audited));
+        nodes().for_each(|stages| denied.add(stages.denied));
+        let mut audited = largest(nodes().map(|stages| stages.audited));
         let passed = if allowed.is_empty() {
             &mut unknown
         } else {
@@ -213,6 +213,6 @@ impl Counts<'_> {
 fn largest(tallies: impl IntoIterator<Item = Tally>) -> Tally {
     let most = tallies
         .into_iter()
-        .max_by_key(|one| (one.calls, one.open, one.last_wall_ms));
+        .max_by_key(|tally| (tally.calls, tally.open, tally.last_wall_ms));
     most.unwrap_or_default()
 }

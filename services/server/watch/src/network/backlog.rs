@@ -73,20 +73,20 @@ impl Backlog {
 
     /// Returns true if a watcher at this origin and revision can resume from the backlog, because
     /// it contains all later changes.
-    pub(crate) fn resumes(&self, origin: &str, revision: Revision) -> bool {
+    pub(crate) fn can_resume(&self, origin: &str, revision: Revision) -> bool {
         origin == self.head.origin && (self.oldest..=self.head.revision).contains(&revision)
     }
 
     /// Returns the messages that bring a node from this revision to the newest one, or `None` if
     /// the backlog lacks some of them. Only the last message has the `synced` flag.
     pub fn since(&self, origin: &str, revision: Revision) -> Option<Vec<Bytes>> {
-        if !self.resumes(origin, revision) {
+        if !self.can_resume(origin, revision) {
             return None;
         }
         let first = self.batches.partition_point(|(last, _)| *last <= revision);
         let batches = self.batches.range(first..);
         let mut messages: Vec<Bytes> = batches
-            .flat_map(|(_, one)| one.messages.iter().cloned())
+            .flat_map(|(_, batch)| batch.messages.iter().cloned())
             .collect();
         match (messages.last_mut(), self.batches.back()) {
             (Some(last), Some((_, newest))) => *last = newest.synced.clone(),

@@ -48,7 +48,7 @@ pub struct Changes {
     pub nodes: BTreeMap<NodeId, Option<Arc<Node>>>,
     pub locations: BTreeMap<IpAddr, Location>,
     /// The nodes that have not reported since a recovery. Only set in a snapshot. See
-    /// [`Ledger::silent_nodes`].
+    /// [`Ledger::unreported_nodes`].
     pub silent_nodes: Vec<u64>,
 }
 
@@ -64,7 +64,7 @@ pub struct Tracker {
     routed: BTreeMap<VSwitchId, Routed>,
     /// The addresses of stray pods, which are running but could not be added to the ledger after a
     /// recovery.
-    contested: BTreeSet<IpAddr>,
+    stray_addresses: BTreeSet<IpAddr>,
     stray_subnets: BTreeMap<IpNet, BTreeSet<NetworkName>>,
     bgp_peers: BTreeMap<BgpPeerName, Arc<BgpPeer>>,
     egress_claims: BTreeSet<ClaimId>,
@@ -115,7 +115,7 @@ impl Tracker {
             },
             first_member: ledger.members().next().map(|member| member.id),
             routed: BTreeMap::new(),
-            contested: ledger
+            stray_addresses: ledger
                 .strays()
                 .flat_map(|row| row.addresses.clone())
                 .collect(),
@@ -147,7 +147,7 @@ impl Tracker {
 
     /// Returns the complete network state for a snapshot. `ledger` must be the one that this
     /// tracker was created from.
-    pub(crate) fn everything(&self, ledger: &Ledger) -> Changes {
+    pub(crate) fn full_state(&self, ledger: &Ledger) -> Changes {
         // During a recovery, leave out the addresses of nodes that have not reported their pods
         // yet. The ledger only knows them from the backup, so the routes that other nodes already
         // have are more recent.
@@ -185,7 +185,7 @@ impl Tracker {
             subnets: Some(self.subnets()),
             nodes: nodes.collect(),
             locations,
-            silent_nodes: ledger.silent_nodes().map(|row| row.id.0).collect(),
+            silent_nodes: ledger.unreported_nodes().map(|row| row.id.0).collect(),
         }
     }
 
@@ -195,7 +195,10 @@ impl Tracker {
         if group.revision <= self.head.revision {
             return Ok(());
         }
-        let needs_snapshot = group.changes.iter().any(|one| self.needs_snapshot(one));
+        let needs_snapshot = group
+            .changes
+            .iter()
+            .any(|change| self.needs_snapshot(change));
         if needs_snapshot || !group.follows(self.head.revision) {
             return Err(Reload);
         }
@@ -203,7 +206,7 @@ impl Tracker {
         if !self.head.is_partial {
             let statics = Statics::of(&group.changes);
             for change in &group.changes {
-                self.note(change, &statics);
+                self.record_change(change, &statics);
             }
             for change in &group.changes {
                 if let Change::Claim {
@@ -235,8 +238,8 @@ impl Tracker {
     fn needs_snapshot(&self, change: &Change) -> bool {
         match change {
             Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
-            Change::Address { address, .. } => self.contested.contains(address),
-            Change::VSwitch { .. } if !self.contested.is_empty() => true,
+            Change::Address { address, .. } => self.stray_addresses.contains(address),
+            Change::VSwitch { .. } if !self.stray_addresses.is_empty() => true,
             // Static addresses only have a `handover` counter if their vSwitch is announced by BGP.
             // So switching BGP on or off changes all of them at once.
             Change::VSwitch {
@@ -258,7 +261,7 @@ impl Tracker {
         }
     }
 
-    fn note(&mut self, change: &Change, statics: &Statics) {
+    fn record_change(&mut self, change: &Change, statics: &Statics) {
         match change {
             Change::Address {
                 vswitch,
@@ -320,7 +323,7 @@ impl Tracker {
             && self
                 .routed
                 .get(&after.vswitch)
-                .is_some_and(|one| uses_bgp(&one.row))
+                .is_some_and(|routed| uses_bgp(&routed.row))
         {
             let at = Location {
                 handover: after.handover,
@@ -366,9 +369,10 @@ impl Tracker {
         let before = self.routed.remove(&id);
         let row = row.filter(|row| row.kind == NetworkKind::Routed && !row.zone.is_load_test());
         let subnets = |row: &Arc<VSwitch>| (row.ipv4, row.ipv6, row.outside.clone());
-        self.subnets_changed |= before.as_ref().map(|one| subnets(&one.row)) != row.map(subnets);
+        self.subnets_changed |=
+            before.as_ref().map(|routed| subnets(&routed.row)) != row.map(subnets);
         if let Some(row) = row.cloned() {
-            let allocations = before.map(|one| one.allocations).unwrap_or_default();
+            let allocations = before.map(|routed| routed.allocations).unwrap_or_default();
             self.routed.insert(id, Routed { row, allocations });
         }
     }

@@ -41,7 +41,9 @@ pub(crate) async fn run(shared: Arc<Shared>, mut applied: Receiver<Applied>) {
         shared
             .backlog
             .send_replace(Backlog::new(tracker.head(), &ledger));
-        shared.fed.send_replace(Some(ledger.revision()));
+        shared
+            .backlog_revision
+            .send_replace(Some(ledger.revision()));
         drop(ledger);
         let loaded = Instant::now();
         loop {
@@ -68,7 +70,9 @@ async fn gather(
 ) -> Option<Result<(), Reload>> {
     for _ in 0..applied.len().max(1) {
         let followed = match applied.recv().await {
-            Ok(Applied::Groups(groups)) => groups.iter().try_for_each(|one| tracker.follow(one)),
+            Ok(Applied::Groups(groups)) => {
+                groups.iter().try_for_each(|group| tracker.follow(group))
+            }
             Ok(Applied::Snapshot) | Err(RecvError::Lagged(_)) => Err(Reload),
             Err(RecvError::Closed) => return None,
         };
@@ -86,7 +90,7 @@ fn publish(shared: &Shared, tracker: &mut Tracker) -> Duration {
     let is_sent = shared
         .backlog
         .send_if_modified(|backlog| backlog.push(revision, &changes));
-    shared.fed.send_replace(Some(revision));
+    shared.backlog_revision.send_replace(Some(revision));
     match watchers(shared) {
         0 => PAUSE_UNWATCHED,
         watchers if is_sent => (PAUSE_PER_WATCHER * watchers).clamp(PAUSE_MIN, PAUSE_MAX),

@@ -46,7 +46,7 @@ impl RouteFeed {
             let tracker = Tracker::new(ledger);
             let mut messages = wire::snapshot(
                 tracker.head(),
-                &tracker.everything(ledger),
+                &tracker.full_state(ledger),
                 wire::Encoding::Plain,
             );
             messages.push(wire::synced(tracker.head()));

@@ -51,7 +51,7 @@ fn snapshot(world: &World) -> Mirror {
     let head = tracker.head();
     mirror.apply(&wire::snapshot(
         head,
-        &tracker.everything(&world.ledger),
+        &tracker.full_state(&world.ledger),
         wire::Encoding::Plain,
     ));
     mirror.apply(&[wire::synced(head)]);
@@ -141,15 +141,17 @@ fn what_cannot_be_resumed_needs_a_snapshot() {
         replica.tracker.follow(&world.step(Step::Bind(0, 2))[0]),
         Err(Reload)
     );
-    let changes = Tracker::new(&world.ledger).everything(&world.ledger);
+    let changes = Tracker::new(&world.ledger).full_state(&world.ledger);
     let (backlog, after) = (&mut replica.backlog, |count| Revision(revision.0 + count));
     for count in 1..=BATCHES_MAX as u64 {
         backlog.push(after(count), &changes);
     }
-    assert!(backlog.resumes(&origin, revision));
+    assert!(backlog.can_resume(&origin, revision));
     backlog.push(after(BATCHES_MAX as u64 + 1), &changes);
-    assert!(!backlog.resumes(&origin, revision) && backlog.resumes(&origin, after(1)));
-    assert!(!backlog.resumes("another", after(1)) && !backlog.resumes(&origin, after(1 << 20)));
+    assert!(!backlog.can_resume(&origin, revision) && backlog.can_resume(&origin, after(1)));
+    assert!(
+        !backlog.can_resume("another", after(1)) && !backlog.can_resume(&origin, after(1 << 20))
+    );
 }
 
 /// Promise: after a restore the origin is new, and snapshots are partial and have only the nodes that have reported, until all have.

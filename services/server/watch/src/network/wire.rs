@@ -108,7 +108,7 @@ fn updates(head: &Head, changes: &Changes) -> Vec<v1::NetworkUpdate> {
     let mut addresses: Vec<_> = changes
         .locations
         .iter()
-        .map(|(one, at)| (*at, *one))
+        .map(|(address, at)| (*at, *address))
         .collect();
     addresses.sort_unstable();
     let mut updates = Vec::new();

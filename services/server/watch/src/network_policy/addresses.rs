@@ -47,7 +47,7 @@ pub(super) struct Addresses {
     /// because other pods may have those addresses by now.
     unreported: BTreeSet<NodeId>,
     held_until: Option<Instant>,
-    /// The names of the nodes that did not report during a recovery. See [`Ledger::silent_nodes`].
+    /// The names of the nodes that did not report during a recovery. See [`Ledger::unreported_nodes`].
     silent: HashSet<String>,
     /// The CIDRs of all vSwitches. They never overlap.
     pub subnets: BTreeSet<IpNet>,
@@ -75,8 +75,8 @@ impl Addresses {
             revision: ledger.revision(),
             subnets: ledger.vswitches().flat_map(|row| cidrs(row)).collect(),
             silent: ledger
-                .silent_nodes()
-                .map(|row| row.name.small().to_string())
+                .unreported_nodes()
+                .map(|row| row.name.to_lowercase().to_string())
                 .collect(),
             ..Self::default()
         };
@@ -231,7 +231,7 @@ impl Addresses {
             self.pools.remove(&name)
         });
         if let Some(row) = row {
-            let name = row.name.small().to_string();
+            let name = row.name.to_lowercase().to_string();
             self.pools.extend(row.pool.map(|pool| (name.clone(), pool)));
             self.registered.insert(name.clone());
             self.names.insert(id, name);

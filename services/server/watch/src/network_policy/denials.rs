@@ -32,7 +32,7 @@ struct LogLimit {
 
 /// Adds the node, the pod names and the time to a reported denial. The pods are those that have the
 /// addresses now, which is a few seconds after the packets were denied.
-pub(super) fn named(
+pub(super) fn with_pod_names(
     denial: Denial,
     node: &str,
     ledger: &Ledger,
@@ -84,9 +84,9 @@ impl Denials {
             let (namespace, name) = pod.split_once('/').unwrap_or_default();
             is_wanted(&filter.namespace, namespace) && is_wanted(&filter.pod, name)
         };
-        let matching = self.recent.values().rev().filter(|one| {
-            is_wanted(&filter.node, &one.node)
-                && (is_pod(&one.source_pod) || is_pod(&one.destination_pod))
+        let matching = self.recent.values().rev().filter(|denial| {
+            is_wanted(&filter.node, &denial.node)
+                && (is_pod(&denial.source_pod) || is_pod(&denial.destination_pod))
         });
         ListDenialsResponse {
             denials: matching.cloned().collect(),

@@ -48,17 +48,17 @@ pub(super) fn other_network_note(pod: &Pod, side: impl std::fmt::Display) -> Str
 impl NetworkPolicies {
     /// Runs a query on a snapshot of the ledger and the nodes' statuses. It runs on a blocking
     /// thread, because the caller's thread may be serving ADDs.
-    pub(super) async fn aside<R: Send + 'static>(
+    pub(super) async fn query_blocking<R: Send + 'static>(
         &self,
-        look: impl FnOnce(&Ledger, &HashMap<String, Status>) -> R + Send + 'static,
+        query: impl FnOnce(&Ledger, &HashMap<String, Status>) -> R + Send + 'static,
     ) -> Result<R, Failure> {
         let ledger = self.0.reads.read_stale(|ledger, _| ledger.clone()).await?;
         let shared = Arc::clone(&self.0);
-        let looked = tokio::task::spawn_blocking(move || {
+        let result = tokio::task::spawn_blocking(move || {
             let nodes = lock(&shared.nodes).statuses(Instant::now());
-            look(&ledger, &nodes)
+            query(&ledger, &nodes)
         });
-        looked.await.map_err(|_| Failure::Unavailable {
+        result.await.map_err(|_| Failure::Unavailable {
             reason: "this server is shutting down; try another one".into(),
         })
     }
@@ -67,7 +67,9 @@ impl NetworkPolicies {
 impl Enforcement<'_> {
     /// Returns the name of the node's pool if that pool is exempt from NetworkPolicies.
     pub(crate) fn exempt_pool(&self, node: &str) -> Option<String> {
-        let node = self.ledger.node_named(&NodeName::said(node).ok()?)?;
+        let node = self
+            .ledger
+            .node_named(&NodeName::parse_lenient(node).ok()?)?;
         let pool = self
             .ledger
             .pool_of(node)
@@ -102,16 +104,17 @@ impl Enforcement<'_> {
         let unenforced = report
             .into_iter()
             .flat_map(|report| &report.unenforced)
-            .find(|one| {
-                one.pod
+            .find(|entry| {
+                entry
+                    .pod
                     .as_ref()
                     .is_some_and(|other| other.name == pod.name && other.namespace == pod.namespace)
             });
-        let own = unenforced.map(|one| Gap {
+        let pod_gap = unenforced.map(|entry| Gap {
             reason: Reason::PodNotEnforced,
-            cause: one.reason.clone(),
+            cause: entry.reason.clone(),
         });
-        own.or_else(|| self.node_gap(&pod.node))
+        pod_gap.or_else(|| self.node_gap(&pod.node))
     }
 
     pub(crate) fn node_gap(&self, node: &str) -> Option<Gap> {
@@ -173,10 +176,10 @@ impl Enforcement<'_> {
     pub(crate) fn pod_note(&self, pod: &Pod, policies: &[Policy]) -> Option<String> {
         let is_wanted =
             [NetworkPolicyMode::Audit, NetworkPolicyMode::Enforce].contains(&self.list.mode);
-        let is_selected = policies.iter().any(|one| {
+        let is_selected = policies.iter().any(|policy| {
             Direction::ALL
                 .iter()
-                .any(|direction| one.selects(pod, *direction))
+                .any(|direction| policy.selects(pod, *direction))
         });
         if !is_wanted || !is_selected || pod.node.is_empty() {
             return None;

@@ -29,7 +29,7 @@ impl NetworkPolicies {
             return Ok(());
         };
         let pod = fact.to_pod(&key);
-        let found = self.aside(move |ledger, nodes| {
+        let found = self.query_blocking(move |ledger, nodes| {
             Enforcement {
                 list: &list,
                 ledger,
@@ -54,7 +54,7 @@ impl Enforcement<'_> {
             .iter()
             .filter(|fact| fact.namespace == pod.namespace);
         let mut policies: Vec<_> = facts.map(|fact| Policy::new(fact)).collect();
-        policies.sort_by(|one, other| one.name.cmp(&other.name));
+        policies.sort_by(|policy, other| policy.name.cmp(&other.name));
         let selecting = Direction::ALL.map(|direction| {
             let selecting = policies
                 .iter()

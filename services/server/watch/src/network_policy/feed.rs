@@ -89,7 +89,7 @@ pub(super) async fn run(shared: Arc<Shared>, sender: Sender<Applied>) {
         };
         while !lock(&shared.hub).is_idle() {
             feed.reload().await;
-            let next = feed.turn();
+            let next = feed.step();
             feed.check_held_peers().await;
             feed.wait(next).await;
         }
@@ -154,7 +154,7 @@ impl Feed<'_> {
 
     /// Applies all pending changes to the models, and wakes the watchers that have updates. Returns
     /// the latest time at which it must run again.
-    fn turn(&mut self) -> Instant {
+    fn step(&mut self) -> Instant {
         let (facts, now) = (self.shared.reads.facts(), Instant::now());
         let mut hub = lock(&self.shared.hub);
         match self.shared.reads.role().leads() {
@@ -178,7 +178,7 @@ impl Feed<'_> {
         facts
             .take_policy_changes()
             .into_iter()
-            .for_each(|changes| hub.take_facts(changes));
+            .for_each(|changes| hub.apply_changes(changes));
         if let Some(ready) = ready {
             ready
                 .into_iter()
@@ -210,7 +210,7 @@ impl Feed<'_> {
                 Some(Applied::Groups(groups)) => {
                     groups
                         .iter()
-                        .try_for_each(|one| hub.follow(one, Instant::now()))
+                        .try_for_each(|group| hub.follow(group, Instant::now()))
                         == Err(Reload)
                 }
                 Some(Applied::Snapshot) | None => true,

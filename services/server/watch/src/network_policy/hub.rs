@@ -95,7 +95,7 @@ impl Hub {
     }
 
     pub(crate) fn waiting_len(&self) -> usize {
-        self.waiting.len() + self.stale_peers.unheard().count()
+        self.waiting.len() + self.stale_peers.nodes_without_stream().count()
     }
 
     /// Frees the models and all other state. Call this only when the hub is idle.
@@ -153,7 +153,7 @@ impl Hub {
             self.models.announce_revision(&stream.node);
         }
         self.update_exemptions();
-        subnets != self.addresses.subnets || ledger.silent_nodes().next().is_some()
+        subnets != self.addresses.subnets || ledger.unreported_nodes().next().is_some()
     }
 
     pub fn follow(&mut self, group: &EventGroup, now: Instant) -> Result<(), Reload> {
@@ -175,7 +175,7 @@ impl Hub {
         }
     }
 
-    pub(crate) fn take_facts(&mut self, changes: PolicyChanges) {
+    pub(crate) fn apply_changes(&mut self, changes: PolicyChanges) {
         match changes.is_switched_off {
             true => self.switched_off.insert(changes.cluster.clone()),
             false => self.switched_off.remove(&changes.cluster),
@@ -188,13 +188,15 @@ impl Hub {
                 continue;
             };
             let pod = fact.to_pod(key);
-            let is_unrecorded = fact.is_terways || self.addresses.is_silent(&fact.node);
+            let is_unrecorded = fact.is_from_terway || self.addresses.is_silent(&fact.node);
             let mut foreign = fact.addresses.to_vec();
             foreign.retain(|address| {
                 // Do not take a new address from a terminating pod's status, because the pod may
                 // already have released it.
-                let is_current =
-                    !fact.is_terminating || model.holder(*address).is_some_and(|one| pod.owns(one));
+                let is_current = !fact.is_terminating
+                    || model
+                        .holder(*address)
+                        .is_some_and(|holder| pod.owns(holder));
                 self.addresses.is_outside(*address) || is_unrecorded && is_current
             });
             model.bind_foreign(&pod, &foreign);
@@ -280,7 +282,7 @@ impl Hub {
         let Some(mut updates) = updates else {
             return Vec::new();
         };
-        if let Some(first) = updates.first_mut().filter(|one| one.begins_snapshot) {
+        if let Some(first) = updates.first_mut().filter(|update| update.begins_snapshot) {
             stream.is_partial = self.addresses.is_recovering();
             first.is_partial = stream.is_partial;
         }

@@ -60,12 +60,12 @@ impl Nodes {
             .0
             .iter()
             .map(|(node, entry)| (node.clone(), entry.status(now)));
-        all.filter(|(_, status)| status.is_heard()).collect()
+        all.filter(|(_, status)| status.is_active()).collect()
     }
 
     fn make_room(&mut self, now: Instant) {
         if self.0.len() >= NODES_MAX {
-            self.0.retain(|_, entry| entry.status(now).is_heard());
+            self.0.retain(|_, entry| entry.status(now).is_active());
         }
     }
 }
@@ -84,7 +84,7 @@ impl Entry {
 }
 
 impl Status {
-    fn is_heard(&self) -> bool {
+    fn is_active(&self) -> bool {
         self.is_watching || self.report.is_some()
     }
 }

@@ -69,9 +69,9 @@ pub(super) fn ended(group: &EventGroup) -> impl Iterator<Item = &Allocation> {
             return None;
         };
         let before = before.as_deref().filter(|row| !row.is_standby)?;
-        let stays = after.as_deref().is_some_and(|after| {
+        let is_unchanged = after.as_deref().is_some_and(|after| {
             after.pod == before.pod && after.addresses == before.addresses && !after.is_standby
         });
-        (!stays).then_some(before)
+        (!is_unchanged).then_some(before)
     })
 }

@@ -86,11 +86,15 @@ fn backends(
     for slice in &catalog.slices {
         if slice.namespace == service.namespace
             && slice.service == service.name
-            && let Some(target) = slice.ports.iter().find(|one| one.name == port.name)
+            && let Some(target) = slice
+                .ports
+                .iter()
+                .find(|slice_port| slice_port.name == port.name)
         {
-            let ready = slice.endpoints.iter().filter(|one| one.ready);
-            backends.extend(ready.filter_map(|one| {
-                one.address
+            let ready = slice.endpoints.iter().filter(|endpoint| endpoint.ready);
+            backends.extend(ready.filter_map(|endpoint| {
+                endpoint
+                    .address
                     .parse()
                     .ok()
                     .zip(u16::try_from(target.number).ok())
@@ -106,7 +110,7 @@ fn no_such_port(service: &ServiceFact, query: &TraceQuery) -> Refusal {
         service
             .ports
             .iter()
-            .map(|one| format!("{}/{}", one.port, protocol(one.protocol()))),
+            .map(|port| format!("{}/{}", port.port, protocol(port.protocol()))),
     );
     let reason = format!(
         "Service {}/{} has no port {}/{}; give one of its own ({}), not a target port",

@@ -29,7 +29,7 @@ pub(super) struct StalePeers {
     serial: u64,
     nodes: BTreeMap<String, View>,
     /// The nodes whose Kubernetes cluster is not known yet.
-    unplaced: BTreeSet<String>,
+    without_cluster: BTreeSet<String>,
     entries: Vec<Entry>,
     is_changed: bool,
 }
@@ -102,7 +102,7 @@ impl StalePeers {
 
     pub(crate) fn set_cluster(&mut self, node: &str, cluster: &ClusterName) {
         self.view(node).cluster = Some(cluster.clone());
-        self.unplaced.remove(node);
+        self.without_cluster.remove(node);
     }
 
     pub fn removed(&mut self, cluster: &ClusterName, removal: Removal, now: Instant) {
@@ -143,7 +143,8 @@ impl StalePeers {
         self.nodes.retain(|node, view| {
             view.stream.is_some() || view.has_peers() && filters(node, view.cluster.as_ref())
         });
-        self.unplaced.retain(|node| self.nodes.contains_key(node));
+        self.without_cluster
+            .retain(|node| self.nodes.contains_key(node));
     }
 
     /// Stops tracking the removed addresses that no node allows any more. Returns the remaining
@@ -188,12 +189,12 @@ impl StalePeers {
     ) -> impl Iterator<Item = Reuse> {
         self.entries.iter().filter_map(move |entry| {
             let (former, holder) = (&entry.holder, holder_of(entry.address)?);
-            let is_stranger = holder.uid != former.uid
+            let is_other_pod = holder.uid != former.uid
                 || holder.name != former.name
                 || holder.namespace != former.namespace;
             let is_cut_off = entry.set.is_some() && self.nodes.get(&entry.node)?.stream.is_none();
             let is_late = is_cut_off || now >= entry.removed_at + ACKNOWLEDGED_WITHIN;
-            (is_stranger && is_late).then(|| Reuse {
+            (is_other_pod && is_late).then(|| Reuse {
                 node: entry.node.clone(),
                 address: entry.address,
                 pod: format!("{}/{}", holder.namespace, holder.name),
@@ -203,7 +204,7 @@ impl StalePeers {
 
     fn view(&mut self, node: &str) -> &mut View {
         let new = || {
-            self.unplaced.insert(node.to_owned());
+            self.without_cluster.insert(node.to_owned());
             View::new(self.serial)
         };
         self.nodes.entry(node.to_owned()).or_insert_with(new)

@@ -46,7 +46,7 @@ impl PolicyFeed {
         }
         let ready = hub.ready(now, |node| facts.policy_cluster_of(node));
         for changes in facts.take_policy_changes() {
-            hub.take_facts(changes);
+            hub.apply_changes(changes);
         }
         for (id, cluster) in ready {
             hub.attach(id, cluster);

@@ -62,7 +62,7 @@ impl NetworkPolicies {
     pub async fn trace(&self, query: TraceQuery) -> Result<TraceResponse, Failure> {
         let ledger = self.0.reads.read(|ledger| ledger.clone()).await?;
         let facts = self.0.reads.facts();
-        let list = choose(facts.policy_lists(), query.cluster.as_ref())?;
+        let list = choose_cluster(facts.policy_lists(), query.cluster.as_ref())?;
         let nodes = lock(&self.0.nodes).statuses(Instant::now());
         let enforcement = Enforcement {
             list: &list,
@@ -214,12 +214,12 @@ impl Tracer<'_> {
             return Err(Refusal::NotFound { what: "pod", name });
         };
         if fact.no_address {
-            let node = NodeName::said(&fact.node)
+            let node = NodeName::parse_lenient(&fact.node)
                 .ok()
                 .and_then(|name| ledger.node_named(&name));
             let addresses = node
                 .and_then(|node| node.endpoint.as_ref())
-                .map(|one| one.addresses.clone());
+                .map(|endpoint| endpoint.addresses.clone());
             return Ok(End {
                 note: Some(format!(
                     "Pod {name} uses the host network or has finished, so it is treated as its node."
@@ -232,12 +232,14 @@ impl Tracer<'_> {
         }
         let pod = fact.to_pod(key);
         let rows = ledger.pod_allocations(&list.cluster, &key.0, &key.1);
-        let own = rows.iter().filter(|row| self.owns(&pod, row));
-        let mut addresses: Vec<_> = own.flat_map(|row| row.addresses.iter().copied()).collect();
+        let pod_rows = rows.iter().filter(|row| self.owns(&pod, row));
+        let mut addresses: Vec<_> = pod_rows
+            .flat_map(|row| row.addresses.iter().copied())
+            .collect();
         addresses.extend(
             fact.addresses
                 .iter()
-                .filter(|one| is_outside(ledger, **one)),
+                .filter(|address| is_outside(ledger, **address)),
         );
         Ok(End {
             note: addresses.is_empty().then(|| {
@@ -257,10 +259,10 @@ impl Tracer<'_> {
             let node = nodes.find(|node| {
                 node.endpoint
                     .as_ref()
-                    .is_some_and(|one| one.addresses.contains(&address))
+                    .is_some_and(|endpoint| endpoint.addresses.contains(&address))
             });
             return match node {
-                Some(node) => Owner::Node(node.name.small().to_string()),
+                Some(node) => Owner::Node(node.name.to_lowercase().to_string()),
                 None => self.pod_of_other_network(address).unwrap_or(Owner::Outside),
             };
         };
@@ -287,7 +289,7 @@ impl Tracer<'_> {
 
     fn owns(&self, pod: &Pod, row: &Allocation) -> bool {
         let node = self.enforcement.ledger.node(row.node);
-        node.is_some_and(|node| pod.owns(&binding(row, node.name.small().as_str())))
+        node.is_some_and(|node| pod.owns(&binding(row, node.name.to_lowercase().as_str())))
     }
 }
 
@@ -371,7 +373,7 @@ fn port_number(query: &TraceQuery, to: &Owner) -> Result<u16, Refusal> {
     })
 }
 
-fn choose(
+fn choose_cluster(
     mut lists: Vec<PolicyList>,
     cluster: Option<&ClusterName>,
 ) -> Result<PolicyList, Refusal> {

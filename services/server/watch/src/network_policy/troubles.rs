@@ -49,7 +49,7 @@ impl NetworkPolicies {
         if lists.is_empty() {
             return Ok(Vec::new());
         }
-        let found = self.aside(move |ledger, nodes| {
+        let found = self.query_blocking(move |ledger, nodes| {
             let all = lists.iter().flat_map(|list| {
                 Enforcement {
                     list,
@@ -135,11 +135,11 @@ impl Enforcement<'_> {
             if !self.is_running(facts, &pod) || self.is_on_other_network(facts, &pod) {
                 continue;
             }
-            let own = policies.get(pod.namespace.as_str()).into_iter().flatten();
-            for policy in own.filter(|one| {
+            let namespace_policies = policies.get(pod.namespace.as_str()).into_iter().flatten();
+            for policy in namespace_policies.filter(|policy| {
                 Direction::ALL
                     .iter()
-                    .any(|direction| one.selects(&pod, *direction))
+                    .any(|direction| policy.selects(&pod, *direction))
             }) {
                 found.add(
                     policy,
@@ -171,7 +171,7 @@ impl Enforcement<'_> {
         };
         let rows = self.ledger.pod_allocations(cluster, &namespace, &name);
         let mut nodes = rows.iter().filter_map(|row| self.ledger.node(row.node));
-        let has_address = nodes.any(|node| node.name.is_said(&pod.node))
+        let has_address = nodes.any(|node| node.name.matches_lenient(&pod.node))
             || matches!(facts.pod(cluster, &namespace, &name), Lookup::Known(fact, _) if fact.has_address);
         has_address && facts.departure(self.ledger, &pod.node).is_none()
     }
@@ -186,7 +186,7 @@ impl Enforcement<'_> {
             for direction in Direction::ALL {
                 if policies
                     .iter()
-                    .map(|one| one.entries(direction))
+                    .map(|policy| policy.entries(direction))
                     .sum::<usize>()
                     <= ENTRIES_MAX
                 {
@@ -198,7 +198,7 @@ impl Enforcement<'_> {
                     |name| name == *namespace,
                     PODS_MAX,
                 ) {
-                    for policy in berth_policy::truncated(policies, &pod, direction) {
+                    for policy in berth_policy::policies_over_limit(policies, &pod, direction) {
                         found.add(policy, Reason::TooManyRules, format!(
                             "this policy's {direction} rules allow nothing for pod {}, because the pod's policies exceed the limit of \
                              {ENTRIES_MAX} peers, prefixes and ports; merge or remove some",

@@ -4,7 +4,7 @@
 use super::{AVERAGE_PARTS, DRAIN_MAX, RaftThread, TICK_BURST_MAX, store_failed};
 use crate::driver::event::{Event, Stopped};
 use crate::driver::handle::Command;
-use crate::driver::inside::Inside;
+use crate::driver::inside::ThreadReport;
 use crate::log_store::LogStore;
 use crate::replica::input::Input;
 use crate::replica::output::{ChangeRefused, DropReason, ReadRefused, TransferRefused};
@@ -16,7 +16,7 @@ use std::sync::mpsc::RecvTimeoutError;
 
 impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     pub(super) fn drain(&mut self) -> Result<usize, Stopped> {
-        let ticks = (self.replica.restful_ticks() as u32).clamp(1, TICK_BURST_MAX);
+        let ticks = (self.replica.ticks_until_needed() as u32).clamp(1, TICK_BURST_MAX);
         let first = match self
             .inbox
             .recv_timeout(self.clock.until_next(self.options.tick * ticks))
@@ -43,7 +43,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
         self.handle(Input::DurableElsewhere(
             self.shared.durable_elsewhere.load(Ordering::Acquire),
         ))?;
-        match self.shared.new_stores() {
+        match self.shared.take_known_stores() {
             Some(stores) => self.handle(stores),
             None => Ok(()),
         }
@@ -64,33 +64,33 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
                 self.disk.read_chunk(request);
                 self.handle(Input::SnapshotServing { to })
             }
-            Err(Command::Inside(inside)) => self.take_inside(inside),
+            Err(Command::Inside(inside)) => self.handle_thread_report(inside),
             Err(_) => Ok(()),
         }
     }
 
-    fn take_inside(&mut self, inside: Inside) -> Result<(), Stopped> {
-        match inside {
-            Inside::Persisted {
+    fn handle_thread_report(&mut self, report: ThreadReport) -> Result<(), Stopped> {
+        match report {
+            ThreadReport::Persisted {
                 number,
                 sync_micros,
             } => {
-                self.note_sync(sync_micros);
+                self.record_sync_time(sync_micros);
                 self.handle(Input::Persisted(number))
             }
-            Inside::StoreFailed(error) => Err(store_failed(error)),
-            Inside::SnapshotTaken { meta, micros } => {
+            ThreadReport::StoreFailed(error) => Err(store_failed(error)),
+            ThreadReport::SnapshotTaken { meta, micros } => {
                 self.snapshot_micros = micros;
                 self.handle(Input::SnapshotTaken(meta))
             }
-            Inside::SnapshotArrived { meta, chunks } => {
+            ThreadReport::SnapshotArrived { meta, chunks } => {
                 self.handle(Input::SnapshotArrived { meta, chunks })
             }
-            Inside::SnapshotFailed { index } => self.handle(Input::SnapshotFailed { index }),
+            ThreadReport::SnapshotFailed { index } => self.handle(Input::SnapshotFailed { index }),
         }
     }
 
-    pub(super) fn note_sync(&mut self, micros: Option<u64>) {
+    pub(super) fn record_sync_time(&mut self, micros: Option<u64>) {
         let Some(micros) = micros else { return };
         self.sync_micros = match self.sync_micros {
             0 => micros,

@@ -17,7 +17,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     /// Collects and carries out the replica's outputs repeatedly, until the replica has nothing
     /// more to do without new input. `commands` is the number of commands just taken from the
     /// inbox.
-    pub(super) fn work(&mut self, commands: usize) -> Result<(), Stopped> {
+    pub(super) fn process_outputs(&mut self, commands: usize) -> Result<(), Stopped> {
         loop {
             let outputs = self.replica.outputs().map_err(Stopped::Fatal)?;
             let is_urgent = self.replica.is_snapshot_urgent();
@@ -36,7 +36,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
                 return Err(Stopped::Removed);
             }
             let is_written = self.write(batches, commands)?;
-            if !is_written && !self.replica.is_unfinished() {
+            if !is_written && !self.replica.has_unapplied_entries() {
                 return Ok(());
             }
         }
@@ -57,11 +57,13 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
                 Output::Persist { number, batch } => batches.push((number, batch)),
                 Output::Removed => is_removed = true,
                 Output::TakeSnapshot(freeze) => {
-                    snapshot_thread::take(Arc::clone(&self.disk), freeze).map_err(no_thread)?;
+                    snapshot_thread::take(Arc::clone(&self.disk), freeze)
+                        .map_err(thread_spawn_failed)?;
                 }
                 Output::FetchSnapshot { from, meta } => {
                     let (disk, fetcher) = (Arc::clone(&self.disk), Arc::clone(&self.fetcher));
-                    snapshot_thread::fetch(disk, fetcher, from, meta).map_err(no_thread)?;
+                    snapshot_thread::fetch(disk, fetcher, from, meta)
+                        .map_err(thread_spawn_failed)?;
                 }
                 other => events.extend(self.desk.event(other, self.replica.machine())),
             }
@@ -76,17 +78,18 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     /// queues them for the log thread. Returns true if any batch was written on this thread, in
     /// which case the replica may have new outputs.
     fn write(&mut self, batches: Vec<(u64, Batch)>, commands: usize) -> Result<bool, Stopped> {
-        let is_calm = commands <= INLINE_COMMANDS_MAX && self.sync_micros <= INLINE_SYNC_MICROS_MAX;
+        let can_write_inline =
+            commands <= INLINE_COMMANDS_MAX && self.sync_micros <= INLINE_SYNC_MICROS_MAX;
         let mut written = false;
-        for (number, batch) in joined(batches) {
-            let result = if is_calm {
+        for (number, batch) in merge_batches(batches) {
+            let result = if can_write_inline {
                 self.disk.persist_inline(&batch)
             } else {
                 None
             };
             match result {
                 Some(Ok(micros)) => {
-                    self.note_sync(batch.must_sync.then_some(micros));
+                    self.record_sync_time(batch.must_sync.then_some(micros));
                     self.handle(Input::Persisted(number))?;
                     written = true;
                 }
@@ -99,7 +102,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
 }
 
 /// Merges consecutive batches where possible, so that they share one write.
-fn joined(batches: Vec<(u64, Batch)>) -> Vec<(u64, Batch)> {
+fn merge_batches(batches: Vec<(u64, Batch)>) -> Vec<(u64, Batch)> {
     let mut joined: Vec<(u64, Batch)> = Vec::new();
     for (number, batch) in batches {
         let rest = match joined.last_mut() {
@@ -117,7 +120,7 @@ fn joined(batches: Vec<(u64, Batch)>) -> Vec<(u64, Batch)> {
     joined
 }
 
-fn no_thread(error: std::io::Error) -> Stopped {
+fn thread_spawn_failed(error: std::io::Error) -> Stopped {
     store_failed(log_store::Error {
         doing: "starting the snapshot thread",
         source: Box::new(error),

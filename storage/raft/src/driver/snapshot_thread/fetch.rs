@@ -3,8 +3,8 @@
 //! same snapshot again.
 
 use super::{ChunkTooLarge, stage};
-use crate::driver::inside::Inside;
-use crate::driver::log_thread::{Closed, Disk, Slow};
+use crate::driver::inside::ThreadReport;
+use crate::driver::log_thread::{Closed, Disk, SnapshotWork};
 use crate::driver::source::{FetchError, SnapshotSource};
 use crate::log_store::{LogStore, SnapshotMeta};
 use crate::state_machine::{CHUNK_BYTES_MAX, StateMachine};
@@ -30,13 +30,15 @@ struct Partial {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Unfit {
+enum FetchFailure {
     #[error(transparent)]
     ChunkTooLarge(#[from] ChunkTooLarge),
     #[error("the leader sent more than the {0} chunks that it announced for its raft snapshot")]
     TooManyChunks(u32),
-    #[error("the leader's raft snapshot is incomplete: received only {came} of {announced} chunks")]
-    ChunksMissing { came: u32, announced: u32 },
+    #[error(
+        "the leader's raft snapshot is incomplete: received only {received} of {announced} chunks"
+    )]
+    ChunksMissing { received: u32, announced: u32 },
     #[error("the received snapshot does not match its checksum")]
     Checksum,
     #[error("the server is shutting down")]
@@ -55,8 +57,8 @@ pub(crate) fn fetch<M: StateMachine, S: LogStore>(
     let work = move || {
         let mut fetcher = fetcher.lock().unwrap_or_else(PoisonError::into_inner);
         let index = meta.index;
-        let inside = match fetcher.all(&disk, from, &meta) {
-            Ok(chunks) => Inside::SnapshotArrived { meta, chunks },
+        let inside = match fetcher.fetch_all_chunks(&disk, from, &meta) {
+            Ok(chunks) => ThreadReport::SnapshotArrived { meta, chunks },
             Err(error) => {
                 tracing::warn!(
                     from,
@@ -64,10 +66,10 @@ pub(crate) fn fetch<M: StateMachine, S: LogStore>(
                     error = &error as &dyn std::error::Error,
                     "cannot fetch a raft snapshot from the leader, which will offer it again; if this repeats, check the network and the leader's log"
                 );
-                Inside::SnapshotFailed { index }
+                ThreadReport::SnapshotFailed { index }
             }
         };
-        if let Err(Closed) = stage(&disk, Slow::Tell(inside)) {
+        if let Err(Closed) = stage(&disk, SnapshotWork::Report(inside)) {
             tracing::debug!("a fetched snapshot was given up: the replica stops");
         }
     };
@@ -90,13 +92,13 @@ impl Fetcher {
     ///
     /// If the download is interrupted, the received chunks are kept for the next attempt. If the
     /// download completes but the checksum is wrong, they are discarded.
-    fn all<M: StateMachine, S: LogStore>(
+    fn fetch_all_chunks<M: StateMachine, S: LogStore>(
         &mut self,
         disk: &Weak<Disk<M, S>>,
         from: u64,
         meta: &SnapshotMeta,
     ) -> Result<Vec<Bytes>, FetchError> {
-        let mut partial = self.begun(meta);
+        let mut partial = self.resume_or_start(meta);
         let first = partial.chunks.len() as u32;
         if first > 0 {
             tracing::info!(
@@ -114,13 +116,13 @@ impl Fetcher {
             self.partial = Some(partial);
             return Err(error);
         }
-        partial.check_sum()?;
+        partial.verify_checksum()?;
         Ok(partial.chunks)
     }
 
     /// Takes the chunks of an interrupted download if they belong to the snapshot `meta`. Otherwise
     /// discards them, and returns an empty download.
-    fn begun(&mut self, meta: &SnapshotMeta) -> Partial {
+    fn resume_or_start(&mut self, meta: &SnapshotMeta) -> Partial {
         let partial = self.partial.take();
         let same = partial.filter(|partial| partial.meta == *meta);
         let chunks = same.map(|partial| partial.chunks);
@@ -141,19 +143,19 @@ impl Partial {
     ) -> Result<(), FetchError> {
         let number = self.chunks.len() as u32;
         if number >= self.meta.chunks {
-            return Err(unfit(Unfit::TooManyChunks(self.meta.chunks)));
+            return Err(fetch_error(FetchFailure::TooManyChunks(self.meta.chunks)));
         }
         if chunk.len() > CHUNK_BYTES_MAX {
             let bytes = chunk.len();
-            return Err(unfit(ChunkTooLarge { number, bytes }.into()));
+            return Err(fetch_error(ChunkTooLarge { number, bytes }.into()));
         }
         let index = self.meta.index;
-        let staged = Slow::Stage {
+        let staged = SnapshotWork::Stage {
             index,
             number,
             chunk: chunk.clone(),
         };
-        stage(disk, staged).map_err(|Closed| unfit(Unfit::Stopping))?;
+        stage(disk, staged).map_err(|Closed| fetch_error(FetchFailure::Stopping))?;
         self.chunks.push(chunk);
         Ok(())
     }
@@ -162,20 +164,23 @@ impl Partial {
         let (came, announced) = (self.chunks.len() as u32, self.meta.chunks);
         match came == announced {
             true => Ok(()),
-            false => Err(unfit(Unfit::ChunksMissing { came, announced })),
+            false => Err(fetch_error(FetchFailure::ChunksMissing {
+                received: came,
+                announced,
+            })),
         }
     }
 
-    fn check_sum(&self) -> Result<(), FetchError> {
+    fn verify_checksum(&self) -> Result<(), FetchError> {
         let append = |sum, chunk: &Bytes| crc32c::crc32c_append(sum, chunk);
         match self.chunks.iter().fold(0, append) == self.meta.crc {
             true => Ok(()),
-            false => Err(unfit(Unfit::Checksum)),
+            false => Err(fetch_error(FetchFailure::Checksum)),
         }
     }
 }
 
-fn unfit(unfit: Unfit) -> FetchError {
+fn fetch_error(unfit: FetchFailure) -> FetchError {
     FetchError(Box::new(unfit))
 }
 

@@ -6,7 +6,7 @@ use berth_raft::memory::Memory;
 use berth_raft::options::{Mutant, Options};
 use berth_raft::replica::input::{Change, Input};
 use berth_raft::replica::output::{ChangeRefused, Freeze, Output, ReadRefused, TransferRefused};
-use berth_raft::replica::{Fatal, MessageKind, Replica, Vouched};
+use berth_raft::replica::{Fatal, MessageKind, PromisedState, Replica};
 use berth_raft::start::{self, Start};
 use berth_raft::state_machine::StateMachine;
 use berth_raft::status::{Role, Sender, StoreId};
@@ -353,7 +353,7 @@ impl Hand {
                 let letter = |bytes: Bytes| Letter {
                     from: member,
                     to,
-                    kind: Vouched::kind(&bytes).unwrap(),
+                    kind: PromisedState::kind(&bytes).unwrap(),
                     store,
                     bytes,
                 };

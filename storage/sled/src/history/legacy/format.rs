@@ -39,7 +39,7 @@ pub(super) struct Segment {
 
 impl LegacyHead {
     pub(super) fn read(database: &Database) -> Result<Self, Error> {
-        let bytes = HISTORY_HEAD.brought_up(database.head()?, database.path())?;
+        let bytes = HISTORY_HEAD.upgrade(database.head()?, database.path())?;
         let head = Self::decode(&bytes[1..])
             .ok_or_else(|| database.damaged("cannot decode its header record"))?;
         database.check_sequence(head.common.sequence)?;
@@ -236,11 +236,11 @@ fn decode(body: &[u8], first: u64) -> Option<Vec<Record>> {
         });
     }
     input.end()?;
-    give_keys_back(&mut records, &postings)?;
+    restore_keys(&mut records, &postings)?;
     Some(records)
 }
 
-fn give_keys_back(records: &mut [Record], postings: &[u8]) -> Option<()> {
+fn restore_keys(records: &mut [Record], postings: &[u8]) -> Option<()> {
     let mut input = Input::new(postings);
     while !input.is_empty() {
         let key = input.sized()?;

@@ -53,7 +53,7 @@ fn adopting(folder: &Path, name: &str) -> Result<(HistoryWriter, HistoryReader),
         create(&path)?;
     }
     let (mut writer, reader) = open(&path, options)?;
-    writer.adopt(Uuid::nil(), &folder.join("old"), options)?;
+    writer.attach_legacy(Uuid::nil(), &folder.join("old"), options)?;
     Ok((writer, reader))
 }
 

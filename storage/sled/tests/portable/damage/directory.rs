@@ -31,10 +31,10 @@ fn a_store_is_found_again_by_its_owner_only() {
     let directory = Directory::open(&path, options()).unwrap();
     assert_eq!(*directory.identity(), identity);
     assert_eq!(Directory::inspect(&path).unwrap(), Found::Store(identity));
-    directory.expect(Some("cluster-a"), Some(3)).unwrap();
-    directory.expect(None, None).unwrap();
+    directory.check_owner(Some("cluster-a"), Some(3)).unwrap();
+    directory.check_owner(None, None).unwrap();
     let error = directory
-        .expect(Some("cluster-b"), Some(3))
+        .check_owner(Some("cluster-b"), Some(3))
         .unwrap_err()
         .to_string();
     assert!(
@@ -42,7 +42,7 @@ fn a_store_is_found_again_by_its_owner_only() {
         "{error}"
     );
     let error = directory
-        .expect(Some("cluster-a"), Some(4))
+        .check_owner(Some("cluster-a"), Some(4))
         .unwrap_err()
         .to_string();
     assert!(error.contains("belongs to member 3, not to 4"), "{error}");

@@ -132,7 +132,7 @@ fn build(path: &Path) {
 
 fn read(path: &Path) -> Result<Content, Error> {
     let directory = Directory::open(path, options())?;
-    directory.expect(Some("cluster"), Some(1))?;
+    directory.check_owner(Some("cluster"), Some(1))?;
     let mut log = directory.log()?;
     let unwrap = |error: berth_raft::log_store::Error| match error.source.downcast::<Error>() {
         Ok(error) => *error,

@@ -145,7 +145,7 @@ impl Pair {
     fn commit(&mut self) {
         if self.appended > self.through.revision {
             let index = self.made[&self.appended].index;
-            self.writer().reach(index);
+            self.writer().complete_through_index(index);
             let newly = self
                 .made
                 .range(self.through.revision + 1..self.appended + 1);
@@ -205,7 +205,7 @@ impl Pair {
             };
         }
         let through = self.through;
-        self.writer().jump(through).unwrap();
+        self.writer().jump_to_snapshot(through).unwrap();
         self.appended = revision;
     }
 
@@ -256,8 +256,8 @@ impl Pair {
         let revisions = query.first_revision..=query.last_revision;
         let is_wanted = |key: &[u8]| keys.iter().any(|wanted| wanted == key);
         let mut expected: Vec<Record> = self.kept.values().cloned().collect();
-        expected.retain(|one| {
-            revisions.contains(&one.revision) && one.keys.iter().any(|key| is_wanted(key))
+        expected.retain(|record| {
+            revisions.contains(&record.revision) && record.keys.iter().any(|key| is_wanted(key))
         });
         let check = |scan: &mut dyn Scan| {
             let mut found = Vec::new();

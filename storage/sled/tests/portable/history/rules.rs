@@ -45,10 +45,10 @@ fn the_raft_index_is_through_only_when_all_of_it_is() {
     append(&mut writer, 1..=4);
     let index = record(4, 0).index;
     assert_eq!(writer.commit().unwrap().index, index - 1);
-    writer.reach(index);
+    writer.complete_through_index(index);
     assert_eq!(writer.commit().unwrap().index, index);
     // Entries without events move it as well.
-    writer.reach(index + 10);
+    writer.complete_through_index(index + 10);
     let through = writer.commit().unwrap();
     assert_eq!((through.revision, through.index), (4, index + 10));
 }
@@ -99,7 +99,7 @@ fn an_import_must_join_the_chain() {
     let (mut writer, reader) = fresh(&path);
     let last = record(50, 200);
     writer
-        .jump(Through {
+        .jump_to_snapshot(Through {
             revision: 50,
             index: last.index,
             chain: last.chain,
@@ -125,7 +125,7 @@ fn an_import_must_join_the_chain() {
     let other = directory.path().join("other");
     let (mut writer, _) = fresh(&other);
     writer
-        .jump(Through {
+        .jump_to_snapshot(Through {
             revision: 50,
             index: last.index,
             chain: last.chain,
@@ -286,7 +286,7 @@ fn a_gap_with_revisions_that_never_were() {
         index: last.index,
         chain: last.chain,
     };
-    writer.jump(place).unwrap();
+    writer.jump_to_snapshot(place).unwrap();
     let records = |revisions: std::ops::RangeInclusive<u64>| {
         revisions.map(|revision| record(revision, 200)).collect()
     };

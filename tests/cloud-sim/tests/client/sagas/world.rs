@@ -4,7 +4,7 @@ mod shared;
 
 use berth_cloud::alibaba::{Answer, decode, encode};
 use berth_cloud::call::Call;
-use berth_cloud::conductor::{Conductor, Look, Moment, Next, Setting, TAG_CLUSTER};
+use berth_cloud::conductor::{Conductor, EniQuery, Moment, Next, Setting, TAG_CLUSTER};
 use berth_cloud::eni::{Eni as CloudEni, EniStatus, Tags};
 use berth_cloud::error::{Cause, Error};
 use berth_cloud::id::{CloudVSwitchId, EniId as CloudEniId, InstanceId, RegionId};
@@ -18,7 +18,7 @@ use berth_domain::id::*;
 use berth_domain::invariant;
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, Job, NO_NODE, Phase, Policy};
-use berth_domain::version::STATIC;
+use berth_domain::version::V4;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -103,7 +103,7 @@ impl World {
             late: Vec::new(),
             bound: 0,
         };
-        let raise = Command::SetClusterVersion(SetClusterVersion { to: STATIC });
+        let raise = Command::SetClusterVersion(SetClusterVersion { to: V4 });
         world.apply(raise).expect("raised");
         let made = world.apply(Command::CreateVSwitch(CreateVSwitch {
             name: name("vsw-i", VSwitchName::new),
@@ -322,7 +322,7 @@ impl World {
     pub fn idle(&self, eni: EniNumber) -> Vec<IpAddr> {
         let eni = self.ledger.eni(eni).expect("there");
         let on = |state: &AddressState| matches!(state, AddressState::Idle { eni: on, .. } if *on == eni.id);
-        let standing = self.ledger.node_standing(eni.node);
+        let standing = self.ledger.node_unbound_addresses(eni.node);
         let idle = standing.filter(|(at, state)| on(state) && *at != eni.primary);
         idle.map(|(at, _)| at).collect()
     }
@@ -391,7 +391,7 @@ fn setting(ledger: &Ledger, job: &Job) -> Setting {
         vswitch: CloudVSwitchId::new("vsw-i").expect("a name"),
         has_own_class: false,
         tags: Tags::new(),
-        outlives: node.is_some_and(|node| node.addresses_per_eni == 1),
+        outlives_instance: node.is_some_and(|node| node.addresses_per_eni == 1),
         trunk: { ledger.enis_of(job.node) }
             .find(|eni| eni.kind == EniKind::Trunk)
             .and_then(|eni| CloudEniId::new(eni.id.as_ref()?.as_str())),
@@ -459,10 +459,10 @@ impl World {
             return self.lose_the_leader();
         }
         let moment = self.moment();
-        self.conductor(id).answered(answer, moment);
+        self.conductor(id).on_call_result(answer, moment);
     }
 
-    fn look(&mut self, id: JobId, look: &Look) {
+    fn look(&mut self, id: JobId, look: &EniQuery) {
         let mut filter = look.filter();
         let mut found: Result<Vec<CloudEni>, Error> = Ok(Vec::new());
         loop {
@@ -483,7 +483,7 @@ impl World {
             }
         }
         let moment = self.moment();
-        self.conductor(id).seen(
+        self.conductor(id).on_query_result(
             found.as_ref().map(Vec::as_slice).map_err(Error::clone),
             moment,
         );
@@ -518,7 +518,7 @@ impl World {
             return;
         };
         let eni = self.ledger.eni(job.eni).expect("its ENI").clone();
-        self.conductor(id).moved(job, eni, moment);
+        self.conductor(id).on_rows_changed(job, eni, moment);
     }
 
     fn conductor(&mut self, id: JobId) -> &mut Conductor {
@@ -613,7 +613,10 @@ impl World {
         };
         let nodes = self.ledger.nodes().map(|node| node.id);
         let nodes: Vec<NodeId> = nodes.chain([NO_NODE]).collect();
-        for (at, state) in nodes.iter().flat_map(|id| self.ledger.node_standing(*id)) {
+        for (at, state) in nodes
+            .iter()
+            .flat_map(|id| self.ledger.node_unbound_addresses(*id))
+        {
             let eni = match state {
                 AddressState::Idle { eni, .. } => eni,
                 AddressState::Held { on: Some(on), .. } => Some(on.eni),

@@ -243,11 +243,11 @@ fn slice(fact: &EndpointSliceFact, family: &str) -> Value {
     let own = fact
         .endpoints
         .iter()
-        .filter(|one| one.address.contains(':') == (family == "IPv6"));
-    let endpoints = own.map(|one| {
+        .filter(|endpoint| endpoint.address.contains(':') == (family == "IPv6"));
+    let endpoints = own.map(|endpoint| {
         json!({
-            "addresses": [one.address], "nodeName": one.node,
-            "conditions": {"ready": one.ready, "serving": one.serving, "terminating": one.terminating},
+            "addresses": [endpoint.address], "nodeName": endpoint.node,
+            "conditions": {"ready": endpoint.ready, "serving": endpoint.serving, "terminating": endpoint.terminating},
         })
     });
     json!({

@@ -37,16 +37,16 @@ pub fn measure(ways: &[Way], times: u32) -> Section {
 
 fn summarise(all: &[Moved]) -> Section {
     let rows = all
-        .chunk_by(|one, other| one.way == other.way)
+        .chunk_by(|moved, other| moved.way == other.way)
         .map(|moves| {
             let values =
-                (0..PHASES.len()).map(|at| median(moves.iter().map(|one| phases_ms(one)[at])));
+                (0..PHASES.len()).map(|at| median(moves.iter().map(|moved| phases_ms(moved)[at])));
             Row::new(name(moves[0].way), "ms", PHASES, values).target_of(AFTER_PROOF, AtMost(300.0))
         });
     let faults = all
         .iter()
-        .filter(|one| !one.holds())
-        .map(|one| format!("a move went wrong: {one:?}"));
+        .filter(|moved| !moved.holds())
+        .map(|moved| format!("a move went wrong: {moved:?}"));
     Section::new("A static pod goes to another node", rows).with_faults(faults)
 }
 

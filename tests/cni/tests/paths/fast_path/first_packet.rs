@@ -90,12 +90,12 @@ fn changed_flows_stay_ordinary(node: &Node, pod: &Running, server: &Running) {
 }
 
 /// Conntrack still has the first connection's SYN, and would take the second one's for its answer.
-fn swapped_ends_are_a_new_connection(world: &World, one: &Running, other: &Running) {
+fn swapped_ends_are_a_new_connection(world: &World, running: &Running, other: &Running) {
     for node in &world.nodes {
         set_rule(node, "tcp flags == syn ct state != new drop");
     }
     let end = |pod: &Running| SocketAddr::new(pod.addresses[0], 20_000);
-    for (client, server) in [(one, other), (other, one)] {
+    for (client, server) in [(running, other), (other, running)] {
         let listener = server
             .inside(|| TcpListener::bind(end(server)))
             .expect("bound");

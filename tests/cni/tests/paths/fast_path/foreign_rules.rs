@@ -89,7 +89,7 @@ impl Site {
                 .world
                 .outside
                 .inside(|| warnings(&self.world.cluster.endpoints()));
-            all.iter().any(|one| one.contains(words))
+            all.iter().any(|text| text.contains(words))
         });
     }
 

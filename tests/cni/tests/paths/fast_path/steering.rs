@@ -63,7 +63,7 @@ impl Site {
                 .inside(|| warnings(&world.cluster.endpoints()));
             let words = ["node-1", "DataPathPaused", cause];
             all.iter()
-                .any(|one| words.iter().all(|word| one.contains(word)))
+                .any(|text| words.iter().all(|word| text.contains(word)))
         };
         until(cause, is_reported);
         let ends = [&open.0, &open.1];

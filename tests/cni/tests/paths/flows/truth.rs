@@ -152,7 +152,8 @@ fn play(seed: u64) {
     }
     let exported = Vec::from_iter(run.world.nodes.iter().flat_map(exported));
     for faults in [names, run.truth.wrong_sums(&exported)] {
-        let is_only_the_lie = matches!(&faults[..], [one] if one.contains(&lie.port().to_string()));
+        let is_only_the_lie =
+            matches!(&faults[..], [text] if text.contains(&lie.port().to_string()));
         assert!(is_only_the_lie, "{faults:#?}");
     }
 }
@@ -294,7 +295,7 @@ impl Run {
     }
 
     fn remove_node(&mut self, node: usize) {
-        while let Some(at) = self.callers.iter().position(|one| one.node == node) {
+        while let Some(at) = self.callers.iter().position(|caller| caller.node == node) {
             // The last pod takes the node's sets of denials with it.
             self.call(at, Kind::DeniedOnLeaving);
             self.stop_pod(at);

@@ -85,7 +85,7 @@ impl Site {
     fn session(&self, peer: &str) -> Value {
         let listed = self.world.berthctl("bgp sessions");
         let mut all = listed["items"].as_array().expect("a list").iter();
-        all.find(|one| one["node"] == "node-1" && one["peer"] == peer)
+        all.find(|value| value["node"] == "node-1" && value["peer"] == peer)
             .cloned()
             .unwrap_or_default()
     }

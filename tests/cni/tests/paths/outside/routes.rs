@@ -112,8 +112,8 @@ pub fn wait_until_seen(from: &Namespace, to: &Namespace, seen_as: &Namespace) {
     }
 }
 
-fn every_protocol_passes(one: &Namespace, other: &Namespace) {
-    for (from, to) in [(one, other), (other, one)] {
+fn every_protocol_passes(namespace: &Namespace, other: &Namespace) {
+    for (from, to) in [(namespace, other), (other, namespace)] {
         wait_until_seen(from, to, from);
         for (family, source) in addresses(from).into_iter().enumerate() {
             // The first fills the LAN's MTU, and the second needs fragments.

@@ -37,7 +37,7 @@ fn has_trouble(kubernetes: &Kubernetes, reason: &str, words: &str) -> bool {
     listed
         .troubles
         .iter()
-        .any(|one| one.reason == reason && one.message.contains(words))
+        .any(|trouble| trouble.reason == reason && trouble.message.contains(words))
 }
 
 /// Plays `berth-operator node`, for a namespace with this policy in which "web-2" has the app "web".

@@ -26,15 +26,15 @@ fn until_listed(kubernetes: &Kubernetes, from: &Running, to: &Running, audited: 
         );
         until("the denial is listed", || {
             is_cut_off(from, to, address);
-            kubernetes.denials().iter().any(|one| {
-                let pods = (&*one.source_pod, &*one.destination_pod);
+            kubernetes.denials().iter().any(|denial| {
+                let pods = (&*denial.source_pod, &*denial.destination_pod);
                 (
                     pods.0,
                     pods.1,
-                    one.destination.clone(),
-                    &*one.protocol,
-                    one.port,
-                    one.audited,
+                    denial.destination.clone(),
+                    &*denial.protocol,
+                    denial.port,
+                    denial.audited,
                 ) == wanted
             })
         });

@@ -159,7 +159,7 @@ fn until_verdicts(hosts: &[Host<'_>], probes: &[Probe], expected: &[bool], polic
 /// Whether each has arrived, and whether its answer has.
 fn send(hosts: &[Host<'_>], probes: &[Probe]) -> Vec<[bool; 2]> {
     let mut sent = Vec::new();
-    for of_one in probes.chunk_by(|one, next| one.from == next.from) {
+    for of_one in probes.chunk_by(|probe, next| probe.from == next.from) {
         let all = || Vec::from_iter(of_one.iter().map(Probe::send));
         sent.extend(hosts[of_one[0].from].namespace.inside(all));
     }
@@ -259,14 +259,14 @@ impl Generator {
 
     fn peer(&mut self, hosts: &[Host<'_>]) -> PolicyPeer {
         let address = hosts[self.below(hosts.len())].addresses[self.below(2)];
-        let (all, one) = if address.is_ipv6() {
+        let (all, text) = if address.is_ipv6() {
             ("::/0", format!("{address}/128"))
         } else {
             ("0.0.0.0/0", format!("{address}/32"))
         };
         let (cidr, except) = match self.below(5) {
-            0 => (one, Vec::new()),
-            1 => (all.to_owned(), vec![one]),
+            0 => (text, Vec::new()),
+            1 => (all.to_owned(), vec![text]),
             _ => return app(APPS[self.below(3)]),
         };
         PolicyPeer {

@@ -26,7 +26,9 @@ fn reaches_exactly(client: &Namespace, listeners: &[TcpListener]) {
         let call = client.inside(|| TcpStream::connect_timeout(&frontends(WEB)[0], patience()));
         let _stream = call.expect("a backend listens");
         until("a listener has the call", || {
-            let at = listeners.iter().position(|one| one.accept().is_ok());
+            let at = listeners
+                .iter()
+                .position(|tcp_listener| tcp_listener.accept().is_ok());
             reached.extend(at);
             at.is_some()
         });

@@ -61,16 +61,19 @@ impl Server {
     /// The same, and the server has ended them.
     fn connect_and_close(&self, from: &Namespace) -> Vec<Connection> {
         let all = self.connect(from);
-        for one in &all {
-            one.server.shutdown(Shutdown::Write).expect("it is open");
+        for connection in &all {
+            connection
+                .server
+                .shutdown(Shutdown::Write)
+                .expect("it is open");
         }
         all
     }
 }
 
 fn assert_writers_are_reset(connections: &[Connection]) {
-    for one in connections {
-        (&one.client)
+    for connection in connections {
+        (&connection.client)
             .write_all(b"line")
             .expect("only a segment brings the reset");
     }

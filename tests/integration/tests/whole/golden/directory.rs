@@ -149,7 +149,7 @@ fn a_recovery_reads_the_history_of_every_release_in_place() {
     };
     for release in sample(releases()) {
         let (_folder, path) = unpacked(&release);
-        berthd_recovery::offline::survivor(&path, options).expect("inspected");
+        berthd_recovery::offline::inspect_survivor(&path, options).expect("inspected");
         let directory = Directory::open(&path, options).expect("it opens");
         let records = || {
             let (source, mut all) = (directory.history_source().expect("it opens"), Vec::new());
@@ -233,7 +233,7 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
         assert!(after.is_superset(&before), "nobody lost one");
         let legacy = cluster.members()[0].data().join("history");
         let raise = SetClusterVersionRequest {
-            to: berth_domain::version::applies().highest.0,
+            to: berth_domain::version::supported_versions().highest.0,
             ..SetClusterVersionRequest::default()
         };
         assert_eq!(legacy.exists(), has_legacy_history(&release), "the control");

@@ -19,7 +19,7 @@ async fn list(client: &Client, mut request: ListHoldingsRequest) -> Vec<Holding>
 pub async fn assert_agree_with_who_has(client: &Client) {
     let all = list(client, ListHoldingsRequest::default()).await;
     assert!(
-        all.iter().any(|one| one.until_wall_ms > 0),
+        all.iter().any(|holding| holding.until_wall_ms > 0),
         "some have ended"
     );
     let mut request = ListHistoryRequest {
@@ -32,9 +32,13 @@ pub async fn assert_agree_with_who_has(client: &Client) {
         for event in page.groups {
             for row in event.changes.iter().filter(|row| row.kind == "address") {
                 if row.state_after() == AddressState::Bound {
-                    let is_its = |one: &Holding| {
-                        [&one.address, &one.pod_uid, &one.node, &one.vswitch]
-                            == [&row.address, &row.pod_uid, &row.node, &row.vswitch]
+                    let is_its = |holding: &Holding| {
+                        [
+                            &holding.address,
+                            &holding.pod_uid,
+                            &holding.node,
+                            &holding.vswitch,
+                        ] == [&row.address, &row.pod_uid, &row.node, &row.vswitch]
                     };
                     assert!(all.iter().any(is_its), "{row:?}");
                 }
@@ -56,7 +60,7 @@ pub async fn assert_agree_with_who_has(client: &Client) {
         };
         let found = list(client, request).await;
         assert!(
-            found.len() <= 1 && found.iter().all(|one| all.contains(one)),
+            found.len() <= 1 && found.iter().all(|holding| all.contains(holding)),
             "{found:?}"
         );
         let found = found.into_iter().next().unwrap_or_default();

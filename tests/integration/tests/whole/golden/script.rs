@@ -5,7 +5,7 @@ use berth_domain::address::{AddressRange, NetworkKind, Subnet};
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::Policy;
-use berth_domain::version::BASE;
+use berth_domain::version::V1;
 use berthd_replica::codec::Entry;
 use std::net::IpAddr;
 
@@ -346,6 +346,6 @@ fn entry(number: usize, (header, proposals): (Header, Vec<Proposal>)) -> Entry {
         leader_boot: BOOT,
         batch: number as u64 + 1,
         proposals,
-        version: BASE,
+        version: V1,
     }
 }

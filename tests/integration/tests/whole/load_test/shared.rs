@@ -166,19 +166,22 @@ async fn assert_only_real(mut updates: tonic::Streaming<NetworkUpdate>, last: &s
             let update = updates.message().await.expect("open").expect("an update");
             let mut subnets = update.subnets.iter().flat_map(|all| &all.subnets);
             let mut addresses = update.locations.iter().flat_map(|at| at.ipv4.chunks(4));
-            assert!(subnets.all(|one| one.cidr == REAL_CIDR), "{update:?}");
             assert!(
-                addresses.all(|one| one.starts_with(&[10, 0, 3])),
+                subnets.all(|pod_subnet| pod_subnet.cidr == REAL_CIDR),
+                "{update:?}"
+            );
+            assert!(
+                addresses.all(|item| item.starts_with(&[10, 0, 3])),
                 "{update:?}"
             );
             assert!(
                 update
                     .nodes
                     .iter()
-                    .all(|one| one.name.starts_with("worker-")),
+                    .all(|peer_node| peer_node.name.starts_with("worker-")),
                 "{update:?}"
             );
-            has_last |= update.nodes.iter().any(|one| one.name == last);
+            has_last |= update.nodes.iter().any(|peer_node| peer_node.name == last);
             if has_last && update.synced {
                 return;
             }

@@ -128,7 +128,7 @@ fn is_part_of(part: &Value, whole: &Value) -> bool {
                 && part
                     .iter()
                     .zip(whole)
-                    .all(|(one, other)| is_part_of(one, other))
+                    .all(|(value, other)| is_part_of(value, other))
         }
         (Value::Number(_), Value::Number(_)) => true,
         (part, whole) => part == whole,

@@ -66,7 +66,7 @@ pub async fn copy(berth: &Client) {
 pub async fn add(berth: &Client, objects: &Objects, length: Duration) -> Vec<f64> {
     static SANDBOXES: AtomicU64 = AtomicU64::new(1);
     let first = Instant::now() + Duration::from_millis(100);
-    let one = async |turn: u32| {
+    let async_fn = async |turn: u32| {
         sleep_until(first + ADD_EVERY * turn).await;
         let sandbox = SANDBOXES.fetch_add(1, Ordering::Relaxed);
         let add = objects.add(objects.running() + turn as usize % STARTING, sandbox);
@@ -83,7 +83,7 @@ pub async fn add(berth: &Client, objects: &Objects, length: Duration) -> Vec<f64
         berth.release(del).await.expect("a release");
         latency_ms
     };
-    join_all((0..length.div_duration_f64(ADD_EVERY) as u32).map(one)).await
+    join_all((0..length.div_duration_f64(ADD_EVERY) as u32).map(async_fn)).await
 }
 
 /// Opens a session for each node within one period, and renews it with a scan of the node's pods.

@@ -157,10 +157,10 @@ impl Run<'_> {
             latency("ADD, slowest", 100),
         ];
         let findings = found.expect("findings").warnings.into_iter();
-        let errors = findings.filter(|one| one.severity == "error");
+        let errors = findings.filter(|trouble| trouble.severity == "error");
         Section::new(format!("A quiet leader of {}", self.objects), rows)
             .note("One server without TLS, the operator, and a scrape every 15 s. ADDs come at 100 a second.")
-            .with_faults(errors.take(3).map(|one| one.message))
+            .with_faults(errors.take(3).map(|trouble| trouble.message))
     }
 }
 

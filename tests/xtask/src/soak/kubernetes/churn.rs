@@ -120,9 +120,9 @@ impl<'a> Churn<'a> {
     }
 }
 
-fn is_same_object(one: Change, other: Change) -> bool {
-    match (one, other) {
-        (Change::Pod(one), Change::Pod(other)) => one.slot == other.slot,
+fn is_same_object(change: Change, other: Change) -> bool {
+    match (change, other) {
+        (Change::Pod(pod), Change::Pod(other)) => pod.slot == other.slot,
         (Change::Policy { policy, .. }, Change::Policy { policy: other, .. }) => policy == other,
         (Change::Service { service, .. }, Change::Service { service: other, .. }) => {
             service == other

@@ -76,7 +76,7 @@ impl Driver<'_> {
             let violations = judge::judge(reader.entries()?).violations;
             let count = violations
                 .iter()
-                .filter(|one| one.rule != Rule::TooLittleTested)
+                .filter(|violation| violation.rule != Rule::TooLittleTested)
                 .count();
             cluster.say(&format!("{count} violations so far"))?;
         }

@@ -84,10 +84,10 @@ pub fn judge(entries: &[Entry]) -> Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(formatter, "{}\n", self.summary.join("\n"))?;
-        let group = |one: &Violation| (one.rule, one.at_ms / 60_000);
+        let group = |violation: &Violation| (violation.rule, violation.at_ms / 60_000);
         for alike in self
             .violations
-            .chunk_by(|one, next| group(one) == group(next))
+            .chunk_by(|violation, next| group(violation) == group(next))
         {
             for Violation { rule, at_ms, text } in alike.iter().take(SHOWN) {
                 writeln!(formatter, "{} {rule:?}: {text}", time_of_day(*at_ms))?;

@@ -17,11 +17,11 @@ use super::{Defender, Shared};
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::announce::defence::Action;
-use crate::kernel::neighbour::{self, Heard, Listener};
+use crate::kernel::neighbour::{self, Listener, NeighbourMessage};
 use crate::mutex::Mutex;
 
 /// The pause after each batch of frames, which limits the CPU time that a flood can consume.
-const REST: Duration = Duration::from_millis(20);
+const BATCH_PAUSE: Duration = Duration::from_millis(20);
 /// To test whether an unknown host is a cluster node, we send it requests for the nodes' addresses.
 /// This is how long we wait for its answer.
 const NODE_ANSWERS_WITHIN: Duration = Duration::from_millis(100);
@@ -29,10 +29,10 @@ const NODE_ANSWERS_WITHIN: Duration = Duration::from_millis(100);
 /// be an ARP proxy. The wait is longer in that case, because proxies may delay their answers.
 const PROXY_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 /// How long a host's classification as node, proxy or foreign host is cached.
-const VERDICT_GOOD_FOR_MS: u64 = 60_000;
+const CLASSIFICATION_TTL_MS: u64 = 60_000;
 /// The maximum number of cached host classifications. Further hosts are not tested, and count as
 /// foreign.
-const VERDICTS_MAX: usize = 8;
+const CLASSIFICATIONS_MAX: usize = 8;
 
 /// Identifies a packet socket by its interface index, and by whether it is for IPv6.
 type SocketKey = (u32, bool);
@@ -43,7 +43,7 @@ pub struct Worker {
     conflicts: tokio::sync::watch::Sender<()>,
     wake: Arc<OwnedFd>,
     sockets: BTreeMap<SocketKey, Socket>,
-    verdicts: BTreeMap<(SocketKey, Mac), Verdict>,
+    classifications: BTreeMap<(SocketKey, Mac), Classification>,
 }
 
 struct Socket {
@@ -51,7 +51,7 @@ struct Socket {
     listener: Listener,
 }
 
-struct Verdict {
+struct Classification {
     is_stranger: bool,
     until_ms: u64,
 }
@@ -64,7 +64,7 @@ impl Worker {
             conflicts: defender.conflicts.clone(),
             wake,
             sockets: BTreeMap::new(),
-            verdicts: BTreeMap::new(),
+            classifications: BTreeMap::new(),
         }
     }
 
@@ -74,7 +74,7 @@ impl Worker {
         while self.follow_addresses() {
             let sockets = self.sockets.values();
             for heard in Vec::from_iter(sockets.flat_map(|socket| socket.listener.receive())) {
-                self.hear(heard);
+                self.handle_frame(heard);
             }
             self.send_due();
             let conflicts = self.shared.lock().defence.conflicts();
@@ -82,7 +82,7 @@ impl Worker {
                 reported = conflicts;
                 self.conflicts.send_replace(());
             }
-            std::thread::sleep(REST);
+            std::thread::sleep(BATCH_PAUSE);
             self.wait();
         }
     }
@@ -121,7 +121,7 @@ impl Worker {
         true
     }
 
-    fn hear(&mut self, heard: Heard) {
+    fn handle_frame(&mut self, heard: NeighbourMessage) {
         let address = heard.address;
         let shared = self.shared.lock();
         let Some(link) = self
@@ -130,7 +130,8 @@ impl Worker {
         else {
             return;
         };
-        let wait = if !heard.is_probe && shared.defence.has_asked(address, boot_time_ms()) {
+        let wait = if !heard.is_probe && shared.defence.is_awaiting_answer(address, boot_time_ms())
+        {
             PROXY_ANSWERS_WITHIN
         } else {
             NODE_ANSWERS_WITHIN
@@ -143,7 +144,7 @@ impl Worker {
         if !heard.is_probe {
             shared
                 .defence
-                .hear_claim(address, Mac(heard.host), boot_time_ms());
+                .record_claim(address, Mac(heard.host), boot_time_ms());
         } else if let Some(socket) = self.socket_of(&shared, address)
             && let Err(reason) = socket.listener.answer(heard)
         {
@@ -153,7 +154,12 @@ impl Worker {
 
     /// Returns true if the frame's sender is neither a cluster node nor an ARP proxy. An unknown
     /// sender is tested by asking it for the nodes' addresses, and the result is cached.
-    fn is_from_stranger(&mut self, heard: Heard, link: &Interface, wait: Duration) -> bool {
+    fn is_from_stranger(
+        &mut self,
+        heard: NeighbourMessage,
+        link: &Interface,
+        wait: Duration,
+    ) -> bool {
         let now_ms = boot_time_ms();
         let mirror = self.cluster.mirror();
         if mirror.is_node(Mac(heard.host)) {
@@ -166,21 +172,22 @@ impl Worker {
             return true;
         }
         let key = (socket_key(link, heard.address), Mac(heard.host));
-        self.verdicts.retain(|_, verdict| now_ms < verdict.until_ms);
-        if let Some(verdict) = self.verdicts.get(&key) {
+        self.classifications
+            .retain(|_, verdict| now_ms < verdict.until_ms);
+        if let Some(verdict) = self.classifications.get(&key) {
             return verdict.is_stranger;
         }
-        if self.verdicts.len() >= VERDICTS_MAX {
+        if self.classifications.len() >= CLASSIFICATIONS_MAX {
             return true;
         }
         let nodes = mirror.node_addresses(heard.address);
         drop(mirror);
-        let asked = neighbour::speaks_for_node(Some(link.name()), heard, &nodes, wait);
+        let asked = neighbour::is_node_or_proxy(Some(link.name()), heard, &nodes, wait);
         let is_stranger = asked.is_ok_and(|speaks| !speaks);
-        let until_ms = now_ms + VERDICT_GOOD_FOR_MS;
-        self.verdicts.insert(
+        let until_ms = now_ms + CLASSIFICATION_TTL_MS;
+        self.classifications.insert(
             key,
-            Verdict {
+            Classification {
                 is_stranger,
                 until_ms,
             },
@@ -196,7 +203,7 @@ impl Worker {
             let is_on_link = shared
                 .watched
                 .get(&address)
-                .is_some_and(|one| one.is_on_link);
+                .is_some_and(|watched| watched.is_on_link);
             let sent = match (self.socket_of(&shared, address), action) {
                 (Some(socket), Action::Probe) => socket.listener.probe(address),
                 (Some(socket), Action::Defend) if is_on_link => socket.listener.announce(address),

@@ -64,7 +64,7 @@ impl Node {
             is_static: true,
             handover: 3,
         });
-        self.mirror.state.locate(net(STATIC).addr(), location);
+        self.mirror.state.set_location(net(STATIC).addr(), location);
     }
 
     fn plan(&self) -> Plan {

@@ -58,11 +58,11 @@ pub struct Attempt {
 pub struct Schedule {
     addresses: BTreeMap<IpAddr, Tracked>,
     /// Maps each router to the time (in ms since boot) at which it last answered any ping.
-    heard_ms: BTreeMap<IpAddr, u64>,
+    last_answer_ms: BTreeMap<IpAddr, u64>,
     /// The size of the next batch, minus one. It grows by one after each batch, and is reset when a
     /// router seems to be rate-limiting.
-    extra_places: usize,
-    rests_until_ms: u64,
+    extra_batch_size: usize,
+    paused_until_ms: u64,
 }
 
 #[derive(Default)]
@@ -95,7 +95,7 @@ impl Outcome {
 impl Schedule {
     /// Replaces the set of tracked addresses. An address that was already tracked keeps its
     /// history.
-    pub fn keep(&mut self, addresses: &BTreeSet<IpAddr>) {
+    pub fn set_addresses(&mut self, addresses: &BTreeSet<IpAddr>) {
         self.addresses
             .retain(|address, _| addresses.contains(address));
         for address in addresses {
@@ -109,21 +109,21 @@ impl Schedule {
     /// suspicion. That way a node with many addresses confirms a failure as quickly as a node with
     /// few. The rest of the batch goes to the most overdue addresses.
     pub fn due(&self, now_ms: u64) -> Vec<IpAddr> {
-        if now_ms < self.rests_until_ms {
+        if now_ms < self.paused_until_ms {
             return Vec::new();
         }
-        let places = 1 + self.extra_places;
+        let places = 1 + self.extra_batch_size;
         let mut due = Vec::from_iter(
             self.addresses
                 .iter()
-                .filter(|(_, one)| one.due_ms <= now_ms),
+                .filter(|(_, tracked)| tracked.due_ms <= now_ms),
         );
-        due.sort_by_key(|(_, one)| one.suspected_ms().unwrap_or(u64::MAX));
+        due.sort_by_key(|(_, tracked)| tracked.suspected_ms().unwrap_or(u64::MAX));
         let first = due.iter().take(places.div_ceil(2));
         let suspects = first
-            .filter(|(_, one)| one.suspected_ms().is_some())
+            .filter(|(_, tracked)| tracked.suspected_ms().is_some())
             .count();
-        due[suspects..].sort_by_key(|(_, one)| one.due_ms);
+        due[suspects..].sort_by_key(|(_, tracked)| tracked.due_ms);
         due.iter()
             .take(places)
             .map(|(address, _)| **address)
@@ -132,13 +132,13 @@ impl Schedule {
 
     pub fn attempt(&self, address: IpAddr, setup: Setup) -> Attempt {
         let tracked = self.addresses.get(&address);
-        let unsure = tracked.filter(|one| {
-            one.suspected_ms().is_some() || one.histories.values().any(History::is_newly_silent)
+        let unsure = tracked.filter(|entry| {
+            entry.suspected_ms().is_some() || entry.histories.values().any(History::is_newly_silent)
         });
         // While the result is uncertain, alternate between sending one and two copies of the pod's
         // ping. Otherwise a router that drops every second packet could always drop the pod's ping,
         // or always drop the control ping from the node.
-        let copies = 1 + unsure.map_or(0, |one| one.attempts % 2);
+        let copies = 1 + unsure.map_or(0, |entry| entry.attempts % 2);
         Attempt {
             address,
             setup,
@@ -179,17 +179,17 @@ impl Schedule {
     /// use up that limit before the last ping, the control ping, arrives. So we pause, and then
     /// restart with a batch of one.
     fn pace(&mut self, all: &[(Attempt, Vec<Outcome>)], now_ms: u64) {
-        self.extra_places = (self.extra_places + 1).min(BATCH_MAX - 1);
-        self.heard_ms
+        self.extra_batch_size = (self.extra_batch_size + 1).min(BATCH_MAX - 1);
+        self.last_answer_ms
             .retain(|_, at_ms| now_ms < *at_ms + SILENT_AFTER_MS);
         for (attempt, outcomes) in all {
             for (target, &outcome) in attempt.setup.targets.iter().zip(outcomes) {
                 let router = target.hop.router;
                 if outcome == Outcome::Answered || outcome.is_miss() {
-                    self.heard_ms.insert(router, now_ms);
-                } else if outcome == Outcome::Silent && self.heard_ms.contains_key(&router) {
-                    self.extra_places = 0;
-                    self.rests_until_ms = now_ms + RETRY_PAUSE_MS;
+                    self.last_answer_ms.insert(router, now_ms);
+                } else if outcome == Outcome::Silent && self.last_answer_ms.contains_key(&router) {
+                    self.extra_batch_size = 0;
+                    self.paused_until_ms = now_ms + RETRY_PAUSE_MS;
                 }
             }
         }
@@ -198,7 +198,7 @@ impl Schedule {
     pub fn results(&self) -> Vec<AddressProbe> {
         self.addresses
             .values()
-            .filter_map(|one| one.result.clone())
+            .filter_map(|tracked| tracked.result.clone())
             .collect()
     }
 }
@@ -227,7 +227,7 @@ impl Tracked {
     }
 
     fn has_misses(&self) -> bool {
-        self.histories.values().any(|one| one.misses > 0)
+        self.histories.values().any(|history| history.misses > 0)
     }
 
     /// Returns the time at which a suspected failure began: pings have been missed, but not yet
@@ -236,8 +236,8 @@ impl Tracked {
         let open = self
             .histories
             .values()
-            .filter(|one| one.misses > 0 && !one.has_failed());
-        open.map(|one| one.first_miss_ms).min()
+            .filter(|history| history.misses > 0 && !history.has_failed());
+        open.map(|history| history.first_miss_ms).min()
     }
 }
 

@@ -48,7 +48,7 @@ struct Site {
 impl Site {
     fn new(pods: u32, admits: impl FnMut(u64) -> bool + 'static) -> Self {
         let mut schedule = Schedule::default();
-        schedule.keep(&(0..pods).map(pod).collect());
+        schedule.set_addresses(&(0..pods).map(pod).collect());
         Self {
             schedule,
             now_s: 1,

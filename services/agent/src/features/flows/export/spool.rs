@@ -54,17 +54,17 @@ impl Spool {
         until_wall_ms: u64,
         lines: impl IntoIterator<Item = impl Display>,
     ) -> io::Result<()> {
-        let fresh = self.0.with_extension("new");
+        let temporary = self.0.with_extension("new");
         let mut options = File::options();
         options.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = BufWriter::new(options.open(&fresh)?);
+        let mut file = BufWriter::new(options.open(&temporary)?);
         file.write_all(&until_wall_ms.to_le_bytes())?;
         file.write_all(&HEADER_BYTES.to_le_bytes())?;
         for line in lines {
             writeln!(file, "{line}")?;
         }
         file.into_inner()?.sync_data()?;
-        fs::rename(fresh, &self.0)
+        fs::rename(temporary, &self.0)
     }
 
     /// Prints the lines that have not been printed yet, and returns the end time of their period.

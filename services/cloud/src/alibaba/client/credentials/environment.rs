@@ -31,24 +31,25 @@ impl Source {
     pub fn from_environment(
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, NoCredentials> {
-        let said = |name: &str| variable(name).filter(|text| !text.is_empty());
-        let is_on = |name: &str| said(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        let session = said("ALIBABA_CLOUD_ROLE_SESSION_NAME");
-        let role = said("ALIBABA_CLOUD_ROLE_ARN").map(|arn| Role {
+        let non_empty = |name: &str| variable(name).filter(|text| !text.is_empty());
+        let is_on =
+            |name: &str| non_empty(name).is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        let session = non_empty("ALIBABA_CLOUD_ROLE_SESSION_NAME");
+        let role = non_empty("ALIBABA_CLOUD_ROLE_ARN").map(|arn| Role {
             arn,
             session: session.unwrap_or_else(|| "berth".to_owned()),
         });
-        let id = said("ALIBABA_CLOUD_ACCESS_KEY_ID");
+        let id = non_empty("ALIBABA_CLOUD_ACCESS_KEY_ID");
         let account = (
-            said("ALIBABA_CLOUD_OIDC_PROVIDER_ARN"),
-            said("ALIBABA_CLOUD_OIDC_TOKEN_FILE"),
+            non_empty("ALIBABA_CLOUD_OIDC_PROVIDER_ARN"),
+            non_empty("ALIBABA_CLOUD_OIDC_TOKEN_FILE"),
         );
-        let base = match (id, said("ALIBABA_CLOUD_ACCESS_KEY_SECRET")) {
+        let base = match (id, non_empty("ALIBABA_CLOUD_ACCESS_KEY_SECRET")) {
             (Some(id), Some(secret)) => Base::Given(Key {
                 id,
                 secret,
-                security_token: said("ALIBABA_CLOUD_SECURITY_TOKEN"),
-                ends: None,
+                security_token: non_empty("ALIBABA_CLOUD_SECURITY_TOKEN"),
+                expires_at: None,
             }),
             (None, None) if account != (None, None) => {
                 let (Some(provider), Some(token_file), Some(role)) = (account.0, account.1, role)
@@ -75,8 +76,8 @@ impl Source {
                 ));
             }
             (None, None) => Base::Machine {
-                role: said("ALIBABA_CLOUD_ECS_METADATA"),
-                old_way: !is_on("ALIBABA_CLOUD_IMDSV1_DISABLED"),
+                role: non_empty("ALIBABA_CLOUD_ECS_METADATA"),
+                allow_imdsv1: !is_on("ALIBABA_CLOUD_IMDSV1_DISABLED"),
             },
             (None, Some(_)) | (Some(_), None) => {
                 return Err(NoCredentials(
@@ -114,7 +115,7 @@ mod tests {
             machine.base,
             Base::Machine {
                 role,
-                old_way: true
+                allow_imdsv1: true
             }
         );
         let assumed = source(&[ID, SECRET, ("+ALIBABA_CLOUD_ROLE_ARN", "acs:x")]).unwrap();

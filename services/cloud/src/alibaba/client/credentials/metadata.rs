@@ -10,14 +10,18 @@ const ACTION: &str = "fetching the instance's RAM role";
 const ROLES_PATH: &str = "/latest/meta-data/ram/security-credentials/";
 
 /// Fetches the current temporary credentials of the instance's RAM role.
-pub(super) async fn key(client: &Client, role: Option<&str>, old_way: bool) -> Result<Key, Error> {
+pub(super) async fn key(
+    client: &Client,
+    role: Option<&str>,
+    allow_imdsv1: bool,
+) -> Result<Key, Error> {
     let metadata = Metadata {
         transport: &client.inner.transport,
         endpoint: client.metadata(),
         action: ACTION,
         advice: "check that the instance has a RAM role",
     };
-    let token = metadata.token(old_way).await?;
+    let token = metadata.token(allow_imdsv1).await?;
     let role = match role {
         Some(role) => role.to_owned(),
         None => metadata.get(ROLES_PATH, &token).await?,

@@ -28,7 +28,7 @@ fn read_token(path: &str) -> io::Result<String> {
 
 /// Returns credentials for the role that are valid for one hour. The token file is read each time,
 /// because the kubelet replaces it before the token expires.
-pub(super) async fn assumed(client: &Client, oidc: &Oidc) -> Result<Key, Error> {
+pub(super) async fn assume_role(client: &Client, oidc: &Oidc) -> Result<Key, Error> {
     let path = &oidc.token_file;
     let token = read_token(path).map_err(|error| {
         let message = format!("ALIBABA_CLOUD_OIDC_TOKEN_FILE {path}: {error}");

@@ -20,7 +20,7 @@ struct Assumed {
 }
 
 /// Assumes the role with the key `base`, and returns credentials that are valid for one hour.
-pub(super) async fn assumed(client: &Client, base: &Key, role: &Role) -> Result<Key, Error> {
+pub(super) async fn assume_role(client: &Client, base: &Key, role: &Role) -> Result<Key, Error> {
     let mut parameters = Parameters::default();
     parameters.set("RoleArn", &role.arn);
     parameters.set("RoleSessionName", &role.session);

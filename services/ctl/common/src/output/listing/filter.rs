@@ -37,7 +37,7 @@ pub enum Key {
 }
 
 impl Key {
-    pub fn of(cell: &str) -> Self {
+    pub fn parse(cell: &str) -> Self {
         let number = cell
             .parse::<f64>()
             .ok()
@@ -55,7 +55,7 @@ impl Key {
                 .or_else(length)
                 .or_else(time)
                 .or_else(address)
-                .unwrap_or_else(|| Self::Text(padded(cell))),
+                .unwrap_or_else(|| Self::Text(zero_pad_numbers(cell))),
         }
     }
 
@@ -70,9 +70,10 @@ impl Key {
     }
 }
 
-fn padded(text: &str) -> String {
+fn zero_pad_numbers(text: &str) -> String {
     let letters: Vec<char> = text.to_lowercase().chars().collect();
-    let runs = letters.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
+    let runs =
+        letters.chunk_by(|previous, next| previous.is_ascii_digit() == next.is_ascii_digit());
     runs.map(|run| {
         format!(
             "{:0>1$}",
@@ -87,7 +88,7 @@ impl Filter {
     /// Parses a `--filter` value into its conditions. They are separated by commas, as in kubectl's
     /// selectors.
     pub fn all(text: &str) -> Result<Vec<Self>, String> {
-        let one = |text: &str| {
+        let parse_condition = |text: &str| {
             let (field, rest) = text.split_at(text.find(SIGNS).filter(|at| *at > 0)?);
             let (operator, value) = OPERATORS
                 .into_iter()
@@ -112,7 +113,7 @@ impl Filter {
             )
         };
         text.split(',')
-            .map(|part| one(part).ok_or_else(|| complain(part)))
+            .map(|part| parse_condition(part).ok_or_else(|| complain(part)))
             .collect()
     }
 
@@ -124,20 +125,20 @@ impl Filter {
 
     /// Tests each of a column's `cells` against this condition. Returns one boolean per cell, which
     /// is true if the cell meets the condition.
-    pub fn verdicts(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
+    pub fn evaluate(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
         if self.operator.contains(['<', '>']) {
-            return self.compared(cells);
+            return self.evaluate_ordering(cells);
         }
-        let verdict = |cell: &&str| match self.operator.contains('~') {
+        let is_match = |cell: &&str| match self.operator.contains('~') {
             true => cell.to_lowercase().contains(&self.value),
             false => cell
                 .to_lowercase()
                 .split(',')
-                .any(|part| self.names(part.trim())),
+                .any(|part| self.equals(part.trim())),
         };
         Ok(cells
             .iter()
-            .map(verdict)
+            .map(is_match)
             .map(|found| found != self.operator.starts_with('!'))
             .collect())
     }
@@ -145,13 +146,13 @@ impl Filter {
     /// Returns true if `cell` equals the filter's value. The comparison is lenient. For example,
     /// the value "web-0" matches the cell "shop/web-0", and an address matches a range that
     /// contains it.
-    fn names(&self, cell: &str) -> bool {
+    fn equals(&self, cell: &str) -> bool {
         let value = self.value.as_str();
-        if let (Ok([one]), Ok([other])) = (
+        if let (Ok([cell_range]), Ok([value_range])) = (
             parse::ranges(cell).as_deref(),
             parse::ranges(value).as_deref(),
         ) {
-            return one.overlaps(other);
+            return cell_range.overlaps(value_range);
         }
         cell == value
             || cell
@@ -164,9 +165,9 @@ impl Filter {
             )
     }
 
-    fn compared(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
-        let keys: Vec<Key> = cells.iter().map(|cell| Key::of(cell)).collect();
-        let wanted = match Key::of(&self.value) {
+    fn evaluate_ordering(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
+        let keys: Vec<Key> = cells.iter().map(|cell| Key::parse(cell)).collect();
+        let wanted = match Key::parse(&self.value) {
             Key::Text(_) if let Ok(time) = time::parse(&self.value) => Key::Time(time),
             key => key,
         };
@@ -204,7 +205,7 @@ mod tests {
         fn fuzz_filters(text in "[a-zé ]{0,3}[=!<>~]{1,2}([0-9a-fhms:./,'\" -]{0,24}|\\PC{0,8})", cell in "[0-9hms:./-]{0,24}") {
             let cells = [&cell, "", "7", "10.0.3.7", "5s", "2031-03-31 14:02"];
             for filter in super::Filter::all(&text).unwrap_or_default() {
-                assert!(filter.verdicts(&cells).ok().is_none_or(|all| all.len() == cells.len()));
+                assert!(filter.evaluate(&cells).ok().is_none_or(|all| all.len() == cells.len()));
             }
         }
     }

@@ -52,7 +52,11 @@ impl Sheet {
             .map_or(std::slice::from_ref(&json), Vec::as_slice);
         let fields: Vec<BTreeMap<_, _>> = items
             .iter()
-            .map(|item| flat("", item, rows.header.is_empty()).into_iter().collect())
+            .map(|item| {
+                flatten("", item, rows.header.is_empty())
+                    .into_iter()
+                    .collect()
+            })
             .collect();
         let mut others: BTreeSet<&String> = fields.iter().flat_map(BTreeMap::keys).collect();
         others.retain(|field| !rows.header.iter().any(|column| is_same(column, field)));
@@ -113,7 +117,7 @@ impl Sheet {
             .iter()
             .map(|(_, cells)| column.map_or("", |at| &cells[at]))
             .collect();
-        let mut verdicts = filter.verdicts(&cells)?.into_iter();
+        let mut verdicts = filter.evaluate(&cells)?.into_iter();
         self.lines.retain(|_| verdicts.next() == Some(true));
         Ok(())
     }
@@ -123,9 +127,9 @@ impl Sheet {
             let mut keyed: Vec<_> = self
                 .lines
                 .drain(..)
-                .map(|line| (Key::of(&line.1[at]), line))
+                .map(|line| (Key::parse(&line.1[at]), line))
                 .collect();
-            keyed.sort_by(|one, other| one.0.order(&other.0, field.starts_with('-')));
+            keyed.sort_by(|left, right| left.0.order(&right.0, field.starts_with('-')));
             self.lines = keyed.into_iter().map(|(_, line)| line).collect();
         }
         Ok(())
@@ -133,7 +137,7 @@ impl Sheet {
 
     /// Keeps only the columns `names`, in the given order.
     pub fn select(&mut self, names: &[&str]) {
-        let place = |name: &&str| self.names.iter().position(|one| is_same(one, name));
+        let place = |name: &&str| self.names.iter().position(|column| is_same(column, name));
         let places = Vec::from_iter(names.iter().map(place));
         for (_, cells) in &mut self.lines {
             let cell = |place: &Option<usize>| place.map_or(String::new(), |at| cells[at].clone());
@@ -144,17 +148,21 @@ impl Sheet {
     }
 
     pub fn truncate(&mut self, items: usize) {
-        let kept: BTreeSet<usize> = self.firsts().take(items).map(|(item, _)| *item).collect();
+        let kept: BTreeSet<usize> = self
+            .first_rows()
+            .take(items)
+            .map(|(item, _)| *item)
+            .collect();
         self.lines.retain(|(item, _)| kept.contains(item));
     }
 
     /// Returns the indexes of the items that remain after filtering.
     pub fn items(&self) -> impl Iterator<Item = usize> {
-        self.firsts().map(|(item, _)| *item)
+        self.first_rows().map(|(item, _)| *item)
     }
 
     /// Returns the first row of each item.
-    fn firsts(&self) -> impl Iterator<Item = &(usize, Vec<String>)> {
+    fn first_rows(&self) -> impl Iterator<Item = &(usize, Vec<String>)> {
         let mut seen = BTreeSet::new();
         self.lines
             .iter()
@@ -162,7 +170,7 @@ impl Sheet {
     }
 
     pub fn into_json(mut self) -> Value {
-        let kept: Vec<usize> = self.firsts().map(|(item, _)| *item).collect();
+        let kept: Vec<usize> = self.first_rows().map(|(item, _)| *item).collect();
         if let Some(items) = self.json.get_mut(self.key) {
             *items = kept.into_iter().map(|item| items[item].take()).collect();
         }
@@ -211,12 +219,12 @@ impl Sheet {
 
 /// Returns true if two column names are equal, ignoring letter case and separators. For example,
 /// "BOUND AT" matches `bound_at`, `bound-at` and kubectl's `.boundAt`.
-pub(super) fn is_same(one: &str, other: &str) -> bool {
+pub(super) fn is_same(left: &str, right: &str) -> bool {
     let letters = |name: &str| {
         name.replace([' ', '_', '-', '.', '{', '}'], "")
             .to_lowercase()
     };
-    letters(one) == letters(other)
+    letters(left) == letters(right)
 }
 
 /// Flattens a JSON value into `(name, cell)` pairs. A nested field gets a dotted name, such as
@@ -224,7 +232,7 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
 ///
 /// Arrays of objects are normally omitted, because the list's table already summarizes them. Set
 /// `is_whole` to include them.
-fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
+fn flatten(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
     let text = |value: &Value| {
         value
             .as_str()
@@ -235,7 +243,7 @@ fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
             let dot = if name.is_empty() { "" } else { "." };
             return fields
                 .iter()
-                .flat_map(|(field, value)| flat(&format!("{name}{dot}{field}"), value, is_whole))
+                .flat_map(|(field, value)| flatten(&format!("{name}{dot}{field}"), value, is_whole))
                 .collect();
         }
         Value::Array(all) if all.is_empty() || !is_whole && all.iter().any(Value::is_object) => {
@@ -243,7 +251,7 @@ fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
         }
         Value::Array(all) => all.iter().map(text).collect::<Vec<_>>().join(","),
         Value::Null => String::new(),
-        one => text(one),
+        scalar => text(scalar),
     };
     vec![(name.to_lowercase(), cell)]
 }

@@ -21,7 +21,7 @@ impl Document for v1::CapacityResponse {
         parts.join("\n\n")
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.modes.iter().any(|mode| mode.obstacles.is_empty())
     }
 }
@@ -33,8 +33,8 @@ fn head(capacity: &v1::CapacityResponse) -> String {
         capacity.instance_type,
         limits.enis,
         limits.addresses_per_eni,
-        known(limits.ipv6_per_eni),
-        known(limits.can_trunk.map(yes_or_no))
+        or_unknown(limits.ipv6_per_eni),
+        or_unknown(limits.can_trunk.map(yes_or_no))
     )
 }
 
@@ -50,14 +50,14 @@ fn modes(modes: &[v1::ModeCapacity]) -> String {
             yes_or_no(mode.obstacles.is_empty()),
             mode.pods.to_string(),
             mode.static_pods.to_string(),
-            known(mode.own_eni_pods),
+            or_unknown(mode.own_eni_pods),
         ];
         let kept = [mode.rdma_enis.to_string(), mode.rdma_pods.to_string()];
         row.extend(kept.into_iter().filter(|_| rdma));
         row.extend([
             mode.max_pods.to_string(),
             mode.host_network_pods.to_string(),
-            known(mode.eni_classes),
+            or_unknown(mode.eni_classes),
         ]);
         row
     };
@@ -66,7 +66,7 @@ fn modes(modes: &[v1::ModeCapacity]) -> String {
 
 fn remarks(mode: &v1::ModeCapacity) -> Vec<String> {
     let obstacles = mode.obstacles.iter();
-    let mut lines: Vec<String> = obstacles.map(|one| one.message.clone()).collect();
+    let mut lines: Vec<String> = obstacles.map(|obstacle| obstacle.message.clone()).collect();
     if mode.stranded_addresses > 0 {
         lines.push(format!(
             "{} mode: {} addresses cannot be used, because the kubelet runs at most {} pods while the ENIs have room for {}; raise the \
@@ -80,6 +80,6 @@ fn remarks(mode: &v1::ModeCapacity) -> Vec<String> {
     lines
 }
 
-fn known<N: ToString>(number: Option<N>) -> String {
+fn or_unknown<N: ToString>(number: Option<N>) -> String {
     number.map_or("unknown".to_owned(), |number| number.to_string())
 }

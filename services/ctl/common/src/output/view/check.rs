@@ -10,8 +10,8 @@ mod watched;
 pub use bgp::BgpSessions;
 pub use history::HistoryCheck;
 pub use observations::Observations;
-pub use repairs::{Mended, Repairs};
-pub use watched::{Look, Watched};
+pub use repairs::{Repair, Repairs};
+pub use watched::{CheckSummary, Watched};
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use berth_proto::v1;
 use serde::Serialize;
 
 use super::finding::{acknowledged_line, is_error, sentence};
-use observations::Standing;
+use observations::RaftState;
 
 use crate::output::Document;
 use crate::output::table;
@@ -80,7 +80,7 @@ pub struct CheckReport {
     pub left_out: Vec<String>,
     /// The Raft role, term and revision that each server reported.
     #[serde(skip)]
-    standing: BTreeMap<String, Standing>,
+    standing: BTreeMap<String, RaftState>,
 }
 
 /// The last ledger digest that one server returned to `berthctl check`.
@@ -101,7 +101,7 @@ impl CheckReport {
         self.warnings
             .iter()
             .chain(&self.acknowledged)
-            .any(|one| one.reason == NOT_COMPARED)
+            .any(|warning| warning.reason == NOT_COMPARED)
     }
 
     /// Adds the problems that the leader has detected. Whether a problem fails the check depends
@@ -109,11 +109,11 @@ impl CheckReport {
     pub fn add_findings(&mut self, listed: v1::ListWarningsResponse) {
         (self.errors, self.warnings) = listed.warnings.into_iter().partition(is_error);
         if !listed.has_severities {
-            self.warnings.retain(|one| {
+            self.warnings.retain(|warning| {
                 !self
                     .findings
                     .iter()
-                    .any(|known| known.contains(&one.message))
+                    .any(|known| known.contains(&warning.message))
             });
         }
         self.findings.extend(self.errors.iter().map(sentence));
@@ -147,14 +147,14 @@ impl Document for CheckReport {
         let short = |hex: &str| hex.chars().take(16).collect::<String>();
         let rows = self.replicas.iter().map(|check| {
             let ledger = &check.ledger;
-            let said = |number: u64| match check.answered {
+            let format_number = |number: u64| match check.answered {
                 true => number.to_string(),
                 false => String::new(),
             };
             vec![
                 check.endpoint.clone(),
-                said(ledger.applied_index),
-                said(ledger.revision),
+                format_number(ledger.applied_index),
+                format_number(ledger.revision),
                 short(&ledger.digest),
                 short(&ledger.chain_head),
             ]
@@ -191,13 +191,13 @@ impl Document for CheckReport {
         parts.extend(
             self.warnings
                 .iter()
-                .filter(|one| one.reason != NOT_COMPARED)
+                .filter(|trouble| trouble.reason != NOT_COMPARED)
                 .map(warning),
         );
         parts.extend(
             self.acknowledged
                 .iter()
-                .flat_map(|one| &one.acknowledgement)
+                .flat_map(|trouble| &trouble.acknowledgement)
                 .map(acknowledged_line),
         );
         parts.join("\n\n")
@@ -207,18 +207,18 @@ impl Document for CheckReport {
         self.left_out.clone()
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.holds
     }
 }
 
-fn warning(one: &v1::Trouble) -> String {
-    let name = format!("{}/{}", one.namespace, one.name);
+fn warning(trouble: &v1::Trouble) -> String {
+    let name = format!("{}/{}", trouble.namespace, trouble.name);
     format!(
         "warning: {} {}: {}",
-        one.kind,
+        trouble.kind,
         name.trim_start_matches('/'),
-        one.message
+        trouble.message
     )
 }
 

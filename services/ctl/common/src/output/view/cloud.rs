@@ -34,7 +34,7 @@ impl Document for v1::CloudStatusResponse {
 fn fields(status: &v1::CloudStatusResponse) -> String {
     let waiting = status.waiting.iter();
     let waiting: Vec<String> = waiting
-        .map(|one| format!("{} for {}", one.count, one.lane))
+        .map(|queue| format!("{} for {}", queue.count, queue.lane))
         .collect();
     table::fields(&[
         ("level", status.level.clone()),
@@ -46,28 +46,28 @@ fn fields(status: &v1::CloudStatusResponse) -> String {
 }
 
 fn calls(calls: &[v1::ActionCount]) -> String {
-    let rows = calls.iter().map(|one| {
+    let rows = calls.iter().map(|call| {
         vec![
-            one.action.clone(),
-            one.count.to_string(),
-            one.per_minute.to_string(),
+            call.action.clone(),
+            call.count.to_string(),
+            call.per_minute.to_string(),
         ]
     });
     table::columns(&["ACTION", "CALLS", "LIMIT PER MINUTE"], rows)
 }
 
-fn trouble(one: &v1::CloudTrouble) -> Vec<String> {
-    let whose = match (one.node.as_str(), one.vswitch.as_str()) {
+fn trouble(trouble: &v1::CloudTrouble) -> Vec<String> {
+    let whose = match (trouble.node.as_str(), trouble.vswitch.as_str()) {
         ("", "") => "all cloud calls".to_owned(),
         ("", vswitch) => format!("vSwitch {vswitch}"),
         (node, "") => format!("node {node}"),
         (node, vswitch) => format!("vSwitch {vswitch} for node {node}"),
     };
-    let rests = match one.rests_ms {
+    let rests = match trouble.rests_ms {
         0 => String::new(),
         ms => format!("{}s", ms.div_ceil(1_000)),
     };
-    vec![whose, rests, one.why.clone()]
+    vec![whose, rests, trouble.why.clone()]
 }
 
 /// The age at which a comparison with the cloud counts as outdated. The leader compares once a
@@ -85,18 +85,18 @@ impl Document for v1::CompareCloudResponse {
             let enis = self.enis;
             return format!("all {enis} ENIs in the cloud match the ledger (checked {age}s ago)");
         }
-        let one = |found: &v1::CloudDifference| {
-            let of = match found.address.as_str() {
+        let describe = |found: &v1::CloudDifference| {
+            let subject = match found.address.as_str() {
                 "" => found.eni.clone(),
                 address if found.eni.is_empty() => address.to_owned(),
                 address => format!("{address} on {}", found.eni),
             };
             format!(
-                "{} {of}: {}\n  remedy: {}",
+                "{} {subject}: {}\n  remedy: {}",
                 found.kind, found.what, found.repair
             )
         };
-        let shown: Vec<String> = self.differences.iter().map(one).collect();
+        let shown: Vec<String> = self.differences.iter().map(describe).collect();
         format!(
             "{}\n\ndifferences between the cloud and the ledger: {} (checked {age}s ago)",
             shown.join("\n"),
@@ -104,7 +104,7 @@ impl Document for v1::CompareCloudResponse {
         )
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.looked && self.differences.is_empty() && self.age_ms < OUTDATED_MS
     }
 

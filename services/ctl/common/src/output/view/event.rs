@@ -37,9 +37,9 @@ const HEADER: &[&str] = &[
 ];
 /// The number of leading columns of `HEADER` that the default table shows.
 const TABLE_COLUMNS: usize = 8;
-/// The `cause` of the synthetic events that [`standing_event`] creates. Such an event shows who
+/// The `cause` of the synthetic events that [`initial_holder_event`] creates. Such an event shows who
 /// already held an address when the queried period began.
-const STANDING: &str = "standing";
+const INITIAL_HOLDER_CAUSE: &str = "standing";
 /// The maximum width of a change on a single line, chosen to fit a common terminal. A longer change
 /// is split across several lines.
 const LINE_CHARACTERS: usize = 100;
@@ -108,7 +108,7 @@ impl Events {
     /// address at the start of the period. The second has the real events.
     fn split(&self) -> (&[v1::EventGroup], &[v1::EventGroup]) {
         let groups = &self.answer.groups;
-        groups.split_at(groups.partition_point(|group| group.cause == STANDING))
+        groups.split_at(groups.partition_point(|group| group.cause == INITIAL_HOLDER_CAUSE))
     }
 
     /// Returns true if there is nothing to show: no event occurred in the period, and nobody held
@@ -118,7 +118,7 @@ impl Events {
     }
 
     /// Returns true if any event or change is hidden as internal bookkeeping.
-    pub fn hides(&self) -> bool {
+    pub fn hides_bookkeeping(&self) -> bool {
         let is_cut = |event: &v1::EventGroup| self.shown(event).len() < event.changes.len();
         self.answer.hidden_events > 0 || self.is_brief && self.answer.groups.iter().any(is_cut)
     }
@@ -187,21 +187,21 @@ impl Document for Events {
         lines.extend(
             standing
                 .first()
-                .map(|one| aligned(&first_line(one), widths)),
+                .map(|first| aligned(&first_line(first), widths)),
         );
         let indent = " ".repeat(widths[0] + COLUMN_GAP);
-        for one in standing {
+        for initial in standing {
             let line = |row: &v1::RowChange| {
                 format!(
                     "{indent}{} {}: {}, {}",
-                    row.kind, row.key, row.after, one.reason
+                    row.kind, row.key, row.after, initial.reason
                 )
             };
-            lines.extend(one.changes.iter().map(line));
+            lines.extend(initial.changes.iter().map(line));
         }
         for event in events {
             lines.push(aligned(&first_line(event), widths));
-            if imported(event).is_some() {
+            if import_counts(event).is_some() {
                 continue;
             }
             let changes = self.shown(event).into_iter();
@@ -222,7 +222,7 @@ impl Document for Events {
             let since = moment(answer.kept_since_wall_ms);
             format!("events before {since} are no longer kept; berthd's --history-days and --history-mib set the retention")
         });
-        let hidden = self.hides().then(|| BOOKKEEPING.to_owned());
+        let hidden = self.hides_bookkeeping().then(|| BOOKKEEPING.to_owned());
         let own = [older, dropped, hidden].into_iter().flatten();
         let lost = answer.gaps.iter().map(|gap| gap.message.clone());
         own.chain(lost).chain(self.left_out.clone()).collect()
@@ -266,33 +266,33 @@ impl Document for Followed {
 ///
 /// The event cannot be mistaken for a real one, because no real event has its revision (0), its
 /// cause or its kind of change.
-pub fn standing_event(one: &v1::Holding, start: Moment) -> v1::EventGroup {
-    let holder = holding::holder(one);
-    let after = match one.kind.as_str() {
-        "pod" => format!("bound {holder} on {}", one.node),
+pub fn initial_holder_event(record: &v1::Holding, start: Moment) -> v1::EventGroup {
+    let holder = holding::holder(record);
+    let after = match record.kind.as_str() {
+        "pod" => format!("bound {holder} on {}", record.node),
         "reservation" => format!("reserved for {holder}"),
         kind => format!("held for {kind} {holder}"),
     };
     let row = v1::RowChange {
         kind: "holding".into(),
-        key: one.address.clone(),
+        key: record.address.clone(),
         after,
-        address: one.address.clone(),
-        cluster: one.cluster.clone(),
-        namespace: one.namespace.clone(),
-        pod: one.pod.clone(),
-        pod_uid: one.pod_uid.clone(),
-        workload: one.workload.clone(),
-        node: one.node.clone(),
-        interface: one.interface.clone(),
-        vswitch: one.vswitch.clone(),
-        claim: one.claim.clone(),
+        address: record.address.clone(),
+        cluster: record.cluster.clone(),
+        namespace: record.namespace.clone(),
+        pod: record.pod.clone(),
+        pod_uid: record.pod_uid.clone(),
+        workload: record.workload.clone(),
+        node: record.node.clone(),
+        interface: record.interface.clone(),
+        vswitch: record.vswitch.clone(),
+        claim: record.claim.clone(),
         ..Default::default()
     };
     v1::EventGroup {
         wall_time_ms: start.0,
-        cause: STANDING.into(),
-        reason: format!("since {}", holding::beginning(one)),
+        cause: INITIAL_HOLDER_CAUSE.into(),
+        reason: format!("since {}", holding::beginning(record)),
         changes: vec![row],
         ..Default::default()
     }
@@ -300,7 +300,7 @@ pub fn standing_event(one: &v1::Holding, start: Moment) -> v1::EventGroup {
 
 /// If `event` is the summary of an import, returns its counts, such as "3 subnets, 40
 /// reservations".
-fn imported(event: &v1::EventGroup) -> Option<&str> {
+fn import_counts(event: &v1::EventGroup) -> Option<&str> {
     let summary = event.changes.first().filter(|_| event.cause == "import")?;
     Some(&summary.after)
 }
@@ -315,7 +315,7 @@ fn clipped(line: String) -> String {
 /// Returns the cells of an event's first line: its revision, its time, and what was done by whom
 /// and why.
 fn first_line(event: &v1::EventGroup) -> [String; 3] {
-    if event.cause == STANDING {
+    if event.cause == INITIAL_HOLDER_CAUSE {
         let what = "already there at the start of the period";
         return ["-".into(), moment(event.wall_time_ms), what.into()];
     }
@@ -323,8 +323,9 @@ fn first_line(event: &v1::EventGroup) -> [String; 3] {
         "" => String::new(),
         reason => format!(": {reason}"),
     };
-    let of = imported(event).map_or(String::new(), |counts| format!(" of {counts}"));
-    let what = format!("{}{of} by {}{why}", event.cause, event.principal);
+    let counts_suffix =
+        import_counts(event).map_or(String::new(), |counts| format!(" of {counts}"));
+    let what = format!("{}{counts_suffix} by {}{why}", event.cause, event.principal);
     let time = zone::shown(&Moment(event.wall_time_ms).rfc3339());
     [event.revision.to_string(), time, what]
 }

@@ -34,7 +34,7 @@ impl Document for Explanation {
             ));
         }
         let allocations = answer.allocations.iter();
-        parts.extend(allocations.map(|one| format!("allocation\n{}", one.in_full())));
+        parts.extend(allocations.map(|allocation| format!("allocation\n{}", allocation.in_full())));
         let claim = answer.claim.iter();
         parts.extend(claim.map(|claim| format!("claim\n{}", claim.in_full())));
         if !answer.fencing_mode.is_empty() {

@@ -25,13 +25,20 @@ pub fn sentence(finding: &v1::Trouble) -> String {
     }
 }
 
-pub fn acknowledged_line(one: &v1::Acknowledgement) -> String {
-    format!("acknowledged: {} {}", one.finding, terms(one))
+pub fn acknowledged_line(acknowledgement: &v1::Acknowledgement) -> String {
+    format!(
+        "acknowledged: {} {}",
+        acknowledgement.finding,
+        terms(acknowledgement)
+    )
 }
 
-fn terms(one: &v1::Acknowledgement) -> String {
-    let until = moment(one.until_wall_ms);
-    format!("until {until} by {}: {}", one.principal, one.reason)
+fn terms(acknowledgement: &v1::Acknowledgement) -> String {
+    let until = moment(acknowledgement.until_wall_ms);
+    format!(
+        "until {until} by {}: {}",
+        acknowledgement.principal, acknowledgement.reason
+    )
 }
 
 impl Document for v1::Acknowledgement {

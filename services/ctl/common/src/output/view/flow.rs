@@ -121,8 +121,12 @@ impl Document for Retention {
     }
 
     fn listed(&self) -> Option<Rows> {
-        let lines =
-            |one: &v1::FlowRetention| vec![vec![one.node.clone(), moment(one.oldest_wall_ms)]];
+        let lines = |retention: &v1::FlowRetention| {
+            vec![vec![
+                retention.node.clone(),
+                moment(retention.oldest_wall_ms),
+            ]]
+        };
         Some(Rows {
             key: "items",
             header: RETENTION,
@@ -185,8 +189,9 @@ fn name(end: &v1::FlowEnd) -> String {
 /// there are several candidates.
 pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
     let candidates = callers.candidates.iter();
-    let candidates =
-        Vec::from_iter(candidates.filter_map(|one| Some((one.holding.as_ref()?, one.called))));
+    let candidates = Vec::from_iter(
+        candidates.filter_map(|candidate| Some((candidate.holding.as_ref()?, candidate.called))),
+    );
     let node = candidates.first().map_or("", |(holding, _)| &holding.node);
     match candidates[..] {
         [(only, _)] if only.kind == "node" => return format!("{address}: node {node} ({moment})"),
@@ -198,12 +203,12 @@ pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
         }
         _ => {}
     }
-    let line = |(one, has_called): &(&v1::Holding, bool)| {
+    let line = |(candidate, has_called): &(&v1::Holding, bool)| {
         let called = if *has_called { "yes" } else { "" };
         vec![
-            one.kind.clone(),
-            holding::holder(one),
-            one.address.clone(),
+            candidate.kind.clone(),
+            holding::holder(candidate),
+            candidate.address.clone(),
             called.to_owned(),
         ]
     };

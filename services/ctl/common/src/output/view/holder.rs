@@ -73,8 +73,11 @@ impl Holder {
             (None, Some(state)) if !host.is_empty() => {
                 format!("{address}: no pod; {state}, used outside Berth by {host} ({moment})")
             }
-            (None, _) if let Some(one) = &self.answer.reservation => {
-                format!("{address}: no pod; reserved for {} ({moment})", one.owner)
+            (None, _) if let Some(reservation) = &self.answer.reservation => {
+                format!(
+                    "{address}: no pod; reserved for {} ({moment})",
+                    reservation.owner
+                )
             }
             (None, Some(state)) if let Some(last) = &self.answer.last_holding => {
                 let holder = holding::holder(last);

@@ -19,13 +19,13 @@ pub struct Holders(pub List<v1::WhoHasResponse>);
 impl Document for Holders {
     fn text(&self) -> String {
         let items = &self.0.items;
-        if items.iter().all(|one| one.last_holding.is_none()) {
+        if items.iter().all(|item| item.last_holding.is_none()) {
             return self.0.text();
         }
-        let line = |one: &v1::WhoHasResponse| {
-            let mut cells = one.rows().concat();
+        let line = |item: &v1::WhoHasResponse| {
+            let mut cells = item.rows().concat();
             cells.push(
-                one.last_holding
+                item.last_holding
                     .as_ref()
                     .map(holding::holder)
                     .unwrap_or_default(),
@@ -52,7 +52,10 @@ impl Item for v1::WhoHasResponse {
         "no address in this range is in use: each is free or outside all vSwitches";
 
     fn rows(&self) -> Vec<Vec<String>> {
-        let node = self.allocation.as_ref().map(|one| one.node.clone());
+        let node = self
+            .allocation
+            .as_ref()
+            .map(|allocation| allocation.node.clone());
         vec![vec![
             self.address.clone(),
             state_name(self.state).unwrap_or_default(),

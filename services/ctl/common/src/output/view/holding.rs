@@ -58,12 +58,12 @@ impl Document for Holdings {
         if self.items.is_empty() {
             return "no matching holdings".into();
         }
-        let line = |one: &v1::Holding| {
-            let until = match one.until_wall_ms {
+        let line = |holding: &v1::Holding| {
+            let until = match holding.until_wall_ms {
                 0 => "still held".to_owned(),
                 wall_ms => moment(wall_ms),
             };
-            table_cells(one, beginning(one), until)
+            table_cells(holding, beginning(holding), until)
         };
         table::columns(&HEADER[..TABLE_COLUMNS], self.items.iter().map(line))
     }
@@ -72,7 +72,11 @@ impl Document for Holdings {
         Some(Rows {
             key: "items",
             header: HEADER,
-            items: self.items.iter().map(|one| vec![cells(one)]).collect(),
+            items: self
+                .items
+                .iter()
+                .map(|holding| vec![cells(holding)])
+                .collect(),
         })
     }
 
@@ -92,56 +96,60 @@ impl Document for Holdings {
     }
 }
 
-fn table_cells(one: &v1::Holding, from: String, until: String) -> Vec<String> {
+fn table_cells(holding: &v1::Holding, from: String, until: String) -> Vec<String> {
     vec![
-        one.address.clone(),
-        one.kind.clone(),
-        holder(one),
-        one.node.clone(),
-        one.vswitch.clone(),
+        holding.address.clone(),
+        holding.kind.clone(),
+        holder(holding),
+        holding.node.clone(),
+        holding.vswitch.clone(),
         from,
         until,
-        one.end_cause.clone(),
+        holding.end_cause.clone(),
     ]
 }
 
-fn cells(one: &v1::Holding) -> Vec<String> {
-    let mut cells = table_cells(one, moment(one.from_wall_ms), moment(one.until_wall_ms));
-    let end_revision = (one.end_revision > 0).then(|| one.end_revision.to_string());
+fn cells(holding: &v1::Holding) -> Vec<String> {
+    let mut cells = table_cells(
+        holding,
+        moment(holding.from_wall_ms),
+        moment(holding.until_wall_ms),
+    );
+    let end_revision = (holding.end_revision > 0).then(|| holding.end_revision.to_string());
     cells.extend([
-        one.cluster.clone(),
-        one.namespace.clone(),
-        one.pod.clone(),
-        one.pod_uid.clone(),
-        one.workload.clone(),
-        one.interface.clone(),
-        one.container_id.clone(),
-        one.claim.clone(),
-        one.owner.clone(),
-        one.began_earlier.to_string(),
-        one.end_reason.clone(),
-        one.ended_by.clone(),
+        holding.cluster.clone(),
+        holding.namespace.clone(),
+        holding.pod.clone(),
+        holding.pod_uid.clone(),
+        holding.workload.clone(),
+        holding.interface.clone(),
+        holding.container_id.clone(),
+        holding.claim.clone(),
+        holding.owner.clone(),
+        holding.began_earlier.to_string(),
+        holding.end_reason.clone(),
+        holding.ended_by.clone(),
         end_revision.unwrap_or_default(),
     ]);
     cells
 }
 
 /// Returns the name of the pod, claim, reservation owner or node that held the address.
-pub fn holder(one: &v1::Holding) -> String {
-    match one.kind.as_str() {
-        "claim" => one.claim.clone(),
-        "reservation" => one.owner.clone(),
-        "node" => one.node.clone(),
-        _ if one.pod.is_empty() => one.container_id.clone(),
-        _ => format!("{}/{}", one.namespace, one.pod),
+pub fn holder(holding: &v1::Holding) -> String {
+    match holding.kind.as_str() {
+        "claim" => holding.claim.clone(),
+        "reservation" => holding.owner.clone(),
+        "node" => holding.node.clone(),
+        _ if holding.pod.is_empty() => holding.container_id.clone(),
+        _ => format!("{}/{}", holding.namespace, holding.pod),
     }
 }
 
 /// Formats the time at which the holder got the address. If we only know that it already had the
 /// address at a certain time, the result is "before" followed by that time.
-pub fn beginning(one: &v1::Holding) -> String {
-    let before = if one.began_earlier { "before " } else { "" };
-    format!("{before}{}", moment(one.from_wall_ms))
+pub fn beginning(holding: &v1::Holding) -> String {
+    let before = if holding.began_earlier { "before " } else { "" };
+    format!("{before}{}", moment(holding.from_wall_ms))
 }
 
 /// Converts the timestamps in a message from the server to the user's time zone.

@@ -54,7 +54,7 @@ impl Document for v1::TraceResponse {
         text
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.allowed
     }
 }

@@ -12,7 +12,7 @@ fn limit(node: &v1::Node, count: u32) -> String {
     }
 }
 
-fn joined(by_itself: bool) -> String {
+fn format_joined(by_itself: bool) -> String {
     match by_itself {
         true => "automatically; Berth removes it after its Kubernetes Node is deleted".to_owned(),
         false => String::new(),
@@ -74,7 +74,7 @@ impl Item for v1::Node {
             ("pods with addresses", self.allocations.to_string()),
             ("idle addresses", self.idle.to_string()),
             ("warm target", self.warm_target.to_string()),
-            ("joined", joined(self.joined)),
+            ("joined", format_joined(self.joined)),
             ("fence", self.fence.clone()),
             ("trouble", self.trouble.clone()),
             ("revision", self.revision.to_string()),

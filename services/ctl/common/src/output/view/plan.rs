@@ -23,7 +23,7 @@ const REFUSED: &str = "refused";
 
 impl From<v1::ValidatePlanResponse> for Findings {
     fn from(answer: v1::ValidatePlanResponse) -> Self {
-        let holds = { answer.findings.iter() }.all(|one| one.severity != REFUSED);
+        let holds = { answer.findings.iter() }.all(|finding| finding.severity != REFUSED);
         Self { holds, answer }
     }
 }
@@ -34,13 +34,17 @@ impl Document for Findings {
         if findings.is_empty() {
             return "the plan is valid".to_owned();
         }
-        let row = |one: &v1::PlanFinding| {
-            vec![one.severity.clone(), one.code.clone(), one.message.clone()]
+        let row = |finding: &v1::PlanFinding| {
+            vec![
+                finding.severity.clone(),
+                finding.code.clone(),
+                finding.message.clone(),
+            ]
         };
         table::columns(&["SEVERITY", "CODE", "FINDING"], findings.iter().map(row))
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.holds
     }
 }

@@ -12,7 +12,7 @@ use crate::output::table;
 /// saved.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-pub struct Tried(pub v1::PodNetworking);
+pub struct DryRun(pub v1::PodNetworking);
 
 /// The result of `berthctl policy match`: which PodNetworking rule applies to a pod, and why the
 /// others do not.
@@ -28,7 +28,7 @@ pub struct Match {
 /// Formats a rule's pod selector or namespace selector. An absent or empty selector is normally
 /// shown as "all". It is shown as "none" if the rule has neither selector and no `match_all`,
 /// because such a rule selects no pods.
-fn selected(rule: &v1::PodNetworking, selector: &Option<String>) -> String {
+fn format_selector(rule: &v1::PodNetworking, selector: &Option<String>) -> String {
     let is_selected = rule.pod_selector.is_some() || rule.namespace_selector.is_some();
     match selector.as_deref() {
         Some(text) if !text.is_empty() => text,
@@ -46,14 +46,14 @@ fn addresses(rule: &v1::PodNetworking) -> String {
     }
 }
 
-fn drawn_from(rule: &v1::PodNetworking) -> String {
+fn format_vswitches(rule: &v1::PodNetworking) -> String {
     match rule.vswitches.len() {
         0 | 1 => rule.vswitches.join(""),
         _ => format!("{} ({})", rule.vswitches.join(", "), rule.choice),
     }
 }
 
-fn reached(reach: &v1::PodReach) -> String {
+fn format_reach(reach: &v1::PodReach) -> String {
     let v1::PodReach {
         pods,
         selected,
@@ -75,7 +75,7 @@ fn reached(reach: &v1::PodReach) -> String {
 /// Describes how many of the pods that a rule applies to are running with another vSwitch or other
 /// security groups than the rule specifies. Returns an empty string if there are none, so that the
 /// table omits the line.
-fn outside(reach: &v1::PodReach) -> String {
+fn format_nonconforming(reach: &v1::PodReach) -> String {
     match reach.outside {
         0 => String::new(),
         count => format!(
@@ -90,17 +90,22 @@ fn in_full(rule: &v1::PodNetworking, tried: &str) -> String {
         ("name", rule.name.clone()),
         ("ready", yes_or_no(rule.unservable.is_empty())),
         ("priority", rule.priority.to_string()),
-        ("pods", selected(rule, &rule.pod_selector)),
-        ("namespaces", selected(rule, &rule.namespace_selector)),
+        ("pods", format_selector(rule, &rule.pod_selector)),
+        (
+            "namespaces",
+            format_selector(rule, &rule.namespace_selector),
+        ),
         (
             "applies to",
-            rule.reach.as_ref().map_or_else(String::new, reached),
+            rule.reach.as_ref().map_or_else(String::new, format_reach),
         ),
         (
             "outside it",
-            rule.reach.as_ref().map_or_else(String::new, outside),
+            rule.reach
+                .as_ref()
+                .map_or_else(String::new, format_nonconforming),
         ),
-        ("vSwitches", drawn_from(rule)),
+        ("vSwitches", format_vswitches(rule)),
         ("security groups", rule.security_groups.join(", ")),
         ("ENI type", rule.eni_type.clone()),
         ("addresses", addresses(rule)),
@@ -126,9 +131,9 @@ impl Item for v1::PodNetworking {
         vec![vec![
             self.name.clone(),
             self.priority.to_string(),
-            selected(self, &self.pod_selector),
-            selected(self, &self.namespace_selector),
-            drawn_from(self),
+            format_selector(self, &self.pod_selector),
+            format_selector(self, &self.namespace_selector),
+            format_vswitches(self),
             addresses(self),
             yes_or_no(self.unservable.is_empty()),
         ]]
@@ -139,7 +144,7 @@ impl Item for v1::PodNetworking {
     }
 }
 
-impl Document for Tried {
+impl Document for DryRun {
     fn text(&self) -> String {
         in_full(
             &self.0,

@@ -10,7 +10,7 @@ use crate::output::table;
 
 /// Formats the pool's vSwitches and marks those that are draining, such as "pods-h, pods-i
 /// (draining)".
-fn drawn_from(pool: &v1::NodePool) -> String {
+fn format_vswitches(pool: &v1::NodePool) -> String {
     let shown = |name: &String| match pool.draining.contains(name) {
         true => format!("{name} (draining)"),
         false => name.clone(),
@@ -19,7 +19,7 @@ fn drawn_from(pool: &v1::NodePool) -> String {
     names.join(", ")
 }
 
-fn warmed_up(pool: &v1::NodePool) -> String {
+fn format_warm_up(pool: &v1::NodePool) -> String {
     match pool.warm_up {
         0 => String::new(),
         count => format!("{count} on a new node"),
@@ -28,7 +28,7 @@ fn warmed_up(pool: &v1::NodePool) -> String {
 
 /// Formats how the pool releases idle addresses, such as "after 10m idle, 5 at once, every 1m".
 /// Returns an empty string if it does not release them over time.
-fn reclaimed(pool: &v1::NodePool) -> String {
+fn format_reclaim(pool: &v1::NodePool) -> String {
     let time = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
     if pool.reclaim_after_ms == 0 {
         return String::new();
@@ -79,7 +79,7 @@ impl Item for v1::NodePool {
         vec![vec![
             self.name.clone(),
             self.mode.clone(),
-            drawn_from(self),
+            format_vswitches(self),
             self.choice.clone(),
             idle(self),
             self.nodes.to_string(),
@@ -92,7 +92,7 @@ impl Item for v1::NodePool {
         table::fields(&[
             ("name", self.name.clone()),
             ("mode", self.mode.clone()),
-            ("vSwitches", drawn_from(self)),
+            ("vSwitches", format_vswitches(self)),
             ("choice", self.choice.clone()),
             (
                 "security groups",
@@ -102,8 +102,8 @@ impl Item for v1::NodePool {
                 },
             ),
             ("idle per node", idle(self)),
-            ("warm-up", warmed_up(self)),
-            ("reclaimed", reclaimed(self)),
+            ("warm-up", format_warm_up(self)),
+            ("reclaimed", format_reclaim(self)),
             ("ENI tags", tags(self)),
             ("data path", data_path(self)),
             ("blocked ENIs", self.blocked_enis.join(", ")),

@@ -96,12 +96,12 @@ impl Preflight {
         });
         let found = seen.findings(question);
         Self {
-            holds: !found.iter().any(|one| one.is_missing),
+            holds: !found.iter().any(|finding| finding.is_missing),
             rights: tried.chain(untried).collect(),
             instances: seen
                 .instances
                 .iter()
-                .map(|one| Machine::new(one, &seen.types))
+                .map(|instance| Machine::new(instance, &seen.types))
                 .collect(),
             vswitches: seen.vswitches.iter().map(VSwitch::from).collect(),
             enis: seen.enis,
@@ -116,7 +116,7 @@ impl Document for Preflight {
         let rights = self
             .rights
             .iter()
-            .map(|one| vec![one.action.clone(), one.state.clone()]);
+            .map(|right| vec![right.action.clone(), right.state.clone()]);
         let mut parts = vec![table::columns(&["ACTION", "RIGHT"], rights)];
         if !self.instances.is_empty() {
             let header = [
@@ -146,7 +146,8 @@ impl Document for Preflight {
             ));
         }
         let findings = self.findings.iter();
-        let findings = findings.map(|one| vec![one.severity.clone(), one.message.clone()]);
+        let findings =
+            findings.map(|finding| vec![finding.severity.clone(), finding.message.clone()]);
         parts.push(match self.findings.is_empty() {
             true => "The checks found nothing missing.".to_owned(),
             false => table::columns(&["SEVERITY", "FINDING"], findings),
@@ -154,7 +155,7 @@ impl Document for Preflight {
         parts.join("\n\n")
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.holds
     }
 }

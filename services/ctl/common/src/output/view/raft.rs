@@ -62,15 +62,15 @@ pub struct Unreachable {
     pub why: String,
 }
 
-fn leads(view: &v1::ClusterStatusResponse) -> bool {
+fn is_leader(view: &v1::ClusterStatusResponse) -> bool {
     view.leader_id != 0 && view.leader_id == view.member_id
 }
 
 fn members(view: &v1::ClusterStatusResponse) -> Vec<Member> {
-    let member = |said: &v1::Member| Member {
-        matched_index: leads(view).then_some(said.matched_index),
-        recently_active: leads(view).then_some(said.recently_active),
-        said: said.clone(),
+    let member = |reported: &v1::Member| Member {
+        matched_index: is_leader(view).then_some(reported.matched_index),
+        recently_active: is_leader(view).then_some(reported.recently_active),
+        said: reported.clone(),
     };
     view.members.iter().map(member).collect()
 }
@@ -83,7 +83,8 @@ impl RaftStatus {
         views: Vec<(String, v1::ClusterStatusResponse)>,
         unreachable: Vec<(String, Error)>,
     ) -> Self {
-        let rank = |view: &v1::ClusterStatusResponse| (view.term, view.leader_id != 0, leads(view));
+        let rank =
+            |view: &v1::ClusterStatusResponse| (view.term, view.leader_id != 0, is_leader(view));
         let newest = views.iter().map(|(_, view)| view);
         let newest = newest.max_by_key(|view| rank(view)).cloned();
         let newest = newest.unwrap_or_default();
@@ -99,7 +100,7 @@ impl RaftStatus {
             .into_iter()
             .map(|(endpoint, error)| Unreachable {
                 endpoint,
-                why: error.sentence(),
+                why: error.to_full_message(),
             });
         Self {
             leader_id,
@@ -173,7 +174,7 @@ impl Document for RaftStatus {
         parts.extend(
             self.unreachable
                 .iter()
-                .map(|one| format!("{} did not answer: {}", one.endpoint, one.why)),
+                .map(|server| format!("{} did not answer: {}", server.endpoint, server.why)),
         );
         parts.join("\n\n")
     }

@@ -57,7 +57,7 @@ impl Document for Plan {
     fn text(&self) -> String {
         let plan = &self.recovery;
         let waiting = plan["waits_for"].as_array().into_iter().flatten();
-        let mut nodes: Vec<&str> = waiting.filter_map(|one| one["node"].as_str()).collect();
+        let mut nodes: Vec<&str> = waiting.filter_map(|entry| entry["node"].as_str()).collect();
         if nodes.len() > NODES_SHOWN_MAX {
             nodes.truncate(NODES_SHOWN_MAX);
             nodes.push("and more");
@@ -125,7 +125,7 @@ impl Document for Rebuilt {
         text
     }
 
-    fn holds(&self) -> bool {
-        self.status.holds()
+    fn is_success(&self) -> bool {
+        self.status.is_success()
     }
 }

@@ -50,7 +50,7 @@ impl Document for v1::GetRecoveryResponse {
             Some(recovery) => in_full(recovery),
         };
         if !self.strays.is_empty() {
-            text.push_str(match self.holds() {
+            text.push_str(match self.is_success() {
                 false => "\n\nThese pods keep their addresses, and Berth records them when all nodes have reported:\n",
                 true => "\n\nThese pods run with addresses that Berth could not record as theirs, and gives to no other pod. Create \
                          their vSwitch again if the backup lacks it; otherwise re-create them when you can:\n",
@@ -80,7 +80,7 @@ impl Document for v1::GetRecoveryResponse {
         .concat()
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         { self.recovery.as_ref() }.is_none_or(|recovery| recovery.closed_revision > 0)
     }
 }

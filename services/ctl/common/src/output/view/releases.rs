@@ -52,7 +52,7 @@ impl Document for Releases {
         self.errors.clone()
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.errors.is_empty()
     }
 }

@@ -4,7 +4,7 @@ use berth_proto::v1;
 
 /// Returns the name of every address state with its count, including the states whose count is
 /// zero.
-pub fn counted(counts: &v1::StateCounts) -> [(&'static str, &str); 11] {
+pub fn named_counts(counts: &v1::StateCounts) -> [(&'static str, &str); 11] {
     [
         ("free", &counts.free),
         ("reserved", &counts.reserved),

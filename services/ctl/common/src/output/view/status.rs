@@ -88,7 +88,7 @@ fn chosen(values: &[String]) -> String {
 }
 
 impl Overview {
-    fn verdict(&self) -> String {
+    fn headline(&self) -> String {
         match (&self.leader, self.warnings.len()) {
             (None, _) => "NOT all right: no leader answers, so no changes are possible and the data below may be out of date. Start a majority of \
              the servers; see `berthctl raft status`".into(),
@@ -102,15 +102,15 @@ impl Overview {
     }
 
     fn subnets(&self) -> String {
-        let row = |one: &v1::Forecast| {
-            let days = one.full_in_days.map(|days| format!("{days:.0} days"));
+        let row = |forecast: &v1::Forecast| {
+            let days = forecast.full_in_days.map(|days| format!("{days:.0} days"));
             let (used, percent) = (
-                one.used.to_string(),
-                format!("{:.0} %", one.used_percent.floor()),
+                forecast.used.to_string(),
+                format!("{:.0} %", forecast.used_percent.floor()),
             );
             vec![
-                one.vswitch.clone(),
-                super::usage::counted_part(one),
+                forecast.vswitch.clone(),
+                super::usage::covered_addresses(forecast),
                 used,
                 percent,
                 days.unwrap_or_default(),
@@ -129,18 +129,22 @@ impl Overview {
     /// unresponsive server.
     fn warnings(&self) -> String {
         let mut reasons: Vec<(&v1::Trouble, usize)> = Vec::new();
-        for one in &self.warnings {
+        for warning in &self.warnings {
             match reasons
                 .iter_mut()
-                .find(|(first, _)| first.reason == one.reason)
+                .find(|(first, _)| first.reason == warning.reason)
             {
                 Some((_, others)) => *others += 1,
-                None => reasons.push((one, 0)),
+                None => reasons.push((warning, 0)),
             }
         }
         reasons.truncate(REASONS_MAX);
-        let line = |(one, others): &(&v1::Trouble, usize)| {
-            let slash = if one.namespace.is_empty() { "" } else { "/" };
+        let line = |(warning, others): &(&v1::Trouble, usize)| {
+            let slash = if warning.namespace.is_empty() {
+                ""
+            } else {
+                "/"
+            };
             let others = if *others == 0 {
                 String::new()
             } else {
@@ -148,7 +152,7 @@ impl Overview {
             };
             format!(
                 "{} {}{slash}{}{others}: {}",
-                one.kind, one.namespace, one.name, one.message
+                warning.kind, warning.namespace, warning.name, warning.message
             )
         };
         let mut lines: Vec<String> = reasons.iter().map(line).collect();
@@ -182,7 +186,7 @@ impl Document for Overview {
             ("nodes", self.nodes.to_string()),
             ("allocations", self.allocations.to_string()),
         ]);
-        let mut verdict = self.verdict();
+        let mut verdict = self.headline();
         if !self.acknowledged.is_empty() {
             verdict += &format!(
                 " ({} acknowledged; see `berthctl finding list`)",
@@ -196,7 +200,7 @@ impl Document for Overview {
         parts.join("\n\n")
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.is_all_right
     }
 }

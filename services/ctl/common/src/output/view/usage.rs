@@ -15,7 +15,7 @@ fn days(days: Option<f64>) -> String {
 
 /// Formats the addresses that a forecast covers. This is normally the subnet's CIDR. If a network
 /// may use only part of the subnet, it is that range instead, such as "10.0.3.9-10.0.3.20".
-pub fn counted_part(forecast: &v1::Forecast) -> String {
+pub fn covered_addresses(forecast: &v1::Forecast) -> String {
     match forecast.ranges.as_slice() {
         [] => forecast.cidr.clone(),
         [range] => range.clone(),
@@ -37,7 +37,7 @@ fn range(forecast: &v1::Forecast) -> String {
 fn pattern(title: &str, names: impl Iterator<Item = String>, growth: &[f64]) -> String {
     let head = std::iter::once(title.to_owned()).chain(names).collect();
     let cells =
-        std::iter::once("GROWTH".into()).chain(growth.iter().map(|one| format!("{one:+.1}")));
+        std::iter::once("GROWTH".into()).chain(growth.iter().map(|rate| format!("{rate:+.1}")));
     table::lines([head, cells.collect()])
 }
 
@@ -62,7 +62,7 @@ impl Item for v1::Forecast {
         let free = self.usable - self.used;
         vec![vec![
             self.vswitch.clone(),
-            counted_part(self),
+            covered_addresses(self),
             self.used.to_string(),
             if free < 1e12 {
                 free.to_string()

@@ -46,9 +46,9 @@ struct Behaviour {
 
 impl Planned {
     pub fn new(plan: &Plan) -> Self {
-        let behaviours = plan.behaviours.iter().map(|one| Behaviour {
-            name: one.name,
-            assumption: one.assumption,
+        let behaviours = plan.behaviours.iter().map(|behaviour| Behaviour {
+            name: behaviour.name,
+            assumption: behaviour.assumption,
             result: "not tried",
             detail: None,
             consequence: None,
@@ -81,7 +81,7 @@ impl Document for Planned {
         let rows = self
             .behaviours
             .iter()
-            .map(|one| vec![one.name.to_owned(), one.assumption.to_owned()]);
+            .map(|behaviour| vec![behaviour.name.to_owned(), behaviour.assumption.to_owned()]);
         let mut text = table::columns(&["BEHAVIOUR", "ASSUMPTION"], rows);
         text += &format!(
             "\n\nPlan: try these behaviours on {instance} ({instance_type}).\n\
@@ -103,7 +103,7 @@ impl Document for Planned {
 
 impl Verification {
     pub fn new(plan: &Plan, report: Report) -> Self {
-        let (mut run, holds) = (Planned::new(plan), report.holds());
+        let (mut run, holds) = (Planned::new(plan), report.is_success());
         for (shown, (behaviour, result)) in run.behaviours.iter_mut().zip(report.results) {
             (shown.result, shown.consequence) = match result {
                 Ok(()) => ("as assumed", None),
@@ -126,7 +126,7 @@ impl Verification {
             self.run
                 .behaviours
                 .iter()
-                .filter(|one| one.result == result)
+                .filter(|behaviour| behaviour.result == result)
                 .count()
         };
         let (same, different) = (count("as assumed"), count("differs"));
@@ -158,25 +158,29 @@ impl Verification {
 impl Document for Verification {
     fn text(&self) -> String {
         let behaviours = &self.run.behaviours;
-        let rows = behaviours
-            .iter()
-            .map(|one| match (&one.detail, one.consequence) {
-                (Some(why), None) => vec![one.name.to_owned(), format!("{}: {why}", one.result)],
-                _ => vec![one.name.to_owned(), one.result.to_owned()],
-            });
+        let rows =
+            behaviours.iter().map(
+                |behaviour| match (&behaviour.detail, behaviour.consequence) {
+                    (Some(why), None) => vec![
+                        behaviour.name.to_owned(),
+                        format!("{}: {why}", behaviour.result),
+                    ],
+                    _ => vec![behaviour.name.to_owned(), behaviour.result.to_owned()],
+                },
+            );
         let mut parts = vec![table::columns(&["BEHAVIOUR", "RESULT"], rows)];
-        parts.extend(behaviours.iter().filter_map(|one| {
-            let (seen, means) = (one.detail.as_ref()?, one.consequence?);
+        parts.extend(behaviours.iter().filter_map(|behaviour| {
+            let (seen, means) = (behaviour.detail.as_ref()?, behaviour.consequence?);
             Some(format!(
                 "{}\n  assumed: {}\n  seen:    {seen}\n  means:   {means}",
-                one.name, one.assumption
+                behaviour.name, behaviour.assumption
             ))
         }));
         parts.push(self.summary());
         parts.join("\n\n")
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.holds
     }
 }

@@ -41,16 +41,16 @@ pub struct Member {
 
 impl From<v1::ClusterStatusResponse> for Versions {
     fn from(view: v1::ClusterStatusResponse) -> Self {
-        let said = |id: u64| {
-            let of = |versions: &&v1::MemberVersions| versions.member_id == id;
-            let versions = view.member_versions.iter().find(of);
+        let reported_versions = |id: u64| {
+            let is_for_member = |versions: &&v1::MemberVersions| versions.member_id == id;
+            let versions = view.member_versions.iter().find(is_for_member);
             versions.filter(|versions| versions.highest > 0)
         };
         let member = |member: &v1::Member| Member {
             id: member.id,
             name: member.name.clone(),
-            lowest: said(member.id).map(|versions| versions.lowest),
-            highest: said(member.id).map(|versions| versions.highest),
+            lowest: reported_versions(member.id).map(|versions| versions.lowest),
+            highest: reported_versions(member.id).map(|versions| versions.highest),
         };
         Self {
             cluster_version: view.cluster_version,

@@ -3,7 +3,7 @@
 use berth_proto::json::family_name;
 use berth_proto::v1;
 
-use super::state::counted;
+use super::state::named_counts;
 use super::{Item, yes_or_no};
 use crate::output::table;
 
@@ -24,10 +24,14 @@ fn states(counts: &[v1::StateCounts]) -> String {
         let counts = counts.iter().map(count);
         std::iter::once(name.to_owned()).chain(counts).collect()
     };
-    let names = counted(&counts[0]);
+    let names = named_counts(&counts[0]);
     let states = names.iter().enumerate();
-    let states = states.map(|(at, (name, _))| row(name, &|of| counted(of)[at].1.to_owned()));
-    let sum = row("= size", &|of| of.size.clone());
+    let states = states.map(|(at, (name, _))| {
+        row(name, &|family_counts| {
+            named_counts(family_counts)[at].1.to_owned()
+        })
+    });
+    let sum = row("= size", &|family_counts| family_counts.size.clone());
     table::columns(&header, states.chain([sum]))
 }
 
@@ -37,7 +41,7 @@ fn reservations(row: &v1::VSwitch) -> String {
     const NAMED_MAX: usize = 10;
     let named = row.reservations.iter().take(NAMED_MAX);
     let named: Vec<String> = named
-        .map(|one| format!("{} ({})", one.range, one.owner))
+        .map(|reservation| format!("{} ({})", reservation.range, reservation.owner))
         .collect();
     match row.reservations.len() - named.len() {
         0 => named.join(", "),
@@ -86,7 +90,7 @@ impl Item for v1::VSwitch {
                 "ipv6" => (&self.ipv6_cidr, &self.ipv6_gateway),
                 _ => (&self.ipv4_cidr, &self.ipv4_gateway),
             };
-            let other = counted(counts).into_iter();
+            let other = named_counts(counts).into_iter();
             let other = other.filter(|(name, _)| OTHER.contains(name));
             let other = other.filter_map(|(_, count)| count.parse::<u128>().ok());
             vec![
@@ -110,7 +114,8 @@ impl Item for v1::VSwitch {
 
     fn in_full(&self) -> String {
         let strangers = self.strangers.iter();
-        let strangers = strangers.map(|one| format!("{} ({})", one.address, one.host));
+        let strangers =
+            strangers.map(|stranger| format!("{} ({})", stranger.address, stranger.host));
         let mut tags: Vec<_> = self
             .tags
             .iter()

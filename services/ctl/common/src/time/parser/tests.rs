@@ -131,6 +131,6 @@ proptest::proptest! {
     fn fuzz_moments(text in "[0-9TZ:.+ -]{0,30}( ago)?|[0-9]{1,20}(ms|s|m|h|d|y)( ago)?|(today|yesterday) [0-9:]{4,8}|\\PC{0,20}", now: u64) {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("a zone");
         drop(read(&text, Moment(now), &zone));
-        drop(berth_conventions::input::length_of_time(&text));
+        drop(berth_conventions::input::parse_duration(&text));
     }
 }

@@ -104,9 +104,9 @@ impl<'a> Cells<'a> {
         all.dedup();
         match all[..] {
             [] => Ok(""),
-            [one] => Ok(one),
-            [one, other, ..] => Err(format!(
-                "the row has two different values for one field, {one:?} and {other:?}, in two columns; move one to its own row, or leave a column out with --column 'HEADER=ignore'"
+            [single] => Ok(single),
+            [single, other, ..] => Err(format!(
+                "the row has two different values for one field, {single:?} and {other:?}, in two columns; move one to its own row, or leave a column out with --column 'HEADER=ignore'"
             )),
         }
     }

@@ -57,7 +57,7 @@ pub(super) fn is_network(cells: &Cells) -> Option<bool> {
     let is_alone = ![Column::Last, Column::Pod, Column::Cidr]
         .into_iter()
         .any(|column| cells.has(column));
-    Some(is_alone && network.is_ok_and(|one| one.trunc() == one && host_bits(one) > 1))
+    Some(is_alone && network.is_ok_and(|cidr| cidr.trunc() == cidr && host_bits(cidr) > 1))
 }
 
 fn host_bits(network: IpNet) -> u8 {
@@ -65,7 +65,7 @@ fn host_bits(network: IpNet) -> u8 {
 }
 
 /// What a row reveals about the subnet that contains its address range.
-pub(super) enum Around {
+pub(super) enum InferredSubnet {
     Subnet(Entry),
     /// The address belongs to a loopback interface or a point-to-point link, whose subnet has no
     /// room for pods.
@@ -76,25 +76,25 @@ pub(super) enum Around {
 /// Infers the subnet that contains `range`, from the row's cells and the sheet's titles. `written`
 /// is the text of the address cell. If the subnet's CIDR is found in a column of its own, the
 /// result gets the `Origin` given in `best`.
-pub(super) fn around(
+pub(super) fn infer_subnet(
     cells: &mut Cells,
     range: AddressRange,
     written: &str,
     best: Origin,
-) -> Around {
-    let Some((cidr, origin)) = stated(cells, range, written, best) else {
-        return Around::Unknown;
+) -> InferredSubnet {
+    let Some((cidr, origin)) = find_stated_subnet(cells, range, written, best) else {
+        return InferredSubnet::Unknown;
     };
     if origin != Origin::Column {
         if host_bits(cidr) <= 2 && range.size() == 1 {
-            return Around::Link;
+            return InferredSubnet::Link;
         }
         // Infer no subnet if the range covers the whole CIDR, apart from the network, gateway and
         // broadcast addresses. The row then reserves that entire network, so it is not a subnet for
         // pods.
         let is_whole = range.size().saturating_add(3).ilog2() >= u32::from(host_bits(cidr));
         if is_whole || cells.has(Column::VSwitch) {
-            return Around::Unknown;
+            return InferredSubnet::Unknown;
         }
     }
     // The gateway column holds either an address or, in phpIPAM, a flag that marks this row's
@@ -109,10 +109,10 @@ pub(super) fn around(
         _ => gateway,
     };
     let zone = aws::zone_name(cells.first(Column::Zone).unwrap_or_default());
-    Around::Subnet(Entry::Implied(settings(cidr, gateway, zone), origin))
+    InferredSubnet::Subnet(Entry::Implied(settings(cidr, gateway, zone), origin))
 }
 
-fn stated(
+fn find_stated_subnet(
     cells: &mut Cells,
     range: AddressRange,
     written: &str,
@@ -164,7 +164,7 @@ fn stated(
 
 /// Returns the subnet that a sheet's title names. The caller uses this for a sheet whose table has
 /// no rows.
-pub(in super::super) fn of_title(titles: &Titles) -> Option<Entry> {
+pub(in super::super) fn from_title(titles: &Titles) -> Option<Entry> {
     let cidr = titles.latest()?;
     Some(Entry::Implied(
         settings(cidr, titles.gateway(cidr), ""),

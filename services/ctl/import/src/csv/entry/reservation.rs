@@ -5,7 +5,7 @@ use berth_proto::v1;
 
 use super::cells::Cells;
 use super::date::until;
-use super::implied::{self, Around, Origin};
+use super::implied::{self, InferredSubnet, Origin};
 use super::{Entry, Reservation, Source, skipped};
 use crate::csv::columns::Column;
 use crate::csv::infoblox::Object;
@@ -54,10 +54,10 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     } else {
         Origin::Context
     };
-    let (mut entries, is_link) = match implied::around(cells, ranges[0], written, best) {
-        Around::Subnet(subnet) => (vec![subnet], false),
-        Around::Link => (Vec::new(), true),
-        Around::Unknown => (Vec::new(), false),
+    let (mut entries, is_link) = match implied::infer_subnet(cells, ranges[0], written, best) {
+        InferredSubnet::Subnet(subnet) => (vec![subnet], false),
+        InferredSubnet::Link => (Vec::new(), true),
+        InferredSubnet::Unknown => (Vec::new(), false),
     };
     let status = cells.one(Column::Status)?.to_lowercase();
     let texts = [
@@ -142,10 +142,10 @@ fn range(first: &str, last: &str) -> Result<AddressRange, String> {
     } else {
         format!("{first}-{last}")
     };
-    if let Ok(one) = parse::address(&text) {
+    if let Ok(single) = parse::address(&text) {
         return Ok(AddressRange {
-            first: one,
-            last: one,
+            first: single,
+            last: single,
         });
     }
     match parse::ranges(&text).map_err(|why| why.to_string())?[..] {

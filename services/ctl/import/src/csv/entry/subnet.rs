@@ -9,7 +9,7 @@ use super::super::aws;
 use super::super::columns::{Column, Heading};
 use super::super::infoblox::Object;
 use super::super::prefixes::spans;
-use super::{Cells, Entry, Source, listed, skipped};
+use super::{Cells, Entry, Source, skipped, split_list};
 use berthctl_common::options::boolean;
 use berthctl_common::time;
 
@@ -79,13 +79,14 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
         .collect();
     // Use the first router as the gateway. Exclude the other routers' addresses, so that no pod
     // gets them.
-    let mut routers = listed(cells.one(Column::Routers)?).into_iter();
+    let mut routers = split_list(cells.one(Column::Routers)?).into_iter();
     if settings.ipv4_gateway.is_empty() {
         settings.ipv4_gateway = routers.next().unwrap_or_default();
     }
     settings.exclusions.extend(routers);
     if cells.source == Source::Aws {
-        let kept = [&settings.ipv4_cidr, &settings.ipv6_cidr].map(|cidr| aws::kept_addresses(cidr));
+        let kept =
+            [&settings.ipv4_cidr, &settings.ipv6_cidr].map(|cidr| aws::reserved_addresses(cidr));
         settings.exclusions.extend(kept.into_iter().flatten());
     }
     settings.cooling_ms = cooling_ms(cells)?;
@@ -97,7 +98,7 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
         row: 0,
         settings: Some(settings),
         tags: tags(cells)?,
-        namespaces: listed(cells.one(Column::Namespaces)?),
+        namespaces: split_list(cells.one(Column::Namespaces)?),
         description: cells.all(Column::Description).join("; "),
     });
     Ok(Entry::Subnet {
@@ -218,10 +219,10 @@ fn outside(cells: &mut Cells) -> Result<Option<v1::Outside>, String> {
     let masquerade = flag(cells, Column::Masquerade, "outside.masquerade")?;
     let outside = v1::Outside {
         masquerade,
-        masquerade_exempt: listed(cells.one(Column::MasqueradeExempt)?),
+        masquerade_exempt: split_list(cells.one(Column::MasqueradeExempt)?),
         announce: cells.one(Column::Announce)?.to_lowercase(),
         interface: cells.one(Column::Interface)?.into(),
-        routers: listed(cells.one(Column::OutsideRouters)?),
+        routers: split_list(cells.one(Column::OutsideRouters)?),
     };
     Ok((outside != v1::Outside::default()).then_some(outside))
 }

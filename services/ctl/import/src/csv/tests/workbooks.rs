@@ -13,7 +13,7 @@ fn import(file: &str, flags: &[&str]) -> Result<Prepared, String> {
     let command = Csv::from_arg_matches(&matches).expect("a command");
     Ok(command
         .collect()
-        .map_err(|error| error.sentence())?
+        .map_err(|error| error.to_full_message())?
         .finish(&[], false))
 }
 

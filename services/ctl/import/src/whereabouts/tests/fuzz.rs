@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use serde_json::{Value, from_value, json};
 
-use super::{Definition, Known, Records, Survey, only_plan};
+use super::{BerthState, Definition, Records, Survey, only_plan};
 use berth_testkit_fuzz::{mutated, seeded};
 
 const STATUS: &str = "k8s.v1.cni.cncf.io/network-status";
@@ -131,7 +131,7 @@ fn survey(mut objects: Value) -> Option<Survey> {
             .flat_map(Definition::read)
             .flatten()
             .collect(),
-        records: Records::of(pools, reservations, &mut findings),
+        records: Records::from_objects(pools, reservations, &mut findings),
         pods,
         findings,
     })
@@ -139,7 +139,8 @@ fn survey(mut objects: Value) -> Option<Survey> {
 
 /// Plans grow with the objects and not with their ranges, and adopt only addresses of their own subnets.
 fn check(objects: Value) {
-    let Some(Ok((plans, _))) = survey(objects).map(|one| one.plans(&[], &Known::default())) else {
+    let Some(Ok((plans, _))) = survey(objects).map(|one| one.plans(&[], &BerthState::default()))
+    else {
         return;
     };
     for (_, plan) in plans {
@@ -164,7 +165,7 @@ proptest! {
     /// Promise: each pod of a consistent cluster is adopted with its address and sandbox, and nothing is reported.
     #[test]
     fn fuzz_whereabouts_round_trip(cluster in clusters()) {
-        let mut plan = only_plan(survey(cluster.objects()).unwrap(), &Known::default());
+        let mut plan = only_plan(survey(cluster.objects()).unwrap(), &BerthState::default());
         prop_assert!(plan.findings.is_empty(), "{:?}", plan.findings);
         prop_assert_eq!(plan.subnets[0].cidr.prefix_len(), cluster.length);
         plan.attachments.sort_by_key(|one| one.addresses[0]);

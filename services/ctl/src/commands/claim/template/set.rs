@@ -85,7 +85,7 @@ impl Set {
                 ));
             }
         }
-        let named = field_mask::of([
+        let named = field_mask::from_flags([
             ("workload", self.workload.is_some()),
             ("pod_labels", self.pod_labels.is_some()),
             ("vswitch", self.vswitch.is_some()),
@@ -106,11 +106,14 @@ impl Set {
             slots: self.slots.unwrap_or(0),
             overflow: self.overflow.unwrap_or_default(),
             policy: self.policy.unwrap_or_default(),
-            addresses: field_mask::listed(self.addresses),
-            security_groups: field_mask::listed(self.security_groups),
+            addresses: field_mask::without_empty(self.addresses),
+            security_groups: field_mask::without_empty(self.security_groups),
             update_mask: named,
         };
-        let made = session.patient_client().set_claim_template(request).await?;
+        let made = session
+            .client_with_long_timeout()
+            .set_claim_template(request)
+            .await?;
         Ok(Box::new(made))
     }
 }

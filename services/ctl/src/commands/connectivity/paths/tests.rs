@@ -32,7 +32,7 @@ fn planned_beside(nodes: u8, outside: &[String], beside: &Beside) -> Vec<Path> {
         control_plane: (nodes > 2).then(|| node(3)),
         api_server: Some(([10, 96, 0, 1], 443).into()),
         has_dns: nodes > 1,
-        networks: Networks::of(beside),
+        networks: Networks::from_setting(beside),
         other_cidrs: beside.cidrs.iter().flat_map(|cidr| cidr.parse()).collect(),
     };
     let numbered = |subnet| {
@@ -97,7 +97,7 @@ fn the_advice_names_the_lowest_cause() {
                 Outcome::Ok
             };
         }
-        (advice(&paths), Report::new(Vec::new(), paths).holds())
+        (advice(&paths), Report::new(Vec::new(), paths).is_success())
     };
     assert_eq!(failing(&[]), (Vec::new(), true));
     let apart = [Layer::Mtu, Layer::HostPorts];

@@ -65,7 +65,9 @@ impl Unproven {
             .iter()
             .flat_map(|group| Exception::all_of(group.subnet));
         Self {
-            flows: flows.map(|one| (one, cause.to_owned())).collect(),
+            flows: flows
+                .map(|exception| (exception, cause.to_owned()))
+                .collect(),
             ..Self::default()
         }
     }
@@ -81,7 +83,7 @@ impl Unproven {
         }
         for protocol in Protocol::ALL {
             let stages = stages(protocol, group.subnet.addr().is_ipv6());
-            for packets in stages.iter().flat_map(|stage| group.ways(stage)) {
+            for packets in stages.iter().flat_map(|stage| group.both_directions(stage)) {
                 for found in findings(base, packets, chains)? {
                     self.add(group, protocol, &found.packets, &cause(base, &found));
                 }
@@ -135,7 +137,7 @@ impl Unproven {
     /// An exception applies to both directions of a flow. So it only needs to name the addresses of
     /// one end, and the ports of one end.
     fn add(&mut self, group: &Group, protocol: Protocol, packets: &Packets, cause: &str) {
-        let networks = group.narrow_end(packets);
+        let networks = group.narrower_networks(packets);
         if networks.is_none()
             && let Some(veths) = group.named_veths(packets)
         {
@@ -180,7 +182,10 @@ impl Unproven {
     ///
     /// Exceptions that only concern hosts outside the cluster are ignored. For example, Docker's
     /// rules for its own containers cause such exceptions.
-    pub(crate) fn widest(&self, groups: &BTreeSet<Group>) -> Option<(&Exception, &String)> {
+    pub(crate) fn broadest_exception(
+        &self,
+        groups: &BTreeSet<Group>,
+    ) -> Option<(&Exception, &String)> {
         let subnets = || {
             groups
                 .iter()
@@ -190,8 +195,14 @@ impl Unproven {
         let of_pods = self
             .flows
             .iter()
-            .filter(|(one, _)| subnets().any(|subnet| overlap(*subnet, one.network)));
-        of_pods.min_by_key(|(one, _)| (one.port.is_some(), one.protocol, one.network.prefix_len()))
+            .filter(|(exception, _)| subnets().any(|subnet| overlap(*subnet, exception.network)));
+        of_pods.min_by_key(|(exception, _)| {
+            (
+                exception.port.is_some(),
+                exception.protocol,
+                exception.network.prefix_len(),
+            )
+        })
     }
 }
 
@@ -227,8 +238,9 @@ fn stages(protocol: Protocol, is_ipv6: bool) -> [Packets; 2] {
         Protocol::Udp => [stage(Seen::Samples, NEW), later],
         Protocol::Ping => {
             let types: [u16; 2] = if is_ipv6 { [128, 129] } else { [8, 0] };
-            [stage(Seen::Samples, NEW), later]
-                .map(|one| one.with(Field::SourcePort, Values::of(types.map(|kind| kind << 8))))
+            [stage(Seen::Samples, NEW), later].map(|packets| {
+                packets.with(Field::SourcePort, Values::of(types.map(|kind| kind << 8)))
+            })
         }
     }
 }
@@ -256,7 +268,7 @@ impl Group {
     ///
     /// The other end may also be a pod on this node, so its possible interfaces include the pods'
     /// veths.
-    fn ways(&self, packets: &Packets) -> [Packets; 2] {
+    fn both_directions(&self, packets: &Packets) -> [Packets; 2] {
         let pods = End {
             addresses: Values::of_networks([self.subnet]),
             kind: UNICAST,
@@ -277,7 +289,7 @@ impl Group {
     /// source networks or the destination networks, whichever include fewer of the group's pods.
     ///
     /// Returns `None` if both include all the pods, or if there are too many networks to list.
-    fn narrow_end(&self, packets: &Packets) -> Option<Vec<IpNet>> {
+    fn narrower_networks(&self, packets: &Packets) -> Option<Vec<IpNet>> {
         let pods = Values::of_networks([self.subnet]);
         let ends = [Field::Source, Field::Destination].map(|field| packets.get(field));
         let end = ends

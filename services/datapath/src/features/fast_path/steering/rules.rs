@@ -130,7 +130,7 @@ impl Scope {
 /// Returns packet marks to try in route lookups. There is one for each IPv4 routing rule that tests
 /// the mark. Each mark is chosen so that its rule treats a packet with that mark differently from
 /// an unmarked packet.
-pub fn marks(rules: &[ForeignRule]) -> BTreeSet<u32> {
+pub fn sample_marks(rules: &[ForeignRule]) -> BTreeSet<u32> {
     let marked = rules
         .iter()
         .filter(|rule| !rule.is_ipv6() && rule.mark.mask != 0);

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use super::{LOOPBACK, rules};
 use crate::kernel::foreign::{ForeignRoute, ForeignRule, UdpProbe};
 use crate::kernel::xfrm::{Direction, Policy};
-use crate::kernel::{Kernel, Vxlan, setting};
+use crate::kernel::{Kernel, Vxlan, read_sysctl};
 use crate::{Error, Limit, Traffic, Transport};
 
 /// The size of the outer Ethernet, IPv4, UDP and VXLAN headers that `bpf/tunnel.h` adds to a
@@ -41,19 +41,19 @@ impl Tunnel {
         policies: &[Policy],
     ) -> Result<Option<Limit>, Error> {
         let peers = kernel.tunnel_peers(self.device)?;
-        let marks = rules::marks(rules);
+        let marks = rules::sample_marks(rules);
         let policy = policies
             .iter()
             .find(|policy| self.is_covered(policy, &peers));
         let cause = policy
             .map(Policy::to_string)
-            .or_else(of_settings)
+            .or_else(check_sysctls)
             .or_else(|| {
                 peers
                     .iter()
-                    .find_map(|peer| self.of_peer(kernel, *peer, &marks))
+                    .find_map(|peer| self.check_peer_route(kernel, *peer, &marks))
             });
-        Ok(cause.map(|cause| Limit::to_obey(Traffic::Tunnel, &cause)))
+        Ok(cause.map(|cause| Limit::for_setting(Traffic::Tunnel, &cause)))
     }
 
     /// Returns the largest pod packet that fits through the tunnel: the smallest MTU of the routes
@@ -84,7 +84,12 @@ impl Tunnel {
             && peers.iter().any(|peer| others.contains(peer))
     }
 
-    fn of_peer(&self, kernel: &mut Kernel, peer: IpAddr, marks: &BTreeSet<u32>) -> Option<String> {
+    fn check_peer_route(
+        &self,
+        kernel: &mut Kernel,
+        peer: IpAddr,
+        marks: &BTreeSet<u32>,
+    ) -> Option<String> {
         let Vxlan { local, port, .. } = self.vxlan;
         // Look up the route as the eBPF programs do, without a port. Request the routing table's
         // entry, because only that lists all next hops.
@@ -111,19 +116,19 @@ impl Tunnel {
     /// Checks that the routes to another node suit the fast path. Returns a description of the
     /// first problem, or `None` if there is none.
     ///
-    /// `route` is the route that the kernel's VXLAN driver would use. `taken` is the route that the
+    /// `route` is the route that the kernel's VXLAN driver would use. `ebpf_route` is the route that the
     /// eBPF programs would use.
     fn difference(
         &self,
         kernel: &mut Kernel,
         route: &ForeignRoute,
-        taken: &ForeignRoute,
+        ebpf_route: &ForeignRoute,
     ) -> Option<String> {
         let needed = self.pod_mtu + HEADERS_BYTES;
         if let Some(other) = route
             .links
             .iter()
-            .chain(&taken.links)
+            .chain(&ebpf_route.links)
             .find(|link| **link != self.uplink)
         {
             let link = kernel.link_at(*other).ok().flatten().unwrap_or_default();
@@ -133,11 +138,11 @@ impl Tunnel {
                 "has an MTU of {mtu}, while pods with an MTU of {} need {needed}",
                 self.pod_mtu
             ))
-        } else if route.is_encapsulating || taken.is_encapsulating {
+        } else if route.is_encapsulating || ebpf_route.is_encapsulating {
             Some("has an `encap`".into())
         } else if route.hop_limit.is_some_and(|hops| hops != TTL) {
             Some("has its own `hoplimit`".into())
-        } else if taken.links.len() == 1 && route.gateway != taken.gateway {
+        } else if ebpf_route.links.len() == 1 && route.gateway != ebpf_route.gateway {
             Some("has another next hop for some packets".into())
         } else {
             None
@@ -145,9 +150,9 @@ impl Tunnel {
     }
 }
 
-fn of_settings() -> Option<String> {
+fn check_sysctls() -> Option<String> {
     let numbers = |path| {
-        let text = setting(path).unwrap_or_default();
+        let text = read_sysctl(path).unwrap_or_default();
         Vec::from_iter(
             text.split_whitespace()
                 .filter_map(|word| word.parse::<u32>().ok()),

@@ -187,7 +187,7 @@ fn unusable_peers_and_subnets_are_left_out() {
 fn a_static_address_is_tied_to_its_node() {
     let mut state = cluster();
     let mut senders = |location| {
-        state.locate(ip("10.88.0.7"), location);
+        state.set_location(ip("10.88.0.7"), location);
         let table = filter::table(&state, &plan(&state, &underlay(), false), 4789);
         let mut sets = table.sets.into_iter();
         let set = sets.find(|set| set.name == "static_senders4");
@@ -217,7 +217,7 @@ fn the_filter_is_golden() {
     let [before, after] = [2, 3].map(|node| {
         let (mut state, is_static) = (cluster(), true);
         for address in ["10.88.0.7", "fd00:88::7"] {
-            state.locate(
+            state.set_location(
                 ip(address),
                 Some(Location {
                     node,
@@ -229,7 +229,7 @@ fn the_filter_is_golden() {
         filter::table(&state, &plan(&state, &underlay(), false), 4789)
     });
     assert_golden("overlay", &nft::table(&before));
-    let changes = update::between(&before, &after).expect("no replacement");
+    let changes = update::diff_tables(&before, &after).expect("no replacement");
     assert_golden("overlay-move", &nft::transaction(changes));
 }
 
@@ -278,7 +278,7 @@ fn the_api_server_stays_reachable() {
             }),
             ..Settings::default()
         };
-        let ranges = PodRanges::of(&[subnet], &cluster(), &settings, &underlay().networks);
+        let ranges = PodRanges::for_subnets(&[subnet], &cluster(), &settings, &underlay().networks);
         assert_eq!(ranges.exclusive.contains(&subnet), api_service_ip.is_none());
     }
 }
@@ -290,7 +290,7 @@ fn nodes_and_routers_are_never_pods() {
     state.subnets.insert(lan, vec!["pods".into()]);
     state.outside.insert(lan, on_the_link());
     for (last, node) in [(1, 1), (7, 1), (2, 3), (254, 3), (8, 3)] {
-        state.locate(
+        state.set_location(
             [192, 0, 2, last].into(),
             Some(Location {
                 node,
@@ -318,7 +318,7 @@ fn a_second_card_accepts_unmasqueraded_pods() {
         kind: LinkKind::Card,
         is_strict: true,
     });
-    let loose = set("ipv4/conf", "eth1", "rp_filter", "2");
+    let loose = link_sysctl("ipv4/conf", "eth1", "rp_filter", "2");
     assert!(!plan(&state, &underlay, false).items.contains(&loose));
     state.outside.insert(net("10.88.0.0/16"), on_the_link());
     assert!(plan(&state, &underlay, false).items.contains(&loose));
@@ -341,7 +341,7 @@ fn a_fence_spares_a_replacement() {
         .clone_from(&old.addresses);
     assert_eq!(state.fenced_peers().count(), 1);
     for (node, dropped) in [(2, vec![address]), (1, vec![address]), (3, vec![])] {
-        state.locate(
+        state.set_location(
             address,
             Some(Location {
                 node,
@@ -371,7 +371,7 @@ fn an_heir_has_its_own_mac() {
         is_static: true,
         handover: 0,
     };
-    state.locate(address, Some(location));
+    state.set_location(address, Some(location));
     assert!(state.fenced_sources(&old).contains(&address));
     let plan = plan(&state, &underlay(), false);
     assert_eq!(

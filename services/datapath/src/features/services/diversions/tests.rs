@@ -6,7 +6,7 @@ use crate::kernel::nftables::TableId;
 fn in_listing(listed: &str, chain: &str) -> io::Result<Vec<Destination>> {
     let table = TableId::new(Family::Ip, "mangle");
     let listing = Listing::new(&table, &format!("-P {chain} ACCEPT\n{listed}"));
-    follow(&listing.bases[0], false, &mut |_, name| {
+    find_in_chains(&listing.bases[0], false, &mut |_, name| {
         Ok(listing.rules(name, &mut Sets).into())
     })
 }

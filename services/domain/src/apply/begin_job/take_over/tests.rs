@@ -4,14 +4,14 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::{LOSSES, STATIC};
+use crate::version::{V4, V11};
 
 /// Promise: a claim's address is taken from a holder by its generation alone; the sandbox is over at once, its late ADD is refused, and
 /// the address is bound anew only after the cloud has it on that ENI no more.
 #[test]
 fn a_deleted_pod_loses_its_address() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(STATIC);
+    cloud.world.raise(V4);
     cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
     let mut bind = cloud.world.add("a", "10.1.0.6");
     bind.node = cloud.node;
@@ -59,7 +59,7 @@ fn a_deleted_pod_loses_its_address() {
 #[test]
 fn a_new_address_does_not_wait_for_the_job() {
     let mut cloud = Cloudy::new();
-    cloud.world.raise(LOSSES);
+    cloud.world.raise(V11);
     cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
     let mut bind = cloud.world.add("a", "10.1.0.6");
     bind.node = cloud.node;

@@ -5,7 +5,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::ledger::{Error, Record, STATE_VERSION};
 use crate::row::{Change, Policy};
-use crate::version::{MACHINES, STATIC};
+use crate::version::{V4, V5};
 
 /// Every kind of record.
 fn world() -> World {
@@ -56,9 +56,9 @@ fn compact_records_make_the_same_ledger() {
         assert!(restored.records().eq(ledger.records()));
         ledger.records().count() - ledger.compact_records().count()
     };
-    ledger.cluster_row.version = STATIC;
+    ledger.cluster_row.version = V4;
     assert_eq!(saved(&ledger), 0);
-    ledger.cluster_row.version = MACHINES;
+    ledger.cluster_row.version = V5;
     assert_eq!(saved(&ledger), 2);
     let bound = ledger.address_state(ip("10.0.0.5"));
     ledger.install(&[Change::address(vswitch, ip("10.0.0.8"), None, bound)]);

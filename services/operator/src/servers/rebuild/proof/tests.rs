@@ -35,7 +35,7 @@ fn loss(members: &Members, nodes: &[[&str; 2]]) -> Option<Loss> {
         nodes: nodes.iter().map(node).collect(),
         ..Snapshot::default()
     };
-    Loss::of(&snapshot, members)
+    Loss::detect(&snapshot, members)
 }
 
 /// Promise: the deleted Nodes of a majority with local volumes are proof. Controls: silence, a network's disks, and a record that
@@ -93,17 +93,17 @@ fn answering(states: [State; 3], reported: &[berth_disks::Folder]) -> Snapshot {
 fn an_empty_disk_proves_a_loss() {
     use State::{Empty, Running, Unreadable};
     let mut members = members();
-    let is_lost = |states| Loss::of(&answering(states, &[]), &members).is_some();
+    let is_lost = |states| Loss::detect(&answering(states, &[]), &members).is_some();
     assert!(is_lost([Empty, Empty, Running]));
     assert!(!is_lost([Empty, Unreadable, Running]));
     assert!(!is_lost([Empty, Running, Running]));
 
     members.hosts.get_mut("berth-0").expect("a host").node = "n3".into();
     let found = answering([Empty, Empty, Running], &[folder(10, &[10, 11, 12], 70)]);
-    assert_eq!(Loss::of(&found, &members), None);
+    assert_eq!(Loss::detect(&found, &members), None);
     let mut silent = answering([Empty, Empty, Running], &[]);
     silent.nodes[3] = node(3, "Unknown");
-    assert_eq!(Loss::of(&silent, &members), None);
+    assert_eq!(Loss::detect(&silent, &members), None);
 }
 
 /// Promise: the survivor rebuilds, and newer data are named. Nobody rebuilds beside an unreadable survivor, or a majority on any disks.
@@ -111,7 +111,7 @@ fn an_empty_disk_proves_a_loss() {
 fn the_survivor_is_awaited_and_chosen() {
     let source = |last, reported: &[_]| {
         let snapshot = answering([State::Empty, State::Empty, last], reported);
-        Loss::of(&snapshot, &members())
+        Loss::detect(&snapshot, &members())
             .expect("lost")
             .source(&snapshot)
     };
@@ -134,11 +134,11 @@ fn the_survivor_is_awaited_and_chosen() {
 #[test]
 fn some_ledgers_wait_for_a_person() {
     let mut copy = LedgerCopy::default();
-    assert!(needs_a_person(true, &copy, "").is_some());
+    assert!(manual_rebuild_reason(true, &copy, "").is_some());
     copy.position = Some(Default::default());
-    assert_eq!(needs_a_person(true, &copy, ""), None, "the control");
-    assert!(needs_a_person(false, &copy, "").is_some());
-    assert!(needs_a_person(true, &copy, "too large").is_some());
+    assert_eq!(manual_rebuild_reason(true, &copy, ""), None, "the control");
+    assert!(manual_rebuild_reason(false, &copy, "").is_some());
+    assert!(manual_rebuild_reason(true, &copy, "too large").is_some());
     copy.shared_with = "the clusters a and b".into();
-    assert!(needs_a_person(true, &copy, "").is_some());
+    assert!(manual_rebuild_reason(true, &copy, "").is_some());
 }

@@ -14,7 +14,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{AdoptEni, Command, Header, NoteForeign, Reclaim};
 use berth_domain::id::{EniId, JobId, MacAddress, NodeIdentity, Revision, SecurityGroup};
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -111,7 +111,7 @@ pub fn adoption(ledger: &Ledger, eni: &CloudEni) -> Result<AdoptEni, String> {
 /// the command is not proposed.
 pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     let mut found = Adoptions::default();
-    if ledger.version() < OWNERS {
+    if ledger.version() < V9 {
         return found;
     }
     let rows = rows_by_id(ledger);
@@ -128,7 +128,7 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     // Sort by kind, so that a trunk ENI is adopted before the member ENIs that depend on it.
     enis.sort_by_key(|eni| eni.kind);
     if ledger.is_recovering() {
-        found.commands = withheld(ledger, audit);
+        found.commands = withhold_commands(ledger, audit);
         found.is_pending = !enis.is_empty();
         return found;
     }
@@ -174,8 +174,10 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
             found.refused.insert(eni.id.to_string(), why);
         }
     }
-    found.commands.extend(withheld(&trial, audit));
-    found.commands.extend(leftovers(&trial, audit));
+    found.commands.extend(withhold_commands(&trial, audit));
+    found
+        .commands
+        .extend(reclaim_leftover_addresses(&trial, audit));
     found.is_pending |= !found.commands.is_empty();
     found
 }
@@ -252,7 +254,7 @@ pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAd
 /// Protects addresses that may belong to claims which were lost in a recovery. If the ledger lists
 /// such an address as free, the returned commands mark it as foreign (used outside Berth). No cloud
 /// job or new claim can then choose it.
-fn withheld(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
+fn withhold_commands(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
     let unknown = unknown_addresses(ledger, audit);
     let notes = ledger.vswitches().map(|row| NoteForeign {
         vswitch: row.id,
@@ -312,7 +314,7 @@ fn is_behind(ledger: &Ledger, audit: &Audit, row: &Eni, there: &CloudEni) -> boo
         _ => node_of(ledger, there).is_some_and(|node| node.id == row.node),
     };
     if !is_in_place {
-        return recovery.inherits(row.number)
+        return recovery.is_older_eni(row.number)
             && (row.state == EniState::InUse || ledger.has_unlisted_pod(row));
     }
     let on_it: BTreeSet<IpAddr> = ledger.addresses_on(row).into_iter().collect();
@@ -323,7 +325,7 @@ fn is_behind(ledger: &Ledger, audit: &Audit, row: &Eni, there: &CloudEni) -> boo
 
 /// Returns commands that free warm (pre-allocated) addresses whose ENI exists neither in the ledger
 /// nor in the cloud. This applies only after a recovery.
-fn leftovers(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
+fn reclaim_leftover_addresses(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
     let shown: BTreeSet<&str> = audit
         .enis
         .iter()
@@ -347,7 +349,7 @@ fn leftovers(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
         _ => None,
     };
     nodes
-        .flat_map(|node| ledger.node_standing(node.id))
+        .flat_map(|node| ledger.node_unbound_addresses(node.id))
         .filter_map(reclaim)
         .collect()
 }

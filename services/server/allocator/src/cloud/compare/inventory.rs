@@ -35,7 +35,9 @@ impl Inventory {
     /// at least one instance is known.
     fn has_no_node_in(&self, vpc: &VpcId) -> bool {
         let instances = self.instances.values().flatten();
-        let mut vpcs = instances.filter_map(|one| one.vpc.as_ref()).peekable();
+        let mut vpcs = instances
+            .filter_map(|instance| instance.vpc.as_ref())
+            .peekable();
         vpcs.peek().is_some() && vpcs.all(|known| known != vpc)
     }
 }
@@ -43,22 +45,22 @@ impl Inventory {
 pub(super) fn differences(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
     let mut found: Vec<_> = ledger
         .vswitches()
-        .filter_map(|row| vswitch(audit, row))
+        .filter_map(|row| vswitch_difference(audit, row))
         .collect();
     let pooled = ledger.nodes().filter(|node| node.pool.is_some());
-    found.extend(pooled.filter_map(|node| instance(audit, node)));
+    found.extend(pooled.filter_map(|node| instance_difference(audit, node)));
     for pool in ledger.node_pools() {
         let user = format!("pool {}", pool.name);
         found.extend(
             pool.security_groups
                 .iter()
-                .filter_map(|id| security_group(audit, id, &user)),
+                .filter_map(|id| security_group_difference(audit, id, &user)),
         );
     }
     let own = own_groups(ledger);
     found.extend(
         own.iter()
-            .filter_map(|(id, user)| security_group(audit, id, user)),
+            .filter_map(|(id, user)| security_group_difference(audit, id, user)),
     );
     let forbidden = audit.inventory.forbidden.iter();
     found.extend(forbidden.map(|(action, why)| of_resource(Kind::Unchecked, action, why.clone())));
@@ -68,7 +70,7 @@ pub(super) fn differences(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
 pub(super) fn bad_vswitches(ledger: &Ledger, audit: &Audit) -> BTreeMap<VSwitchId, String> {
     let bad = ledger
         .vswitches()
-        .filter_map(|row| Some((row.id, vswitch(audit, row)?.what)));
+        .filter_map(|row| Some((row.id, vswitch_difference(audit, row)?.what)));
     bad.map(|(id, what)| (id, format!("{what}; see `berthctl check --cloud`")))
         .collect()
 }
@@ -102,7 +104,7 @@ pub(super) fn group_problem(audit: &Audit, id: &SecurityGroup) -> Option<String>
         // it. If some ENI uses the group, it must still exist.
         let mut used = audit.enis.iter().flat_map(|eni| &eni.security_groups);
         return used
-            .all(|one| one.as_str() != id.as_str())
+            .all(|group| group.as_str() != id.as_str())
             .then(|| "the cloud does not show it".to_owned());
     };
     let vpc = there.vpc.as_ref()?;
@@ -112,7 +114,7 @@ pub(super) fn group_problem(audit: &Audit, id: &SecurityGroup) -> Option<String>
         .then(|| format!("it is in VPC {vpc}, which has no node"))
 }
 
-fn security_group(audit: &Audit, id: &SecurityGroup, user: &str) -> Option<Difference> {
+fn security_group_difference(audit: &Audit, id: &SecurityGroup, user: &str) -> Option<Difference> {
     let what = format!(
         "is a security group of {user}, but {}",
         group_problem(audit, id)?
@@ -120,7 +122,7 @@ fn security_group(audit: &Audit, id: &SecurityGroup, user: &str) -> Option<Diffe
     Some(of_resource(Kind::SecurityGroup, id, what))
 }
 
-fn vswitch(audit: &Audit, row: &VSwitch) -> Option<Difference> {
+fn vswitch_difference(audit: &Audit, row: &VSwitch) -> Option<Difference> {
     let id = row.cloud.as_ref()?.as_str();
     let what = match audit.inventory.vswitches.get(id)? {
         // The cloud did not list the vSwitch, but it has an ENI and so must exist. Berth's
@@ -136,8 +138,8 @@ fn vswitch(audit: &Audit, row: &VSwitch) -> Option<Difference> {
                 there.zone, row.zone
             )
         }
-        Some(there) => misfit(row.ipv4.as_ref(), Some(&there.cidr))
-            .or_else(|| misfit(row.ipv6.as_ref(), there.ipv6_cidr.as_ref()))?,
+        Some(there) => subnet_mismatch(row.ipv4.as_ref(), Some(&there.cidr))
+            .or_else(|| subnet_mismatch(row.ipv6.as_ref(), there.ipv6_cidr.as_ref()))?,
     };
     Some(of_resource(
         Kind::VSwitch,
@@ -149,26 +151,29 @@ fn vswitch(audit: &Audit, row: &VSwitch) -> Option<Difference> {
 /// Compares a vSwitch's subnet in the ledger with its CIDR in the cloud, and describes any
 /// mismatch. It is no mismatch if the subnet covers only the end of the cloud's CIDR, because the
 /// gateway is then the same.
-fn misfit(here: Option<&Subnet>, there: Option<&String>) -> Option<String> {
-    let here = here?;
+fn subnet_mismatch(in_ledger: Option<&Subnet>, there: Option<&String>) -> Option<String> {
+    let in_ledger = in_ledger?;
     let Some(there) = there else {
-        return Some(format!("has {}, but no IPv6 CIDR in the cloud", here.cidr));
+        return Some(format!(
+            "has {}, but no IPv6 CIDR in the cloud",
+            in_ledger.cidr
+        ));
     };
     let cloud = Subnet {
         cidr: there.parse().ok()?,
         gateway: None,
     };
-    let fits = cloud.cidr.contains(&here.cidr)
-        && cloud.gateway(NetworkKind::Vpc) == here.gateway(NetworkKind::Vpc);
+    let fits = cloud.cidr.contains(&in_ledger.cidr)
+        && cloud.gateway(NetworkKind::Vpc) == in_ledger.gateway(NetworkKind::Vpc);
     (!fits).then(|| {
         format!(
             "is {there} in the cloud, not {}, so its pods get a wrong gateway or address",
-            here.cidr
+            in_ledger.cidr
         )
     })
 }
 
-fn instance(audit: &Audit, node: &Node) -> Option<Difference> {
+fn instance_difference(audit: &Audit, node: &Node) -> Option<Difference> {
     let (id, name) = (node.identity.as_str(), &node.name);
     let mut attachments = audit.enis.iter().filter_map(|eni| eni.attachment.as_ref());
     let what = match audit.inventory.instances.get(id)? {

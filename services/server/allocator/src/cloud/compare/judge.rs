@@ -23,7 +23,7 @@ const HARMS_MAX: usize = 250;
 /// The result of comparing the cloud's ENIs with the ledger. It lists the problems that Berth
 /// handles automatically, without an administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Judged {
+pub struct AuditOutcome {
     pub drift: Drift,
     pub adoptions: Adoptions,
     /// The ENIs that are missing from the ledger and that no pod uses. Each comes with its
@@ -60,7 +60,7 @@ pub struct Harm {
 }
 
 /// Compares an audit with the ledger, and decides what to avoid, repair, adopt or delete.
-pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
+pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> AuditOutcome {
     let cloud: BTreeMap<&str, &CloudEni> = audit
         .enis
         .iter()
@@ -71,7 +71,7 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
     for found in &differences {
         by_id.entry(&found.eni).or_default().push(found);
     }
-    let mut judged = Judged::default();
+    let mut judged = AuditOutcome::default();
     judged.drift.vswitches = inventory::bad_vswitches(ledger, audit);
     for id in inventory::own_groups(ledger).into_keys() {
         if let Some(problem) = inventory::group_problem(audit, &id) {
@@ -94,7 +94,7 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
             .and_then(|row| row.cloud.as_ref());
         let ids = [Some(id.as_str()), vswitch.map(|id| id.as_str())];
         for found in ids.into_iter().filter_map(|id| by_id.get(id?)).flatten() {
-            judged.note(ledger, eni, there, found);
+            judged.record_difference(ledger, eni, there, found);
             let room = HARMS_MAX - judged.harms.len();
             judged
                 .harms
@@ -151,10 +151,16 @@ fn detached_groups(ledger: &Ledger, drift: &Drift) -> BTreeMap<EniNumber, Vec<Se
 
 // === impl Judged ===
 
-impl Judged {
+impl AuditOutcome {
     /// Records what Berth must do about one difference between the cloud and the ledger. Only the
     /// first flaw of each ENI is kept, because the differences arrive with the worst one first.
-    fn note(&mut self, ledger: &Ledger, eni: &Eni, there: Option<&CloudEni>, found: &Difference) {
+    fn record_difference(
+        &mut self,
+        ledger: &Ledger,
+        eni: &Eni,
+        there: Option<&CloudEni>,
+        found: &Difference,
+    ) {
         let flaw = match (found.kind, there, found.address) {
             (Kind::Vanished, ..) => Flaw::Deleted,
             (Kind::Elsewhere, ..) if eni.state == EniState::Kept => {
@@ -218,8 +224,9 @@ fn unused(ledger: &Ledger, audit: &Audit) -> Vec<(CloudEniId, Option<EniAttachme
         .iter()
         .filter(|eni| audit.orphans.contains_key(&eni.id))
         .filter(|eni| ledger.cluster_row().is_released || is_of_this_history(ledger, eni));
-    let unused = orphans
-        .filter(|eni| !ledger.is_recovering() && eni.addresses().all(|at| is_nobodys(ledger, at)));
+    let unused = orphans.filter(|eni| {
+        !ledger.is_recovering() && eni.addresses().all(|at| is_address_unused(ledger, at))
+    });
     unused.filter_map(|eni| removable(ledger, eni)).collect()
 }
 
@@ -233,7 +240,7 @@ fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniA
     let on = eni.attachment.clone();
     let is_ours = |on: &EniAttachment| {
         let is_it = |node: &Arc<Node>| node.identity.as_str() == on.instance.as_str();
-        ledger.nodes().any(is_it) && !ledger.silent_nodes().any(is_it)
+        ledger.nodes().any(is_it) && !ledger.unreported_nodes().any(is_it)
     };
     match eni.status {
         _ if matches!(eni.kind, EniKind::Primary | EniKind::Other) => None,
@@ -246,7 +253,7 @@ fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniA
 /// Returns true if the address is neither used by a pod nor reserved for one. This includes a check
 /// of the running pods that nodes reported after a restore. The addresses of those pods may be
 /// outside every known vSwitch.
-pub fn is_nobodys(ledger: &Ledger, at: IpAddr) -> bool {
+pub fn is_address_unused(ledger: &Ledger, at: IpAddr) -> bool {
     if ledger.strays_at(at).next().is_some() {
         return false;
     }

@@ -6,7 +6,7 @@ use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::EniKind;
-use berth_domain::version::CLOUD;
+use berth_domain::version::V3;
 use berthd_replica::samples::{ip, proposal};
 
 mod adoption;
@@ -25,7 +25,7 @@ impl World {
         let ledger = Ledger::new(ClusterId::new("test").expect("a name"));
         let (node, eni) = (NodeId(0), EniNumber(0));
         let mut world = Self { ledger, node, eni };
-        world.done(Command::SetClusterVersion(SetClusterVersion { to: CLOUD }));
+        world.done(Command::SetClusterVersion(SetClusterVersion { to: V3 }));
         let Outcome::VSwitch(vswitch) = world.done(Command::CreateVSwitch(vswitch())) else {
             panic!("no vSwitch");
         };
@@ -353,7 +353,7 @@ fn a_vswitch_that_differs_is_barred() {
 #[test]
 fn a_silent_node_keeps_its_enis() {
     let mut world = World::new();
-    let to = berth_domain::version::LIFE_CYCLE;
+    let to = berth_domain::version::V8;
     world.done(Command::SetClusterVersion(SetClusterVersion { to }));
     world.done(Command::Recover(Recover {
         cluster: world.ledger.cluster().clone(),

@@ -1,10 +1,10 @@
 //! Handles the results of cloud API calls, and the results of the cloud jobs' progress reports to
 //! the ledger.
 
-use super::{CloudRequest, CloudState, Effect, NOBODY};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::cloud::describe_batch::DescribeInFlight;
 use crate::term::CloudErrors;
-use berth_cloud::budget::{Heard, Lane, Ticket};
+use berth_cloud::budget::{CallOutcome, Lane, Ticket};
 use berth_cloud::call::Action;
 use berth_cloud::error::{Cause, Error};
 use berth_cloud::reply::{Body, Reply};
@@ -27,9 +27,9 @@ impl CloudState {
             return;
         };
         let action = request.call().action();
-        self.heard(action, (ticket, heard(&answer)), now_ms);
-        account(&answer, troubles);
-        troubles.count_call(heard(&answer) != Heard::Failed);
+        self.record_outcome(action, (ticket, classify_answer(&answer)), now_ms);
+        update_account_status(&answer, troubles);
+        troubles.count_call(classify_answer(&answer) != CallOutcome::Failed);
         if troubles.outage().is_some() && self.conducting.is_empty() {
             self.audits.probe_soon(now_ms);
         }
@@ -60,9 +60,9 @@ impl CloudState {
                 // Pass the result on only if the job is still at the step and attempt that made the
                 // call. Otherwise the result is stale.
                 if let Some(conducting) = self.conducting.get_mut(&job)
-                    && conducting.at() == at
+                    && conducting.step_and_attempt() == at
                 {
-                    conducting.conductor.answered(answer, moment);
+                    conducting.conductor.on_call_result(answer, moment);
                     self.drive(job, now_ms, troubles, out);
                 }
             }
@@ -78,15 +78,19 @@ impl CloudState {
                 }) => {
                     self.audit_page(&mut auditing, page);
                     match auditing.call.page {
-                        Some(_) => self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY),
-                        None => self.audited(auditing, now_ms, troubles, out),
+                        Some(_) => {
+                            self.enqueue(CloudRequest::Audit(auditing), Lane::Look, NO_OWNER)
+                        }
+                        None => self.continue_audit(auditing, now_ms, troubles, out),
                     }
                     self.note_eips(troubles, out);
                 }
-                _ => self.audits.failed(),
+                _ => self.audits.record_failure(),
             },
-            CloudRequest::Survey(list) => self.surveyed(list, answer, troubles, out),
-            CloudRequest::Machines(checking) => self.checked_machines(&checking, answer, troubles),
+            CloudRequest::Survey(list) => self.on_survey_page(list, answer, troubles, out),
+            CloudRequest::Machines(checking) => {
+                self.on_instances_checked(&checking, answer, troubles)
+            }
             CloudRequest::Call(ask) => ask.1.answer(Some(answer.map(|reply| reply.body))),
             // Ignore the result. The next audit shows whether the ENI was removed.
             CloudRequest::Remove(_) => {}
@@ -96,13 +100,20 @@ impl CloudState {
             CloudRequest::Repair(eni, _) => {
                 self.on_repaired((eni, answer.err()), now_ms, troubles, out)
             }
-            CloudRequest::Types(asked) => self.told_types(asked, answer, now_ms, out),
-            CloudRequest::Look(looking) => self.looked((looking, answer), now_ms, troubles, out),
+            CloudRequest::Types(asked) => self.on_types_answered(asked, answer, now_ms, out),
+            CloudRequest::Look(looking) => {
+                self.on_eni_page((looking, answer), now_ms, troubles, out)
+            }
         }
     }
 
-    fn heard(&mut self, action: Action, (ticket, heard): (Ticket, Heard), now_ms: u64) {
-        let Some((level, why)) = self.budget.heard(action, heard, ticket.0, now_ms) else {
+    fn record_outcome(
+        &mut self,
+        action: Action,
+        (ticket, heard): (Ticket, CallOutcome),
+        now_ms: u64,
+    ) {
+        let Some((level, why)) = self.budget.record_outcome(action, heard, ticket.0, now_ms) else {
             return;
         };
         tracing::warn!(
@@ -115,9 +126,9 @@ impl CloudState {
 
     /// Handles one page of a batched ENI query. It requests the next page if there is one, and
     /// otherwise passes the whole result to all waiting jobs.
-    fn looked(
+    fn on_eni_page(
         &mut self,
-        (mut looking, answer): (DescribeInFlight, Result<Reply, Error>),
+        (mut query, answer): (DescribeInFlight, Result<Reply, Error>),
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
@@ -127,24 +138,24 @@ impl CloudState {
                 body: Body::Enis(page),
                 ..
             }) => {
-                looking.enis.extend(page.items);
+                query.enis.extend(page.items);
                 if page.next.is_some() {
-                    looking.call.page = page.next;
-                    return self.ask_to_look(looking);
+                    query.call.page = page.next;
+                    return self.queue_eni_query(query);
                 }
-                if let Some(vswitch) = &looking.call.vswitch {
-                    self.note_foreign(vswitch, &looking.enis, troubles, out);
+                if let Some(vswitch) = &query.call.vswitch {
+                    self.note_foreign(vswitch, &query.enis, troubles, out);
                 }
-                Ok(looking.enis)
+                Ok(query.enis)
             }
-            Ok(_) => Err(unreadable()),
+            Ok(_) => Err(unexpected_response_error()),
             Err(error) => Err(error),
         };
         let moment = self.moment(now_ms);
-        for job in looking.jobs {
+        for job in query.jobs {
             if let Some(conducting) = self.conducting.get_mut(&job) {
                 let seen = seen.as_deref().map_err(Clone::clone);
-                conducting.conductor.seen(seen, moment);
+                conducting.conductor.on_query_result(seen, moment);
                 self.drive(job, now_ms, troubles, out);
             }
         }
@@ -173,33 +184,35 @@ impl CloudState {
     }
 }
 
-fn heard(answer: &Result<Reply, Error>) -> Heard {
+fn classify_answer(answer: &Result<Reply, Error>) -> CallOutcome {
     match answer.as_ref().err().map(|error| error.cause) {
-        Some(Cause::Throttled) => Heard::Throttled,
+        Some(Cause::Throttled) => CallOutcome::Throttled,
         Some(Cause::Unknown | Cause::Internal | Cause::NotTheCloud | Cause::NotSent) => {
-            Heard::Failed
+            CallOutcome::Failed
         }
-        _ => Heard::Answered,
+        _ => CallOutcome::Answered,
     }
 }
 
 /// Records whether this server's configuration (credentials, clock and endpoint) lets it use the
 /// cloud API at all. Each call that shows the answer overwrites the previous status.
-fn account(answer: &Result<Reply, Error>, troubles: &mut CloudErrors) {
+fn update_account_status(answer: &Result<Reply, Error>, troubles: &mut CloudErrors) {
     match answer {
         // These errors do not show whether the configuration works.
         Err(Error {
             cause: Cause::Unknown | Cause::Internal | Cause::Throttled,
             ..
         }) => {}
-        Err(error) if is_of_account(error.cause) => troubles.set_account(Some(error.to_string())),
+        Err(error) if affects_all_calls(error.cause) => {
+            troubles.set_account(Some(error.to_string()))
+        }
         _ => troubles.set_account(None),
     }
 }
 
 /// Returns true if the error is not specific to one call, so that every other call would fail in
 /// the same way.
-fn is_of_account(cause: Cause) -> bool {
+fn affects_all_calls(cause: Cause) -> bool {
     matches!(
         cause,
         Cause::NotSent | Cause::Credentials | Cause::Clock | Cause::NotTheCloud
@@ -207,7 +220,7 @@ fn is_of_account(cause: Cause) -> bool {
 }
 
 /// Returns the error for an ENI query that was answered with something other than a list of ENIs.
-fn unreadable() -> Error {
+fn unexpected_response_error() -> Error {
     Error {
         action: Action::DescribeNetworkInterfaces.name(),
         cause: Cause::NotTheCloud,

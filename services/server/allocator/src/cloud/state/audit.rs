@@ -4,8 +4,8 @@
 //! each listed ENI that is missing from the ledger, it records when the ENI was first seen.
 
 use super::repairs::Repair;
-use super::{CloudRequest, CloudState, Effect, NOBODY};
-use crate::cloud::compare::{Audit, Harm, Judged};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
+use crate::cloud::compare::{Audit, AuditOutcome, Harm};
 use crate::periods::PERIODS;
 use crate::term::{CloudErrors, Drift};
 use berth_cloud::budget::{Lane, Level};
@@ -30,7 +30,7 @@ const AWAITED_MS: u64 = 2_000;
 const OWNERS_MAX: usize = 6;
 
 /// Returns a query for all ENIs whose cluster tag has the value `owner`.
-fn of_cluster(owner: &str) -> DescribeNetworkInterfaces {
+fn query_by_cluster_tag(owner: &str) -> DescribeNetworkInterfaces {
     DescribeNetworkInterfaces {
         tags: tags_of_cluster(owner),
         ..DescribeNetworkInterfaces::default()
@@ -41,7 +41,7 @@ fn of_cluster(owner: &str) -> DescribeNetworkInterfaces {
 #[derive(Debug, Default)]
 pub(super) struct Audits {
     next_ms: u64,
-    is_out: bool,
+    is_in_flight: bool,
     /// The ENIs that Berth has changed recently. The cloud's listings can lag behind such changes.
     /// In this map and the next four, each value is the monotonic time until which a listing may be
     /// stale.
@@ -93,18 +93,18 @@ impl Audits {
         self.last.as_ref()
     }
 
-    pub fn touch(&mut self, eni: EniNumber, until_ms: u64) {
+    pub fn record_change(&mut self, eni: EniNumber, until_ms: u64) {
         let known_ms = self.touched.entry(eni).or_default();
         *known_ms = until_ms.max(*known_ms);
     }
 
-    pub fn tagged(&mut self, eni: EniNumber, until_ms: u64) {
+    pub fn record_tagging(&mut self, eni: EniNumber, until_ms: u64) {
         self.tagged.insert(eni, until_ms);
     }
 
     /// Records that a job is changing an ENI's addresses, and that listings may not show the change
     /// before `until_ms`.
-    pub fn moved(&mut self, job: &Job, until_ms: u64) {
+    pub fn record_address_job(&mut self, job: &Job, until_ms: u64) {
         self.busy.insert(job.eni, until_ms);
         self.moved
             .extend(job.addresses.iter().map(|at| (*at, until_ms)));
@@ -132,7 +132,7 @@ impl Audits {
     }
 
     /// Makes the next audit start no later than `at_ms`, unless audits are disabled.
-    pub fn hasten(&mut self, at_ms: u64) {
+    pub fn schedule_by(&mut self, at_ms: u64) {
         if self.next_ms < u64::MAX {
             self.next_ms = self.next_ms.min(at_ms);
         }
@@ -145,7 +145,7 @@ impl Audits {
     /// Stores the affected pods and the failed adoptions that an audit found. Returns the resources
     /// that new pods must avoid. If Berth has changed an ENI since the audit began, the audit's
     /// result for it is stale, so its entry from `before` is kept.
-    pub fn accept(&mut self, judged: &Judged, before: &Drift) -> Drift {
+    pub fn accept(&mut self, judged: &AuditOutcome, before: &Drift) -> Drift {
         self.harms.clone_from(&judged.harms);
         self.refused.clone_from(&judged.adoptions.refused);
         let mut drift = judged.drift.clone();
@@ -172,7 +172,7 @@ impl Audits {
 
     /// Forgets the recent changes that are old enough to appear in any listing that began at
     /// `began_ms`.
-    fn settle(&mut self, began_ms: u64) {
+    fn forget_visible_changes(&mut self, began_ms: u64) {
         self.touched.retain(|_, until_ms| *until_ms >= began_ms);
         self.tagged.retain(|_, until_ms| *until_ms >= began_ms);
         self.moved.retain(|_, until_ms| *until_ms >= began_ms);
@@ -181,12 +181,12 @@ impl Audits {
     }
 
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        (!self.is_out && self.next_ms < u64::MAX).then_some(self.next_ms)
+        (!self.is_in_flight && self.next_ms < u64::MAX).then_some(self.next_ms)
     }
 
     /// Records that the current audit has failed. The next audit runs at its scheduled time.
-    pub fn failed(&mut self) {
-        self.is_out = false;
+    pub fn record_failure(&mut self) {
+        self.is_in_flight = false;
     }
 
     /// Schedules an audit soon, to detect the end of a cloud outage. Pods are not scheduled during
@@ -212,7 +212,7 @@ impl CloudState {
                 .unaudited
                 .as_ref()
                 .is_none_or(|enis| !enis.is_empty());
-        if self.audits.is_out || now_ms < self.audits.next_ms {
+        if self.audits.is_in_flight || now_ms < self.audits.next_ms {
             return;
         }
         self.audits.next_ms = now_ms
@@ -224,7 +224,7 @@ impl CloudState {
         if self.budget.level() == Level::Careful && !is_awaited {
             return;
         }
-        self.audits.is_out = true;
+        self.audits.is_in_flight = true;
         let mut auditing = Auditing {
             call: DescribeNetworkInterfaces::default(),
             owners: self.owners(),
@@ -235,10 +235,10 @@ impl CloudState {
         };
         if auditing.owners.len() <= OWNERS_MAX {
             auditing.owners.remove(self.cluster.as_str());
-            auditing.call = of_cluster(self.cluster.as_str());
+            auditing.call = query_by_cluster_tag(self.cluster.as_str());
             auditing.before = Some(0);
         }
-        self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
+        self.enqueue(CloudRequest::Audit(auditing), Lane::Look, NO_OWNER);
     }
 
     /// After a recovery, a node waits until an audit has compared its old ENIs with the ledger.
@@ -252,7 +252,7 @@ impl CloudState {
     ) {
         let is_left = |number: &EniNumber| {
             !troubles.is_audited(*number)
-                && self.gate.inherits(*number)
+                && self.gate.is_older_eni(*number)
                 && self
                     .enis
                     .get(number)
@@ -267,7 +267,7 @@ impl CloudState {
                 .collect(),
         );
         if left != troubles.unaudited && self.gate.may_be_behind(self.clock.ledger_ms(now_ms)) {
-            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+            out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
         }
         troubles.unaudited = left;
     }
@@ -276,35 +276,35 @@ impl CloudState {
     /// 1. Query the remaining values of the cluster tag.
     /// 2. Query by ID the ENIs that are in the ledger but were not listed, 100 at a time.
     /// 3. Evaluate the result.
-    pub(super) fn audited(
+    pub(super) fn continue_audit(
         &mut self,
         mut auditing: Auditing,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        let is_cut = |before: usize| auditing.enis.len() - before >= ENIS_BY_TAGS;
-        if auditing.missing.is_none() && auditing.before.is_some_and(is_cut) {
+        let is_truncated = |before: usize| auditing.enis.len() - before >= ENIS_BY_TAGS;
+        if auditing.missing.is_none() && auditing.before.is_some_and(is_truncated) {
             // A query by tag is silently truncated at this many results. List all ENIs of the
             // region instead, and filter them by tag here.
             auditing.call = DescribeNetworkInterfaces::default();
             (auditing.before, auditing.enis) = (None, Vec::new());
-            return self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
+            return self.enqueue(CloudRequest::Audit(auditing), Lane::Look, NO_OWNER);
         }
         if auditing.before.is_none() {
             auditing.owners.clear();
         }
         if let Some(owner) = auditing.owners.pop_first() {
-            auditing.call = of_cluster(&owner);
+            auditing.call = query_by_cluster_tag(&owner);
             auditing.before = Some(auditing.enis.len());
-            return self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
+            return self.enqueue(CloudRequest::Audit(auditing), Lane::Look, NO_OWNER);
         }
         let mut missing = match auditing.missing.take() {
             Some(missing) => missing,
-            None => self.missing(&auditing.enis),
+            None => self.unlisted_eni_ids(&auditing.enis),
         };
         if missing.is_empty() {
-            return self.compared(auditing, now_ms, troubles, out);
+            return self.finish_audit(auditing, now_ms, troubles, out);
         }
         let rest = missing.split_off(missing.len().min(ENIS_PER_CALL));
         auditing.call = DescribeNetworkInterfaces {
@@ -312,11 +312,11 @@ impl CloudState {
             ..DescribeNetworkInterfaces::default()
         };
         auditing.missing = Some(rest);
-        self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
+        self.enqueue(CloudRequest::Audit(auditing), Lane::Look, NO_OWNER);
     }
 
     /// Returns the IDs of the ENIs that are in the ledger but not in `shown`.
-    fn missing(&self, shown: &[CloudEni]) -> Vec<CloudEniId> {
+    fn unlisted_eni_ids(&self, shown: &[CloudEni]) -> Vec<CloudEniId> {
         let shown: BTreeSet<&str> = shown.iter().map(|eni| eni.id.as_str()).collect();
         let rows = self.enis.values().filter_map(|row| row.id.as_ref());
         let missing = rows.filter(|id| !shown.contains(id.as_str()));
@@ -340,7 +340,7 @@ impl CloudState {
 
     /// Keeps only the ENIs in `enis` that certainly belong to this cluster, without duplicates.
     /// Returns the removed ENIs that might belong to this cluster.
-    fn sort_out(&self, enis: &mut Vec<CloudEni>) -> Vec<CloudEni> {
+    fn split_off_unowned(&self, enis: &mut Vec<CloudEni>) -> Vec<CloudEni> {
         let (known, mut seen) = (self.known_ids(), BTreeSet::new());
         enis.retain(|eni| seen.insert(eni.id.clone()));
         let others = enis.extract_if(.., |eni| {
@@ -354,7 +354,7 @@ impl CloudState {
     /// Schedules a tag update for each ENI whose cluster tag lacks the ledger's unique ID (uid).
     /// Another cluster may have the same cluster ID and run an older release of Berth. Once the tag
     /// includes the uid, that cluster leaves the ENI alone.
-    fn mark(&mut self, shown: &[CloudEni]) {
+    fn add_uid_to_tags(&mut self, shown: &[CloudEni]) {
         let old = shown.iter().filter(|eni| {
             self.cluster_row.uid != 0 && self.has_our_tag(eni) && !self.has_our_uid(eni)
         });
@@ -363,7 +363,7 @@ impl CloudState {
             if row.id.as_ref().is_some_and(|id| old.contains(id.as_str()))
                 && self.repairs.marked.insert(row.number)
             {
-                self.repairs.want(row.number, Repair::Tags);
+                self.repairs.schedule(row.number, Repair::Tags);
             }
         }
     }
@@ -388,22 +388,22 @@ impl CloudState {
     }
 
     /// Finishes an audit: stores what it listed, and requests the comparison with the ledger.
-    fn compared(
+    fn finish_audit(
         &mut self,
         mut auditing: Auditing,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        self.audits.is_out = false;
-        self.audits.settle(auditing.began_ms);
-        self.audits.unowned = self.sort_out(&mut auditing.enis);
+        self.audits.is_in_flight = false;
+        self.audits.forget_visible_changes(auditing.began_ms);
+        self.audits.unowned = self.split_off_unowned(&mut auditing.enis);
         let untagged = self.untagged(&auditing.enis);
         if untagged != self.audits.untagged {
-            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+            out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
         }
         self.audits.untagged = untagged;
-        self.mark(&auditing.enis);
+        self.add_uid_to_tags(&auditing.enis);
         troubles.leave_alone(self.audits.untagged.keys().copied().collect());
         let orphans = self.orphans(&auditing);
         for eni in orphans.keys() {
@@ -428,7 +428,7 @@ impl CloudState {
         let known = self.known_ids();
         let is_known = |eni: &CloudEni| {
             known.contains(eni.id.as_str())
-                || self.is_being_made(eni)
+                || self.is_being_created(eni)
                 || self.audits.is_forgotten(eni)
         };
         let unknown = auditing.enis.iter().filter(|eni| !is_known(eni));
@@ -441,9 +441,9 @@ impl CloudState {
 
     /// Returns true if a cloud job that is still running has created this ENI. The ledger may not
     /// have the ENI's ID yet.
-    pub(super) fn is_being_made(&self, eni: &CloudEni) -> bool {
+    pub(super) fn is_being_created(&self, eni: &CloudEni) -> bool {
         let mut jobs = self.conducting.values();
-        jobs.any(|conducting| conducting.conductor.has_made(eni))
+        jobs.any(|conducting| conducting.conductor.has_created(eni))
     }
 
     /// Returns the result of the last audit, or `None` if no audit has finished yet.

@@ -49,7 +49,7 @@ impl Departures {
 impl CloudState {
     /// Returns the instance from which this job is about to detach an ENI, if that instance may be
     /// running but unresponsive.
-    pub(super) fn silent_instance(&self, conductor: &Conductor) -> Option<InstanceId> {
+    pub(super) fn possibly_hung_instance(&self, conductor: &Conductor) -> Option<InstanceId> {
         let job = conductor.job();
         if !job.only_detaches()
             || job.step != Step::Detach
@@ -80,7 +80,7 @@ impl CloudState {
 
     pub(super) fn may_lock_addresses(&self, conductor: &Conductor) -> bool {
         !self.departures.harmless.contains(&conductor.job().id)
-            && self.silent_instance(conductor).is_some()
+            && self.possibly_hung_instance(conductor).is_some()
     }
 
     /// Finds the delayed detach jobs that may now proceed. A job may proceed if its ENI has no
@@ -88,7 +88,7 @@ impl CloudState {
     /// become false again, because no static address is added to an ENI that is being detached.
     pub(crate) fn review_detaches(&mut self, view: &LedgerView) {
         let is_harmless = |conductor: &Conductor| {
-            let instance = self.silent_instance(conductor)?;
+            let instance = self.possibly_hung_instance(conductor)?;
             let eni = self.enis.get(&conductor.job().eni)?;
             let mut nodes = view
                 .open_sessions()
@@ -110,7 +110,7 @@ impl CloudState {
 /// address does not count. It can only move together with its ENI, and for that the ENI must be
 /// detached.
 fn has_movable_claim(eni: &Eni, view: &LedgerView) -> bool {
-    let mut parked = view.standing_on(NO_NODE);
+    let mut parked = view.idle_claims_on(NO_NODE);
     parked.any(|(claim, on)| eni.id.as_ref() == Some(on) && !claim.addresses.contains(&eni.primary))
         || view
             .jobs()

@@ -29,7 +29,7 @@ impl CloudState {
         let is_allowed = match request {
             CloudRequest::Step { job, .. } => {
                 let conductor = &self.conducting.get(job)?.conductor;
-                if self.takes_from_another(conductor) {
+                if self.removes_from_unexpected_instance(conductor) {
                     return Some(ELSEWHERE);
                 }
                 let job = conductor.job();
@@ -49,7 +49,7 @@ impl CloudState {
             CloudRequest::Repair(eni, _) => {
                 self.gate.may_change(self.enis.get(eni)?.node, Some(*eni))
             }
-            other => !self.gate.is_closed() || other.call().action().only_looks(),
+            other => !self.gate.is_closed() || other.call().action().is_read_only(),
         };
         (!is_allowed).then_some(CloudGate::CLOSED)
     }
@@ -73,7 +73,7 @@ impl CloudState {
 
     /// Returns true if the job's next call would detach the ENI or unassign its addresses, but the
     /// ENI is attached to an unexpected instance.
-    fn takes_from_another(&self, conductor: &Conductor) -> bool {
+    fn removes_from_unexpected_instance(&self, conductor: &Conductor) -> bool {
         let job = conductor.job();
         let takes = matches!(
             job.step,
@@ -89,7 +89,7 @@ impl CloudState {
         if named.as_ref() == Some(seen) {
             return false;
         }
-        if self.gate.inherits(job.eni) {
+        if self.gate.is_older_eni(job.eni) {
             // The ENI is older than the last recovery, so the ledger may be out of date. An ENI
             // that the ledger lists as detached may have been attached to a node since the backup.
             // Allow the call only for such an ENI, and only if that node has reported its pods. The
@@ -116,7 +116,7 @@ impl CloudState {
 
     /// Returns the instances that had ENIs of this cluster at the last audit, but whose agents have
     /// not reported since the recovery. ENIs that were created after the recovery do not count.
-    fn unreported_carriers(&self) -> BTreeSet<&InstanceId> {
+    fn unreported_instances(&self) -> BTreeSet<&InstanceId> {
         let uid = format!(".{:016x}", self.cluster_row.uid);
         // Include the ENIs of other restored copies of the same cluster. Their tags have a
         // different cluster ID, but the same uid.
@@ -128,7 +128,7 @@ impl CloudState {
         let newer = self
             .enis
             .values()
-            .filter(|row| !self.gate.inherits(row.number));
+            .filter(|row| !self.gate.is_older_eni(row.number));
         let newer: BTreeSet<_> = newer
             .filter_map(|row| Some(row.id.as_ref()?.as_str()))
             .collect();
@@ -151,7 +151,7 @@ impl CloudState {
         self.audits.last().filter(|_| self.gate.is_closed())?;
         let may_run = |id: &&InstanceId| !self.inventories.known.is_stopped(id);
         Some(
-            self.unreported_carriers()
+            self.unreported_instances()
                 .into_iter()
                 .filter(may_run)
                 .cloned()
@@ -163,14 +163,14 @@ impl CloudState {
     /// may have ENIs of this cluster although their agents have not reported. This method asks the
     /// cloud whether those instances are still running. If there are no such instances, it proposes
     /// to take control of all ENIs.
-    pub(super) fn check_carriers(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn check_unreported_instances(&mut self, out: &mut Vec<Effect>) {
         if !self.gate.is_closed() || self.gate.reported().is_empty() {
             return;
         }
-        let carriers = Vec::from_iter(self.unreported_carriers().into_iter().cloned());
+        let carriers = Vec::from_iter(self.unreported_instances().into_iter().cloned());
         for some in carriers.chunks(IDS_PER_CALL) {
             let instances = some.to_vec();
-            self.read(Call::DescribeInstances { instances }, Others::new());
+            self.queue_inventory_call(Call::DescribeInstances { instances }, Others::new());
         }
         if carriers.is_empty() {
             self.take_over_if_alone(out);
@@ -181,7 +181,7 @@ impl CloudState {
         if !self.gate.reported().is_empty()
             && self.gate_blockers().is_some_and(|all| all.is_empty())
         {
-            self.note(NoteCloud::TakeOver, out);
+            self.propose_note(NoteCloud::TakeOver, out);
         }
     }
 
@@ -197,10 +197,10 @@ impl CloudState {
                     Change::Recovery { .. } | Change::Node { after: None, .. }
                 ))
         {
-            self.audits.hasten(now_ms + GATHER_MS);
+            self.audits.schedule_by(now_ms + GATHER_MS);
         }
         if was_closed && !self.gate.is_closed() {
-            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+            out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
         }
     }
 }

@@ -38,16 +38,16 @@ impl CloudState {
             .filter_map(|node| InstanceId::new(node.identity.as_str()))
             .collect();
         self.groups_due_ms = (!instances.is_empty()).then_some(now_ms + RETRY_MS);
-        let is_queued = |one: &CloudRequest| match one {
+        let is_queued = |request: &CloudRequest| match request {
             CloudRequest::Inventory(call, _) => matches!(**call, Call::DescribeInstances { .. }),
             _ => false,
         };
-        if self.asked.values().any(is_queued) {
+        if self.queued.values().any(is_queued) {
             return;
         }
         for some in instances.chunks(IDS_PER_CALL) {
             let instances = some.to_vec();
-            self.read(Call::DescribeInstances { instances }, Others::new());
+            self.queue_inventory_call(Call::DescribeInstances { instances }, Others::new());
         }
     }
 
@@ -55,12 +55,17 @@ impl CloudState {
     /// groups. Once recorded, a node's groups are kept up to date even while its pool specifies
     /// groups of its own. They are needed again if the pool's groups are removed.
     pub(super) fn note_groups(&self, shown: &[Instance], out: &mut Vec<Effect>) {
-        let shown: BTreeMap<_, _> = shown.iter().map(|one| (one.id.as_str(), one)).collect();
+        let shown: BTreeMap<_, _> = shown
+            .iter()
+            .map(|instance| (instance.id.as_str(), instance))
+            .collect();
         let nodes = self.nodes.values();
         for node in nodes.filter(|node| !node.security_groups.is_empty() || self.lacks_groups(node))
         {
             let instance = shown.get(node.identity.as_str());
-            let ids = instance.into_iter().flat_map(|one| &one.security_groups);
+            let ids = instance
+                .into_iter()
+                .flat_map(|listed| &listed.security_groups);
             let mut security_groups: Vec<SecurityGroup> = ids
                 .filter_map(|id| SecurityGroup::new(id.as_str()).ok())
                 .collect();

@@ -2,7 +2,7 @@
 //! instances, and the ENIs that Berth does not manage. From the results it records how many ENIs
 //! and addresses each node can really use.
 
-use super::{CloudRequest, CloudState, Effect, NOBODY};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::capacity::InstanceTypes;
 use crate::cloud::compare::Inventory;
 use crate::periods::PERIODS;
@@ -100,15 +100,15 @@ impl CloudState {
         }
         self.inventories.next_ms = Some(now_ms + PERIODS.inventory.every_ms);
         let is_behind = self
-            .asked
+            .queued
             .values()
-            .any(|one| matches!(one, CloudRequest::Inventory(..)));
+            .any(|request| matches!(request, CloudRequest::Inventory(..)));
         if is_behind || self.budget.level() != Level::Normal {
             return;
         }
         self.inventories.listed.clear();
         for call in self.inventory_calls() {
-            self.read(call, Others::new());
+            self.queue_inventory_call(call, Others::new());
         }
     }
 
@@ -128,7 +128,7 @@ impl CloudState {
         let silent = self
             .conducting
             .values()
-            .filter_map(|running| self.silent_instance(&running.conductor));
+            .filter_map(|running| self.possibly_hung_instance(&running.conductor));
         let instances: BTreeSet<_> = instances.chain(carriers).cloned().chain(silent).collect();
         let instances = Vec::from_iter(instances);
         let instances = instances
@@ -152,15 +152,15 @@ impl CloudState {
     pub(super) fn watch_groups(&mut self, groups: &[SecurityGroup]) {
         let before = std::mem::replace(&mut self.inventories.own_groups, groups.to_vec());
         for call in group_calls(groups.iter().filter(|id| !before.contains(id))) {
-            self.read(call, Others::new());
+            self.queue_inventory_call(call, Others::new());
         }
     }
 
-    pub(super) fn read(&mut self, call: Call, others: Others) {
-        self.ask(
+    pub(super) fn queue_inventory_call(&mut self, call: Call, others: Others) {
+        self.enqueue(
             CloudRequest::Inventory(Box::new(call), others),
             Lane::Look,
-            NOBODY,
+            NO_OWNER,
         );
     }
 
@@ -176,7 +176,7 @@ impl CloudState {
                 instance,
                 ..DescribeNetworkInterfaces::default()
             };
-            self.read(Call::DescribeNetworkInterfaces(filter), Others::new());
+            self.queue_inventory_call(Call::DescribeNetworkInterfaces(filter), Others::new());
         }
     }
 
@@ -191,7 +191,7 @@ impl CloudState {
                 vpc,
                 ..DescribeNetworkInterfaces::default()
             };
-            self.read(Call::DescribeNetworkInterfaces(filter), Others::new());
+            self.queue_inventory_call(Call::DescribeNetworkInterfaces(filter), Others::new());
         }
     }
 
@@ -218,14 +218,14 @@ impl CloudState {
                 }),
                 Ok(Body::VSwitches(page)),
             ) => {
-                let there = page.items.into_iter().find(|one| one.id == id);
-                let vpc = there.as_ref().map(|one| one.vpc.clone());
+                let there = page.items.into_iter().find(|vswitch| vswitch.id == id);
+                let vpc = there.as_ref().map(|vswitch| vswitch.vpc.clone());
                 known.vswitches.insert(id.to_string(), there);
                 self.list_vpc(vpc);
             }
             (Call::DescribeSecurityGroups { groups, .. }, Ok(Body::SecurityGroups(page))) => {
                 for id in groups {
-                    let there = page.items.iter().find(|one| one.id == id);
+                    let there = page.items.iter().find(|group| group.id == id);
                     if there.is_some() || page.next.is_none() {
                         known.groups.insert(id.to_string(), there.cloned());
                     }
@@ -244,15 +244,15 @@ impl CloudState {
             .known
             .instances
             .extend(asked.iter().map(|id| (id.to_string(), None)));
-        for one in shown {
-            self.list_vpc(one.vpc.clone());
-            if let Ok(real) = InstanceType::new(one.instance_type.as_str()) {
+        for instance in shown {
+            self.list_vpc(instance.vpc.clone());
+            if let Ok(real) = InstanceType::new(instance.instance_type.as_str()) {
                 self.types.want(&real, false);
             }
             self.inventories
                 .known
                 .instances
-                .insert(one.id.to_string(), Some(one));
+                .insert(instance.id.to_string(), Some(instance));
         }
     }
 
@@ -290,12 +290,12 @@ impl CloudState {
         }
         filter.page = page.next;
         if filter.page.is_some() {
-            return self.read(Call::DescribeNetworkInterfaces(filter), others);
+            return self.queue_inventory_call(Call::DescribeNetworkInterfaces(filter), others);
         }
         for node in self.nodes.values().filter(|node| node.pool.is_some()) {
             if let Some((instance, enis)) = others.remove_entry(node.identity.as_str()) {
                 self.inventories.others.insert(instance, enis);
-                self.note_room(node, out);
+                self.update_node_capacity(node, out);
             }
         }
     }
@@ -307,7 +307,7 @@ impl CloudState {
             && let Some(others) = self.inventories.others.get_mut(node.identity.as_str())
             && others.remove(id.as_str())
         {
-            self.note_room(node, out);
+            self.update_node_capacity(node, out);
         }
     }
 
@@ -321,14 +321,14 @@ impl CloudState {
         }
     }
 
-    fn note_room(&self, node: &Node, out: &mut Vec<Effect>) {
+    fn update_node_capacity(&self, node: &Node, out: &mut Vec<Effect>) {
         let all = Room {
             eni_slots: node.eni_slots,
             addresses_per_eni: node.addresses_per_eni,
         };
         let room = self.inventories.room(node).filter(|room| *room != all);
         if room != node.usable {
-            self.note(
+            self.propose_note(
                 NoteCloud::Usable {
                     node: node.id,
                     room,

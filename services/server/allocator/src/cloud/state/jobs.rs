@@ -37,7 +37,11 @@ impl CloudState {
         };
         let next = conducting.conductor.next(moment);
         let job = Arc::clone(conducting.conductor.job());
-        let (lane, at, trouble) = (conducting.lane, conducting.at(), conducting.words(now_ms));
+        let (lane, at, trouble) = (
+            conducting.lane,
+            conducting.step_and_attempt(),
+            conducting.stall_message(now_ms),
+        );
         match next {
             None => {}
             // A required tag was removed from the ENI, so Berth must not change it. Fail the call
@@ -45,11 +49,11 @@ impl CloudState {
             Some(Next::Call(call)) if troubles.is_left_alone(job.eni) => {
                 let why = "the ENI lacks a tag that Berth requires; restore the tag, or delete the ENI yourself";
                 let error = Error::of(call.action().name(), Cause::NotSent, why);
-                conducting.conductor.answered(Err(error), moment);
+                conducting.conductor.on_call_result(Err(error), moment);
                 return self.drive(id, now_ms, troubles, out);
             }
             Some(Next::Call(call)) => {
-                self.ask(CloudRequest::Step { job: id, at, call }, lane, job.node.0);
+                self.enqueue(CloudRequest::Step { job: id, at, call }, lane, job.node.0);
             }
             Some(Next::Look(look)) => {
                 let urgency = match lane {
@@ -57,7 +61,7 @@ impl CloudState {
                     Lane::WaitingPod => Urgency::Pod,
                     _ => Urgency::Background,
                 };
-                self.describe_batch.want(look, id, urgency, now_ms);
+                self.describe_batch.add_query(look, id, urgency, now_ms);
             }
             Some(Next::Wait(at_ms)) => out.push(Effect::WakeAt(at_ms.max(now_ms + 1))),
             Some(Next::Report(report)) => {
@@ -67,7 +71,7 @@ impl CloudState {
                 out.push(conducting.report(report, now_ms));
             }
         }
-        troubles.slow(&job, trouble);
+        troubles.set_job_delay(&job, trouble);
     }
 }
 
@@ -99,14 +103,14 @@ impl RunningJob {
     }
 
     /// Returns the job's current step and attempt number.
-    pub(super) fn at(&self) -> (Step, u32) {
+    pub(super) fn step_and_attempt(&self) -> (Step, u32) {
         let job = self.conductor.job();
         (job.step, job.attempt)
     }
 
     /// Returns a message that explains why the job is not making progress, with a remedy if one is
     /// known.
-    pub(super) fn words(&self, now_ms: u64) -> Option<String> {
+    pub(super) fn stall_message(&self, now_ms: u64) -> Option<String> {
         if let Some((_, message)) = self.conductor.stuck_detach(now_ms) {
             return Some(message);
         }
@@ -133,12 +137,14 @@ impl RunningJob {
         self.reporting = Some((step, attempt));
         self.refused = match &report {
             Report::Refused { cause, .. } => {
-                let words = self.words(now_ms).unwrap_or_else(|| cause.to_string());
+                let message = self
+                    .stall_message(now_ms)
+                    .unwrap_or_else(|| cause.to_string());
                 let at_quota = self
                     .conductor
                     .trouble()
                     .is_some_and(|error| error.cause == CloudCause::EniQuota);
-                Some((*cause, words, at_quota))
+                Some((*cause, message, at_quota))
             }
             _ => None,
         };

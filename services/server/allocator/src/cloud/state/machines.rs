@@ -2,7 +2,7 @@
 //! waits for a static address that an old pod on that node still holds. A stopped instance proves
 //! that the old pod is gone, regardless of what the node last reported.
 
-use super::{CloudRequest, CloudState, Effect, NOBODY};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::cloud::compare::STOPPED;
 use crate::term::{CloudErrors, Holder};
 use berth_cloud::budget::Lane;
@@ -18,24 +18,24 @@ use std::collections::{BTreeMap, BTreeSet};
 const EVERY_MS: u64 = 3_000;
 /// Polling of an instance stops if nobody has requested it for this long. A waiting pod causes a
 /// new request every second.
-const WAITS_MS: u64 = 10_000;
+const WATCH_TIMEOUT_MS: u64 = 10_000;
 /// The maximum number of instances in one call (the ECS API's limit for `InstanceIds`).
 const INSTANCES_PER_CALL: usize = 100;
 
 #[derive(Debug, Default)]
 pub(super) struct Machines {
-    waits: BTreeMap<Holder, Waits>,
-    is_out: bool,
+    watches: BTreeMap<Holder, InstanceWatch>,
+    is_in_flight: bool,
     next_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Waits {
+struct InstanceWatch {
     /// The time at which polling was first requested. Queries that began earlier are ignored,
     /// because they may show a state from before the old pod got its address.
     since_ms: u64,
     /// The time at which polling was last requested.
-    heard_ms: u64,
+    last_requested_ms: u64,
     /// The period during which the instance was seen to be off, or `None` if it is running as far
     /// as is known.
     off: Option<Off>,
@@ -49,7 +49,7 @@ struct Off {
     last_ms: u64,
     /// True if the cloud listed the instance as stopped, and false if it did not list the instance
     /// at all.
-    is_shown: bool,
+    is_listed: bool,
 }
 
 /// A query for the status of instances that is in progress.
@@ -63,7 +63,7 @@ pub(super) struct Checking {
 
 impl Machines {
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        (!self.is_out && !self.waits.is_empty()).then_some(self.next_ms)
+        (!self.is_in_flight && !self.watches.is_empty()).then_some(self.next_ms)
     }
 }
 
@@ -73,25 +73,25 @@ impl CloudState {
     /// Queues a one-off API call at the lowest priority, behind the calls that pods are waiting
     /// for.
     pub(crate) fn queue_call(&mut self, ask: crate::cloud::message::SendCall) {
-        self.ask(CloudRequest::Call(Box::new(ask)), Lane::Look, NOBODY);
+        self.enqueue(CloudRequest::Call(Box::new(ask)), Lane::Look, NO_OWNER);
     }
 
-    /// Starts or continues polling the instance of an old pod, identified by `bind`. Another pod is
+    /// Starts or continues polling the instance of an old pod, identified by `holder`. Another pod is
     /// waiting for the static address that the old pod holds.
-    pub(crate) fn on_awaited(
+    pub(crate) fn watch_holder_instance(
         &mut self,
-        bind: Holder,
+        holder: Holder,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        let first = Waits {
+        let first = InstanceWatch {
             since_ms: now_ms,
-            heard_ms: now_ms,
+            last_requested_ms: now_ms,
             off: None,
         };
-        let waits = self.machines.waits.entry(bind).or_insert(first);
-        waits.heard_ms = now_ms;
+        let waits = self.machines.watches.entry(holder).or_insert(first);
+        waits.last_requested_ms = now_ms;
         self.send(now_ms, troubles, out);
     }
 
@@ -100,33 +100,33 @@ impl CloudState {
             return;
         }
         self.machines.next_ms = now_ms + EVERY_MS;
-        let before = self.machines.waits.len();
-        let still = |waits: &Waits| now_ms < waits.heard_ms + WAITS_MS;
-        self.machines.waits.retain(|_, waits| still(waits));
-        if self.machines.waits.len() < before {
-            self.tell_off(troubles);
+        let before = self.machines.watches.len();
+        let still = |waits: &InstanceWatch| now_ms < waits.last_requested_ms + WATCH_TIMEOUT_MS;
+        self.machines.watches.retain(|_, waits| still(waits));
+        if self.machines.watches.len() < before {
+            self.publish_stopped_holders(troubles);
         }
-        let nodes = self.machines.waits.keys().map(|bind| bind.node);
+        let nodes = self.machines.watches.keys().map(|bind| bind.node);
         let instances = nodes.filter_map(|node| self.instances.get(&node).cloned());
         let instances: BTreeSet<_> = instances.take(INSTANCES_PER_CALL).collect();
         if !instances.is_empty() {
-            self.machines.is_out = true;
+            self.machines.is_in_flight = true;
             let began_ms = now_ms;
             let checking = Checking {
                 instances,
                 began_ms,
             };
-            self.ask(CloudRequest::Machines(checking), Lane::StaticMove, NOBODY);
+            self.enqueue(CloudRequest::Machines(checking), Lane::StaticMove, NO_OWNER);
         }
     }
 
-    pub(super) fn checked_machines(
+    pub(super) fn on_instances_checked(
         &mut self,
         checking: &Checking,
         answer: Result<Reply, Error>,
         troubles: &mut CloudErrors,
     ) {
-        self.machines.is_out = false;
+        self.machines.is_in_flight = false;
         let Ok(Reply {
             body: Body::Instances(shown),
             ..
@@ -134,7 +134,7 @@ impl CloudState {
         else {
             return;
         };
-        for (bind, waits) in &mut self.machines.waits {
+        for (bind, waits) in &mut self.machines.watches {
             let instance = self.instances.get(&bind.node);
             let Some(instance) = instance.filter(|id| checking.instances.contains(id)) else {
                 continue;
@@ -142,15 +142,15 @@ impl CloudState {
             if checking.began_ms < waits.since_ms {
                 continue;
             }
-            let one = shown.iter().find(|one| one.id == *instance);
-            let is_off = one.is_none_or(|one| one.status == STOPPED);
+            let listed = shown.iter().find(|listed| listed.id == *instance);
+            let is_off = listed.is_none_or(|listed| listed.status == STOPPED);
             waits.off = is_off.then_some(Off {
                 first_ms: waits.off.map_or(checking.began_ms, |off| off.first_ms),
                 last_ms: checking.began_ms,
-                is_shown: one.is_some(),
+                is_listed: listed.is_some(),
             });
         }
-        self.tell_off(troubles);
+        self.publish_stopped_holders(troubles);
     }
 
     /// Publishes which holders of static addresses are on instances that have certainly stopped.
@@ -158,13 +158,13 @@ impl CloudState {
     /// The cloud's answers may be stale, so one answer could describe a time before the pod got its
     /// address. An instance therefore counts as stopped only after it has been seen off for at
     /// least `SETTLE_MS`.
-    fn tell_off(&self, troubles: &mut CloudErrors) {
-        let is_proven = |(bind, waits): &(&Holder, &Waits)| {
+    fn publish_stopped_holders(&self, troubles: &mut CloudErrors) {
+        let is_proven = |(bind, waits): &(&Holder, &InstanceWatch)| {
             let has_lasted = |off: &Off| off.last_ms >= off.first_ms + SETTLE_MS;
             let off = waits.off.as_ref().filter(|off| has_lasted(off));
-            off.is_some_and(|off| off.is_shown || self.has_no_enis(bind.node, off.first_ms))
+            off.is_some_and(|off| off.is_listed || self.has_no_enis(bind.node, off.first_ms))
         };
-        let proven = self.machines.waits.iter().filter(is_proven);
+        let proven = self.machines.watches.iter().filter(is_proven);
         troubles.set_off(proven.map(|(bind, _)| *bind).collect());
     }
 

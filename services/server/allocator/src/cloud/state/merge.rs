@@ -20,7 +20,7 @@ impl CloudState {
         let joins = |_: &_, other: &mut CloudRequest| {
             mergeable(other).is_some_and(|other| join(&mut call, other))
         };
-        for (ticket, other) in self.asked.extract_if(.., joins) {
+        for (ticket, other) in self.queued.extract_if(.., joins) {
             self.budget.withdraw(ticket);
             parts.push(other);
         }

@@ -33,7 +33,7 @@ impl CloudState {
             (is_late || stuck_on.is_some()).then(|| SlowJob {
                 job: Arc::clone(job),
                 stuck_on,
-                why: running.words(now_ms),
+                why: running.stall_message(now_ms),
             })
         };
         self.conducting.values().filter_map(slow).collect()
@@ -46,7 +46,7 @@ impl CloudState {
         let eips: BTreeMap<_, _> = enis.flat_map(|eni| eni.eips.clone()).collect();
         if eips != troubles.eips {
             troubles.eips = eips;
-            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+            out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
         }
     }
 }

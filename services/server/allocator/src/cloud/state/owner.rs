@@ -19,7 +19,7 @@ impl CloudState {
     /// timestamps and request IDs that are unique to this cluster.
     pub(super) fn identify(&self, out: &mut Vec<Effect>) {
         if self.cluster_row.uid == 0 && !self.vswitches.is_empty() {
-            self.note(NoteCloud::Identify, out);
+            self.propose_note(NoteCloud::Identify, out);
         }
     }
 
@@ -90,7 +90,7 @@ impl CloudState {
             || self.has_bare_id(eni)
                 && (self.audits.is_orphan(&eni.id)
                     || self.is_on_a_node(eni)
-                    || self.is_being_made(eni))
+                    || self.is_being_created(eni))
     }
 
     /// Returns true if the ENI might belong to this cluster: it has a matching tag, and is in one
@@ -102,11 +102,11 @@ impl CloudState {
     /// Returns true if the ENI is missing from the ledger only temporarily. Either the listing is
     /// stale, or the job that created the ENI has not reported it yet. If an unknown ENI fails this
     /// check, Berth does not give its addresses to pods.
-    pub(super) fn is_in_passing(&self, eni: &Eni) -> bool {
+    pub(super) fn is_transiently_unknown(&self, eni: &Eni) -> bool {
         let is_current =
             || eni.tags.get(TAG_CLUSTER) == Some(&self.cluster_row.cloud_owner(&self.cluster));
         self.has_our_tag(eni)
-            && (self.is_being_made(eni)
+            && (self.is_being_created(eni)
                 || self.audits.is_forgotten(eni)
                 || is_current() && !self.audits.is_orphan(&eni.id))
     }
@@ -137,7 +137,7 @@ impl CloudState {
             .collect();
         for owner in owners {
             if self.audits.other_owners.insert(owner) {
-                self.audits.hasten(0);
+                self.audits.schedule_by(0);
             }
         }
     }

@@ -2,8 +2,8 @@
 //! to be updated, or that make an audit's results obsolete.
 
 use super::repairs::Repair;
-use super::{CloudRequest, CloudState, Effect, NOBODY};
-use crate::cloud::compare::{Judged, changes_eni};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
+use crate::cloud::compare::{AuditOutcome, changes_eni};
 use crate::term::{CloudErrors, Drift, Flaw};
 use berth_cloud::Call;
 use berth_cloud::budget::Lane;
@@ -42,7 +42,7 @@ impl CloudState {
                 self.cluster_row = *after;
                 self.identify(out);
                 if after.is_released {
-                    self.audits.hasten(now_ms);
+                    self.audits.schedule_by(now_ms);
                 }
             }
             Change::Recovery {
@@ -50,13 +50,13 @@ impl CloudState {
                 after: Some(after),
             } if before.as_ref().is_none_or(|row| row.began != after.began) => {
                 troubles.unaudited = None;
-                self.audits.hasten(now_ms + SETTLE_MS);
+                self.audits.schedule_by(now_ms + SETTLE_MS);
             }
             Change::VSwitch {
                 id, after: None, ..
             } => drop(self.vswitches.remove(id)),
             Change::VSwitch { id, .. } if troubles.bad_vswitch(*id).is_some() => {
-                self.audits.hasten(now_ms)
+                self.audits.schedule_by(now_ms)
             }
             Change::VSwitch { .. } => self.identify(out),
             Change::NodePool {
@@ -83,7 +83,7 @@ impl CloudState {
                 before,
                 after,
             } => {
-                self.audits.touch(*number, now_ms);
+                self.audits.record_change(*number, now_ms);
                 // Forget the flaw that the audit found on this ENI, since the ENI has changed. The
                 // exception is wrong security groups, which stay wrong when the ENI merely moves.
                 let [old, new] =
@@ -96,9 +96,9 @@ impl CloudState {
                     // Give a new ENI some time before its tags are checked. An import stores its
                     // ENIs in the ledger first, and tags them afterwards.
                     if let (None, Some(id)) = (before, &row.id) {
-                        self.audits.tagged(*number, now_ms + SETTLE_MS);
+                        self.audits.record_tagging(*number, now_ms + SETTLE_MS);
                         if self.audits.was_unknown(id.as_str()) {
-                            self.repairs.want(*number, Repair::Tags);
+                            self.repairs.schedule(*number, Repair::Tags);
                         }
                     }
                     self.regroup(row);
@@ -134,7 +134,7 @@ impl CloudState {
                 .values()
                 .filter(|eni| self.pool_of.get(&eni.node) == Some(&after.id))
             {
-                self.repairs.want(eni.number, Repair::Tags);
+                self.repairs.schedule(eni.number, Repair::Tags);
             }
         }
     }
@@ -145,10 +145,10 @@ impl CloudState {
             self.withdraw_repair(job.eni, *address);
         }
         match changes_eni(job) {
-            true => self.audits.touch(job.eni, now_ms),
+            true => self.audits.record_change(job.eni, now_ms),
             // A job that only changes addresses may finish as soon as the cloud answers, before
             // listings show its effect. So distrust listings of those addresses for a while longer.
-            false => self.audits.moved(job, now_ms + SETTLE_MS),
+            false => self.audits.record_address_job(job, now_ms + SETTLE_MS),
         }
     }
 
@@ -156,7 +156,7 @@ impl CloudState {
     /// the resources that new pods must avoid, and adopts or removes unknown ENIs.
     pub(crate) fn on_judged(
         &mut self,
-        judged: &Judged,
+        judged: &AuditOutcome,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
@@ -164,11 +164,11 @@ impl CloudState {
         let drift = self.audits.accept(judged, &troubles.drift);
         for address in &judged.needed {
             if let Some(eni) = drift.missing.get(address) {
-                self.repairs.want(*eni, Repair::Address(*address));
+                self.repairs.schedule(*eni, Repair::Address(*address));
             }
         }
         for eni in &judged.to_retain {
-            self.repairs.want(*eni, Repair::Retain);
+            self.repairs.schedule(*eni, Repair::Retain);
         }
         if drift != troubles.drift {
             if drift != Drift::default() {
@@ -180,11 +180,11 @@ impl CloudState {
                     "some resources were changed in the cloud, so new pods do not get them; see `berthctl check --cloud`"
                 );
             }
-            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+            out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
             troubles.drift = drift;
         }
         for (eni, security_groups) in judged.regrouped.iter().cloned() {
-            self.note(
+            self.propose_note(
                 NoteCloud::Groups {
                     eni,
                     security_groups,
@@ -200,7 +200,7 @@ impl CloudState {
         self.watch_groups(&judged.own_groups);
         self.adopt(judged, now_ms, out);
         self.note_audited(now_ms, troubles, out);
-        self.check_carriers(out);
+        self.check_unreported_instances(out);
         self.remove_orphans(judged, now_ms);
         out.extend(
             judged
@@ -211,14 +211,14 @@ impl CloudState {
         if self.cluster_row.is_released
             && self.audits.last().is_some_and(|(_, enis)| !enis.is_empty())
         {
-            self.audits.hasten(now_ms + RELEASING_EVERY_MS);
+            self.audits.schedule_by(now_ms + RELEASING_EVERY_MS);
         }
         self.send(now_ms, troubles, out);
     }
 
     /// Proposes the commands that adopt unknown ENIs and addresses into the ledger. If a proposal
     /// is lost, the next audit repeats it.
-    fn adopt(&mut self, judged: &Judged, now_ms: u64, out: &mut Vec<Effect>) {
+    fn adopt(&mut self, judged: &AuditOutcome, now_ms: u64, out: &mut Vec<Effect>) {
         let adoptions = &judged.adoptions;
         let free = adoptions.commands.iter().flat_map(|command| match command {
             Command::NoteForeign(note) => &note.come[..],
@@ -240,11 +240,11 @@ impl CloudState {
             out.push(Effect::propose(command, JobId(0)));
         }
         if adoptions.is_pending {
-            self.audits.hasten(now_ms + SETTLE_MS);
+            self.audits.schedule_by(now_ms + SETTLE_MS);
         }
     }
 
-    fn remove_orphans(&mut self, judged: &Judged, now_ms: u64) {
+    fn remove_orphans(&mut self, judged: &AuditOutcome, now_ms: u64) {
         // Queue removals only if they can be sent now. If a removal had to wait, the ENI might be
         // in use by the time it is sent. If the ENI stays unused, a later audit finds it again.
         let may_go = self.budget.level().serves(Lane::Reclaim) && !self.gate.is_closed();
@@ -270,7 +270,11 @@ impl CloudState {
             };
             tracing::warn!(%eni, call = call.action().name(), "removing an ENI that is not in the ledger and that no pod uses; \
                 no action is needed (berthd --orphan-after-s 0 turns this cleanup off)");
-            self.ask(CloudRequest::Remove(Box::new(call)), Lane::Reclaim, NOBODY);
+            self.enqueue(
+                CloudRequest::Remove(Box::new(call)),
+                Lane::Reclaim,
+                NO_OWNER,
+            );
         }
     }
 }

@@ -4,7 +4,7 @@
 //! These calls need no cloud job in the ledger. They never give an address to a different pod, they
 //! are safe to repeat, and the next audit shows their result.
 
-use super::{CloudRequest, CloudState, Effect, NOBODY};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::term::{CloudErrors, Flaw};
 use berth_cloud::Call;
 use berth_cloud::budget::Lane;
@@ -15,7 +15,7 @@ use berth_cloud::token::ClientToken;
 use berth_domain::command::NoteCloud;
 use berth_domain::id::{EniNumber, NodeId, SecurityGroup};
 use berth_domain::row::{Allocation, Eni, EniState};
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -38,9 +38,9 @@ pub(super) struct Repairs {
     due: BTreeMap<(EniNumber, Repair), u64>,
     /// The repair that is queued or in flight for each ENI. There is only one at a time, so that an
     /// older call cannot take effect after a newer one.
-    out: BTreeMap<EniNumber, Repair>,
+    in_flight: BTreeMap<EniNumber, Repair>,
     /// The security groups that detached ENIs should be switched to. See
-    /// [`crate::cloud::compare::Judged::detached_groups`].
+    /// [`crate::cloud::compare::AuditOutcome::detached_groups`].
     pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
     /// The ENIs whose cluster tag this leader has already tried to extend with the ledger's unique
     /// ID.
@@ -53,11 +53,11 @@ pub(super) struct Repairs {
 // === impl Repairs ===
 
 impl Repairs {
-    pub fn want(&mut self, eni: EniNumber, repair: Repair) {
+    pub fn schedule(&mut self, eni: EniNumber, repair: Repair) {
         // Skip a security group update that is already queued or in flight. Duplicates are common:
         // every audit requests the update again, and in a large pool the calls wait a long time for
         // the rate limiter.
-        if !matches!(repair, Repair::Groups(_)) || self.out.get(&eni) != Some(&repair) {
+        if !matches!(repair, Repair::Groups(_)) || self.in_flight.get(&eni) != Some(&repair) {
             self.due.insert((eni, repair), 0);
         }
     }
@@ -67,11 +67,12 @@ impl Repairs {
     }
 
     pub fn is_tagging(&self, eni: EniNumber) -> bool {
-        self.due.contains_key(&(eni, Repair::Tags)) || self.out.get(&eni) == Some(&Repair::Tags)
+        self.due.contains_key(&(eni, Repair::Tags))
+            || self.in_flight.get(&eni) == Some(&Repair::Tags)
     }
 }
 
-fn passes(cause: Cause) -> bool {
+fn is_transient(cause: Cause) -> bool {
     use Cause::{Conflict, Internal, NotSent, Throttled, Unknown, WrongState};
     matches!(
         cause,
@@ -99,7 +100,7 @@ impl CloudState {
 
     pub(super) fn regroup(&mut self, eni: &Eni) {
         if let Some(groups) = self.new_groups(eni) {
-            self.repairs.want(eni.number, Repair::Groups(groups));
+            self.repairs.schedule(eni.number, Repair::Groups(groups));
         }
     }
 
@@ -112,7 +113,7 @@ impl CloudState {
             && let Some(eni) = self.enis.values().find(|row| row.id == pod.eni)
         {
             self.repairs.retained.insert(id.clone());
-            self.repairs.want(eni.number, Repair::Retain);
+            self.repairs.schedule(eni.number, Repair::Retain);
         }
     }
 
@@ -139,24 +140,24 @@ impl CloudState {
             let Some(eni) = self.enis.get(&number).cloned() else {
                 continue;
             };
-            if now_ms < due_ms || eni.id.is_none() || self.repairs.out.contains_key(&number) {
+            if now_ms < due_ms || eni.id.is_none() || self.repairs.in_flight.contains_key(&number) {
                 let due_ms = if now_ms < due_ms {
                     due_ms
                 } else {
                     now_ms + RETRY_MS
                 };
                 self.repairs.due.insert((number, repair), due_ms);
-            } else if matches!(repair, Repair::Groups(_)) && self.cluster_row.version < AUDIT {
+            } else if matches!(repair, Repair::Groups(_)) && self.cluster_row.version < V7 {
                 troubles
                     .outdated
-                    .insert(number, format!("that needs cluster version {AUDIT}"));
-                out.push(Effect::Look([eni.node].into()));
+                    .insert(number, format!("that needs cluster version {V7}"));
+                out.push(Effect::Replan([eni.node].into()));
             } else if let Some(call) = self.repair_call(&eni, &repair, troubles, now_ms) {
-                self.repairs.out.insert(number, repair);
-                self.ask(
+                self.repairs.in_flight.insert(number, repair);
+                self.enqueue(
                     CloudRequest::Repair(number, Box::new(call)),
                     Lane::Refill,
-                    NOBODY,
+                    NO_OWNER,
                 );
             }
         }
@@ -220,12 +221,12 @@ impl CloudState {
     pub(super) fn withdraw_repair(&mut self, eni: EniNumber, address: IpAddr) {
         let is_it =
             |request: &CloudRequest| matches!(request, CloudRequest::Repair(of, _) if *of == eni);
-        if self.repairs.out.get(&eni) == Some(&Repair::Address(address))
-            && let Some((&ticket, _)) = self.asked.iter().find(|(_, request)| is_it(request))
+        if self.repairs.in_flight.get(&eni) == Some(&Repair::Address(address))
+            && let Some((&ticket, _)) = self.queued.iter().find(|(_, request)| is_it(request))
         {
-            self.asked.remove(&ticket);
+            self.queued.remove(&ticket);
             self.budget.withdraw(ticket);
-            self.repairs.out.remove(&eni);
+            self.repairs.in_flight.remove(&eni);
         }
     }
 
@@ -236,23 +237,23 @@ impl CloudState {
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        let Some(repair) = self.repairs.out.remove(&eni) else {
+        let Some(repair) = self.repairs.in_flight.remove(&eni) else {
             return;
         };
         match (repair, error) {
-            (repair, Some(error)) if passes(error.cause) => {
+            (repair, Some(error)) if is_transient(error.cause) => {
                 self.repairs.due.insert((eni, repair), now_ms + RETRY_MS);
             }
             (repair, Some(error)) => {
                 tracing::warn!(%eni, ?repair, %error, "cannot repair the ENI with this number; see `berthctl check --cloud`");
                 if let (Repair::Groups(_), Some(row)) = (repair, self.enis.get(&eni)) {
                     troubles.outdated.insert(eni, error.to_string());
-                    out.push(Effect::Look([row.node].into()));
+                    out.push(Effect::Replan([row.node].into()));
                 }
             }
             (Repair::Groups(security_groups), None) => {
-                self.audits.touch(eni, now_ms + SETTLE_MS);
-                self.note(
+                self.audits.record_change(eni, now_ms + SETTLE_MS);
+                self.propose_note(
                     NoteCloud::Groups {
                         eni,
                         security_groups,
@@ -261,10 +262,10 @@ impl CloudState {
                 );
             }
             (Repair::Retain, None) => {}
-            (Repair::Tags, None) => self.audits.tagged(eni, now_ms + SETTLE_MS),
+            (Repair::Tags, None) => self.audits.record_tagging(eni, now_ms + SETTLE_MS),
             (Repair::Address(address), None) => {
                 tracing::warn!(%eni, %address, "a pod's address had been unassigned in the cloud; Berth assigned it again");
-                self.audits.hasten(now_ms + SETTLE_MS);
+                self.audits.schedule_by(now_ms + SETTLE_MS);
             }
         }
     }

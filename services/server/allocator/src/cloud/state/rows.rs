@@ -21,8 +21,8 @@ impl CloudState {
         for pool in view.pools() {
             self.pools.insert(pool.id, Arc::clone(pool));
         }
-        view.nodes().for_each(|node| self.know_node(node));
-        view.vswitches().for_each(|row| self.know_vswitch(row));
+        view.nodes().for_each(|node| self.record_node(node));
+        view.vswitches().for_each(|row| self.record_vswitch(row));
         for eni in view.enis() {
             self.enis.insert(eni.number, Arc::clone(eni));
         }
@@ -33,11 +33,11 @@ impl CloudState {
         self.regroup_all(None);
         let moment = self.moment(now_ms);
         for job in view.jobs() {
-            self.conduct(job, moment, Conductor::resumed);
+            self.start_conductor(job, moment, Conductor::resumed);
         }
     }
 
-    fn know_node(&mut self, node: &Node) {
+    fn record_node(&mut self, node: &Node) {
         if self.lacks_groups(node) {
             self.want_groups();
         }
@@ -55,7 +55,7 @@ impl CloudState {
         }
     }
 
-    pub(super) fn know_vswitch(&mut self, row: &VSwitch) {
+    pub(super) fn record_vswitch(&mut self, row: &VSwitch) {
         if let Some(cloud) = row
             .cloud
             .as_ref()
@@ -65,7 +65,7 @@ impl CloudState {
         }
     }
 
-    fn conduct(
+    fn start_conductor(
         &mut self,
         job: &Arc<Job>,
         moment: Moment,
@@ -102,8 +102,8 @@ impl CloudState {
                 .is_some_and(|eni| self.has_own_class(eni)),
             tags: self.tags_of(job),
             trunk: self.trunk(job),
-            outlives: job.node == NO_NODE || job.claim.is_some(),
-            is_inherited: self.gate.inherits(job.eni),
+            outlives_instance: job.node == NO_NODE || job.claim.is_some(),
+            is_inherited: self.gate.is_older_eni(job.eni),
         }
     }
 
@@ -165,7 +165,7 @@ impl CloudState {
             match change {
                 Change::Node {
                     after: Some(row), ..
-                } => self.know_node(row),
+                } => self.record_node(row),
                 Change::Node {
                     id, after: None, ..
                 } => {
@@ -182,7 +182,7 @@ impl CloudState {
                 }
                 Change::VSwitch {
                     after: Some(row), ..
-                } => self.know_vswitch(row),
+                } => self.record_vswitch(row),
                 Change::Eni { number, after, .. } => {
                     for (id, job) in self.working_on(*number) {
                         jobs.entry(id).or_insert(Some(job));
@@ -202,8 +202,8 @@ impl CloudState {
         }
         for (id, job) in jobs {
             match job {
-                Some(job) => self.moved(&job, now_ms, troubles),
-                None => self.ended(id, now_ms, troubles, out),
+                Some(job) => self.on_job_changed(&job, now_ms, troubles),
+                None => self.on_job_ended(id, now_ms, troubles, out),
             }
             self.drive(id, now_ms, troubles, out);
         }
@@ -220,21 +220,21 @@ impl CloudState {
 
     /// Handles a new or updated cloud job. If the job is not yet known, this leader must have
     /// started it. All older jobs were loaded when this server became the leader.
-    fn moved(&mut self, job: &Arc<Job>, now_ms: u64, troubles: &mut CloudErrors) {
+    fn on_job_changed(&mut self, job: &Arc<Job>, now_ms: u64, troubles: &mut CloudErrors) {
         let moment = self.moment(now_ms);
         let Some(conducting) = self.conducting.get_mut(&job.id) else {
-            self.conduct(job, moment, Conductor::begun);
-            return self.hasten(job.id);
+            self.start_conductor(job, moment, Conductor::begun);
+            return self.prioritize_if_urgent(job.id);
         };
         let before = Arc::clone(conducting.conductor.job());
         if before.node != job.node {
             // The job's node has changed, because the cloud refused to attach the ENI to the old
             // node. Clear the old node's warning about a slow job.
-            troubles.slow(&before, None);
+            troubles.set_job_delay(&before, None);
         }
         let is_report = (job.step, job.attempt) != (before.step, before.attempt);
         if is_report {
-            conducting.settle(&before, now_ms, troubles);
+            conducting.on_report_applied(&before, now_ms, troubles);
         }
         conducting.reporting = None;
         if let Some(eni) = self.enis.get(&job.eni) {
@@ -243,7 +243,7 @@ impl CloudState {
             }
             conducting
                 .conductor
-                .moved(Arc::clone(job), Arc::clone(eni), moment);
+                .on_rows_changed(Arc::clone(job), Arc::clone(eni), moment);
             if is_report {
                 // The job has moved on to a new step or attempt, so cancel the requests that are
                 // still queued for the old one.
@@ -252,35 +252,41 @@ impl CloudState {
         }
     }
 
-    fn ended(&mut self, id: JobId, now_ms: u64, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
+    fn on_job_ended(
+        &mut self,
+        id: JobId,
+        now_ms: u64,
+        troubles: &mut CloudErrors,
+        out: &mut Vec<Effect>,
+    ) {
         self.withdraw(id);
         if let Some(mut conducting) = self.conducting.remove(&id) {
             let job = Arc::clone(conducting.conductor.job());
-            let was_refused = conducting.settle(&job, now_ms, troubles);
-            match job.work.brings() {
+            let was_refused = conducting.on_report_applied(&job, now_ms, troubles);
+            match job.work.adds_addresses() {
                 _ if was_refused => {}
-                true if is_on_the_way(job.step) => {
-                    troubles.brought(&job);
+                true if is_forward_step(job.step) => {
+                    troubles.record_added(&job);
                     if let Some(groups) = conducting.own_class {
-                        troubles.class_brought(job.vswitch, groups);
+                        troubles.record_class_success(job.vswitch, groups);
                     }
                 }
                 // The job was rejected at an earlier step, and has now finished rolling back. There
                 // is no success to record.
                 true => {}
                 false => {
-                    let freed = troubles.took_off(&job);
-                    out.extend((!freed.is_empty()).then_some(Effect::Look(freed)));
+                    let freed = troubles.record_removed(&job);
+                    out.extend((!freed.is_empty()).then_some(Effect::Replan(freed)));
                 }
             }
-            troubles.slow(&job, None);
+            troubles.set_job_delay(&job, None);
         }
     }
 }
 
 /// For a job that adds an ENI or addresses, returns true if `step` is one of the normal forward
 /// steps. At any other step, the job is rolling back.
-fn is_on_the_way(step: Step) -> bool {
+fn is_forward_step(step: Step) -> bool {
     matches!(
         step,
         Step::Create | Step::Attach | Step::AwaitAttached | Step::AssignIpv4 | Step::AssignIpv6
@@ -305,21 +311,23 @@ impl RunningJob {
     /// Called when the ledger has applied the job's last progress report. Returns true if that
     /// report said that the cloud rejected a call. The error is then recorded, so that retries are
     /// delayed.
-    fn settle(&mut self, job: &Job, now_ms: u64, troubles: &mut CloudErrors) -> bool {
+    fn on_report_applied(&mut self, job: &Job, now_ms: u64, troubles: &mut CloudErrors) -> bool {
         match self.refused.take() {
             // Delay the node's retries only if adding an ENI or addresses failed. A slow detach is
             // the fault of the ENI's old instance, so it must not delay the node that the ENI is
             // moving to.
             Some((cause, why, at_quota))
-                if job.work.brings() && job.step != Step::AwaitDetached && !job.only_detaches() =>
+                if job.work.adds_addresses()
+                    && job.step != Step::AwaitDetached
+                    && !job.only_detaches() =>
             {
                 tracing::warn!(job = %job.id, node = %job.node, %cause, why, "the cloud rejected a request for an ENI or addresses \
                     for the node with this ID; Berth retries after a pause. If this repeats, fix the cause; see `berthctl cloud status`");
                 match &self.own_class {
                     Some(groups) if is_of_class(cause, job.step) => {
-                        troubles.class_refused(job.vswitch, groups, why, now_ms)
+                        troubles.record_class_refusal(job.vswitch, groups, why, now_ms)
                     }
-                    _ => troubles.refused(cause, job, why, now_ms),
+                    _ => troubles.record_refusal(cause, job, why, now_ms),
                 }
                 if at_quota {
                     troubles.reach_quota(job.node, now_ms);

@@ -2,12 +2,12 @@
 //! cloud resources use). Berth avoids these addresses, and frees them again when their owners are
 //! gone.
 
-use super::{CloudRequest, CloudState, Effect, NOBODY};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::cloud::foreign_addresses::{ForeignAddresses, commands};
 use crate::periods::PERIODS;
 use crate::term::CloudErrors;
 use berth_cloud::budget::{Lane, Level};
-use berth_cloud::conductor::Look;
+use berth_cloud::conductor::EniQuery;
 use berth_cloud::eni::Eni as CloudEni;
 use berth_cloud::id::CloudVSwitchId;
 use berth_cloud::reply::{Body, Reply};
@@ -23,7 +23,7 @@ use std::net::IpAddr;
 /// tell when they are gone. Once in this many rounds, Berth therefore frees the foreign addresses
 /// that no scan shows. If such an address is still in use, the cloud rejects the attempt to assign
 /// it, and Berth marks it as foreign again.
-const TRIED_EACH: u32 = 6;
+const RETRY_HIDDEN_EVERY_ROUNDS: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
@@ -32,9 +32,9 @@ pub(super) struct Surveys {
     rounds: u32,
     /// The vSwitches that remain to be scanned in this round.
     left: Vec<VSwitchId>,
-    is_out: bool,
+    is_in_flight: bool,
     /// The addresses that other cloud resources used in each vSwitch at its last scan.
-    shown: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
+    last_foreign: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
     /// The scans in progress, by their sequence number.
     open: BTreeMap<u64, Surveying>,
     /// The cloud's CIDR reservations, keyed by vSwitch and by whether they are IPv6. If listing
@@ -48,7 +48,7 @@ pub(super) struct Surveys {
 #[derive(Debug)]
 struct Surveying {
     vswitch: VSwitchId,
-    theirs: Taken,
+    foreign: Taken,
     lists_left: usize,
     /// True if address requests are waiting for this scan. Such a scan is not part of a periodic
     /// round.
@@ -97,7 +97,7 @@ impl Surveys {
     }
 
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        self.next_ms.filter(|_| !self.is_out)
+        self.next_ms.filter(|_| !self.is_in_flight)
     }
 }
 
@@ -124,7 +124,7 @@ impl CloudState {
             .left
             .retain(|id| self.vswitches.contains_key(id));
         let next = self.surveys.left.pop();
-        self.surveys.is_out = next.is_some();
+        self.surveys.is_in_flight = next.is_some();
         if let Some(vswitch) = next {
             self.begin_survey(vswitch, false);
         }
@@ -139,7 +139,7 @@ impl CloudState {
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        self.know_vswitch(row);
+        self.record_vswitch(row);
         if self.vswitches.contains_key(&row.id) && self.budget.level() == Level::Normal {
             self.begin_survey(row.id, true);
         } else {
@@ -157,13 +157,13 @@ impl CloudState {
             is_ipv6,
             page: None,
         };
-        let enis = Call::DescribeNetworkInterfaces(Look::VSwitch(cloud.clone()).filter());
+        let enis = Call::DescribeNetworkInterfaces(EniQuery::VSwitch(cloud.clone()).filter());
         let calls = [enis, reservations(false), reservations(true)];
         self.number += 1;
         let survey = self.number;
         let surveying = Surveying {
             vswitch,
-            theirs: Taken::default(),
+            foreign: Taken::default(),
             lists_left: calls.len(),
             is_awaited,
         };
@@ -184,7 +184,7 @@ impl CloudState {
         } else {
             Lane::Look
         };
-        self.ask(CloudRequest::Survey(list), lane, NOBODY);
+        self.enqueue(CloudRequest::Survey(list), lane, NO_OWNER);
     }
 
     /// Handles a failed scan. Any address requests that were waiting for the scan may now proceed.
@@ -194,27 +194,28 @@ impl CloudState {
         if surveying.is_awaited {
             out.push(Effect::SurveyFailed(surveying.vswitch));
         } else {
-            self.surveys.is_out = false;
+            self.surveys.is_in_flight = false;
             self.surveys.left.clear();
         }
     }
 
-    fn add_foreign(&self, enis: &[CloudEni], theirs: &mut Taken) {
+    fn add_foreign(&self, enis: &[CloudEni], foreign: &mut Taken) {
         let known = self.known_ids();
         // An ENI that is in the ledger counts as ours even if it has lost its tag.
-        let is_ours = |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_in_passing(eni);
+        let is_ours =
+            |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_transiently_unknown(eni);
         let others = enis.iter().filter(|eni| !is_ours(eni));
-        theirs
+        foreign
             .addresses
             .extend(others.flat_map(CloudEni::addresses));
         // Berth never assigns IP prefixes, so a prefix is foreign even if it is on one of our ENIs.
         for prefix in enis.iter().flat_map(|eni| &eni.prefixes) {
-            theirs.add_block(*prefix);
+            foreign.add_block(*prefix);
         }
     }
 
     /// Handles one page of a vSwitch scan, or the failure to fetch it.
-    pub(super) fn surveyed(
+    pub(super) fn on_survey_page(
         &mut self,
         mut list: SurveyList,
         answer: Result<Reply, Error>,
@@ -226,7 +227,7 @@ impl CloudState {
         };
         let has_more = match (&mut *list.call, answer.map(|reply| reply.body)) {
             (Call::DescribeNetworkInterfaces(filter), Ok(Body::Enis(page))) => {
-                self.add_foreign(&page.items, &mut surveying.theirs);
+                self.add_foreign(&page.items, &mut surveying.foreign);
                 filter.page = page.next;
                 filter.page.is_some()
             }
@@ -266,7 +267,7 @@ impl CloudState {
     ) {
         let Surveying {
             vswitch,
-            mut theirs,
+            foreign: mut theirs,
             is_awaited,
             ..
         } = surveying;
@@ -283,12 +284,19 @@ impl CloudState {
         theirs
             .addresses
             .extend(troubles.drift.unknown.values().flatten());
-        let before = self.surveys.shown.insert(vswitch, theirs.addresses.clone());
+        let before = self
+            .surveys
+            .last_foreign
+            .insert(vswitch, theirs.addresses.clone());
         out.push(Effect::ForeignAddresses(ForeignAddresses {
             vswitch,
-            theirs: theirs.addresses,
-            before: before.unwrap_or_default(),
-            tries_all: !is_awaited && self.surveys.rounds.is_multiple_of(TRIED_EACH),
+            current: theirs.addresses,
+            previous: before.unwrap_or_default(),
+            tries_all: !is_awaited
+                && self
+                    .surveys
+                    .rounds
+                    .is_multiple_of(RETRY_HIDDEN_EVERY_ROUNDS),
         }));
         if !is_awaited {
             self.survey_next();
@@ -307,13 +315,13 @@ impl CloudState {
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        let mut theirs = Taken::default();
-        self.add_foreign(enis, &mut theirs);
+        let mut foreign = Taken::default();
+        self.add_foreign(enis, &mut foreign);
         for (&vswitch, _) in self.vswitches.iter().filter(|(_, id)| *id == cloud) {
             let blocks = troubles.ipv6_blocks.entry(vswitch).or_default();
-            *blocks = IpNet::aggregate(&[&blocks[..], &theirs.ipv6_blocks[..]].concat()).into();
-            let shown = self.surveys.shown.entry(vswitch).or_default();
-            let come = theirs
+            *blocks = IpNet::aggregate(&[&blocks[..], &foreign.ipv6_blocks[..]].concat()).into();
+            let shown = self.surveys.last_foreign.entry(vswitch).or_default();
+            let come = foreign
                 .addresses
                 .iter()
                 .copied()

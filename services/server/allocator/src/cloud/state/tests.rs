@@ -108,7 +108,7 @@ fn apply(ledger: &mut Ledger, command: Command, wall_time_ms: u64) {
 
 /// The same ledger, which got its uid at that time.
 fn identified(wall_time_ms: u64) -> Ledger {
-    let (mut ledger, to) = (ledger(), berth_domain::version::AUDIT);
+    let (mut ledger, to) = (ledger(), berth_domain::version::V7);
     apply(
         &mut ledger,
         Command::SetClusterVersion(SetClusterVersion { to }),
@@ -170,7 +170,7 @@ fn a_twins_eni_is_never_touched() {
         changed_at(&made, &ledger, 1_000_000).is_none(),
         "the gate is closed"
     );
-    let to = berth_domain::version::INTEGRITY;
+    let to = berth_domain::version::V10;
     apply(
         &mut ledger,
         Command::SetClusterVersion(SetClusterVersion { to }),
@@ -317,17 +317,17 @@ fn the_end_of_an_outage_is_heard() {
     let (mut state, mut troubles) = (state(), CloudErrors::default());
     for at_ms in 0..12 {
         let heard = match at_ms % 2 {
-            0 => budget::Heard::Answered,
-            _ => budget::Heard::Failed,
+            0 => budget::CallOutcome::Answered,
+            _ => budget::CallOutcome::Failed,
         };
         state
             .budget
-            .heard(Action::AssignPrivateIpAddresses, heard, 0, at_ms);
+            .record_outcome(Action::AssignPrivateIpAddresses, heard, 0, at_ms);
     }
     let mut heard_at = |now_ms| {
         let mut out = Vec::new();
         state.on_wake(now_ms, &mut troubles, &mut out);
-        let plan_anew = out.iter().any(|one| matches!(one, Effect::Look(_)));
+        let plan_anew = out.iter().any(|one| matches!(one, Effect::Replan(_)));
         (troubles.level(), plan_anew)
     };
     assert_eq!(heard_at(20), (Level::Careful, false));
@@ -340,8 +340,11 @@ fn the_end_of_an_outage_is_heard() {
 fn audits_find_out_that_the_cloud_is_back() {
     let (mut state, mut troubles) = (state(), CloudErrors::default());
     for at_ms in 0..10 {
-        let (action, heard) = (Action::DescribeNetworkInterfaces, budget::Heard::Failed);
-        state.budget.heard(action, heard, 0, at_ms);
+        let (action, heard) = (
+            Action::DescribeNetworkInterfaces,
+            budget::CallOutcome::Failed,
+        );
+        state.budget.record_outcome(action, heard, 0, at_ms);
     }
     let mut level_at = |now_ms| {
         let (mut out, mut later) = (Vec::new(), Vec::new());
@@ -380,7 +383,7 @@ fn a_machine_is_off_after_the_bind() {
     let mut proven_at = |now_ms: u64, binds: &[Holder]| {
         let mut out = Vec::new();
         for one in binds {
-            state.on_awaited(*one, now_ms, &mut troubles, &mut out);
+            state.watch_holder_instance(*one, now_ms, &mut troubles, &mut out);
         }
         state.on_wake(now_ms, &mut troubles, &mut out);
         let asked = out.into_iter().find_map(|one| match one {
@@ -391,7 +394,7 @@ fn a_machine_is_off_after_the_bind() {
         });
         // The second bind is waited for while the first look is out.
         if now_ms == 0 {
-            state.on_awaited(bind(2), 1, &mut troubles, &mut Vec::new());
+            state.watch_holder_instance(bind(2), 1, &mut troubles, &mut Vec::new());
         }
         let machine = Instance {
             security_groups: Vec::new(),

@@ -1,7 +1,7 @@
 //! Queries the cloud for the limits of instance types that Berth does not fully know. One call
 //! covers several types, and each type's answer is cached.
 
-use super::{CloudRequest, CloudState, Effect, NOBODY};
+use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::capacity::InstanceTypes;
 use crate::periods::PERIODS;
 use berth_cloud::budget::Lane;
@@ -22,13 +22,13 @@ pub(super) struct Types {
     /// The cache in which the cloud's answers are stored, or `None` if there is no cloud to query.
     known: Option<InstanceTypes>,
     wanted: BTreeSet<InstanceTypeName>,
-    is_out: bool,
+    is_in_flight: bool,
     next_ms: u64,
     /// The error of the last call, if it failed. After a failure, each type is queried separately,
     /// so that one invalid name cannot fail the others.
-    failed: Option<String>,
+    last_error: Option<String>,
     /// The last instance type that was queried separately. The next such query continues after it.
-    alone: Option<InstanceTypeName>,
+    last_single_query: Option<InstanceTypeName>,
 }
 
 // === impl Types ===
@@ -46,42 +46,47 @@ impl Types {
     /// is unknown.
     pub(crate) fn want(&mut self, instance_type: &InstanceType, has_trunk: bool) {
         let Some(known) = &self.known else { return };
-        let is_unsaid = known.trunk_members(instance_type).is_none();
-        if is_unsaid && (has_trunk || known.find(instance_type).is_none()) {
+        let is_unanswered = known.trunk_members(instance_type).is_none();
+        if is_unanswered && (has_trunk || known.find(instance_type).is_none()) {
             self.wanted
                 .extend(InstanceTypeName::new(instance_type.as_str()));
         }
     }
 
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        (!self.is_out && !self.wanted.is_empty()).then_some(self.next_ms)
+        (!self.is_in_flight && !self.wanted.is_empty()).then_some(self.next_ms)
     }
 
     /// Returns the instance types to include in the next call.
     fn take(&mut self) -> BTreeSet<InstanceTypeName> {
-        if self.failed.is_none() {
+        if self.last_error.is_none() {
             return self.wanted.iter().take(TYPES_PER_CALL).cloned().collect();
         }
-        let behind = { self.wanted.iter() }.find(|name| Some(*name) > self.alone.as_ref());
-        self.alone = behind.or(self.wanted.first()).cloned();
-        self.alone.iter().cloned().collect()
+        let behind =
+            { self.wanted.iter() }.find(|name| Some(*name) > self.last_single_query.as_ref());
+        self.last_single_query = behind.or(self.wanted.first()).cloned();
+        self.last_single_query.iter().cloned().collect()
     }
 
     /// Stores the cloud's answer for the types in `asked`. A type that the answer omits is recorded
     /// as unknown to the cloud.
-    fn learn(&mut self, asked: &BTreeSet<InstanceTypeName>, said: Vec<InstanceTypeFacts>) {
+    fn store_answer(
+        &mut self,
+        asked: &BTreeSet<InstanceTypeName>,
+        returned: Vec<InstanceTypeFacts>,
+    ) {
         let known = self.known.clone().unwrap_or_default();
-        for facts in said {
+        for facts in returned {
             if let Ok(name) = InstanceType::new(facts.name.as_str()) {
-                known.learn(name, Some(limits(&facts)));
+                known.store_cloud_answer(name, Some(limits(&facts)));
             }
         }
         for name in asked {
             self.wanted.remove(name);
             let unsaid = InstanceType::new(name.as_str()).ok();
-            if let Some(unsaid) = unsaid.filter(|unsaid| known.lacks(unsaid)) {
+            if let Some(unsaid) = unsaid.filter(|unsaid| known.lacks_limits(unsaid)) {
                 tracing::warn!(instance_type = %name, "the cloud API returned no ENI limits for this instance type; check that its name is correct and that the region offers it");
-                known.learn(unsaid, None);
+                known.store_cloud_answer(unsaid, None);
             }
         }
     }
@@ -103,7 +108,7 @@ impl CloudState {
             return Ok(false);
         }
         self.types.wanted.insert(name.clone());
-        match &self.types.failed {
+        match &self.types.last_error {
             Some(why) if now_ms < self.types.next_ms => Err(why.clone()),
             _ => Ok(true),
         }
@@ -115,28 +120,28 @@ impl CloudState {
         if self.types.due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return;
         }
-        self.types.is_out = true;
+        self.types.is_in_flight = true;
         let some = self.types.take();
-        self.ask(CloudRequest::Types(some), Lane::Look, NOBODY);
+        self.enqueue(CloudRequest::Types(some), Lane::Look, NO_OWNER);
     }
 
     /// Handles the result of an instance type query. It answers the waiting callers, and makes the
     /// nodes plan again with the new limits.
-    pub(super) fn told_types(
+    pub(super) fn on_types_answered(
         &mut self,
         asked: BTreeSet<InstanceTypeName>,
         answer: Result<Reply, Error>,
         now_ms: u64,
         out: &mut Vec<Effect>,
     ) {
-        self.types.is_out = false;
+        self.types.is_in_flight = false;
         let is_refused = matches!(&answer, Err(error) if error.cause == Cause::Invalid);
         let why = match answer {
             Ok(Reply {
                 body: Body::InstanceTypes(page),
                 ..
             }) => {
-                self.types.learn(&asked, page.items);
+                self.types.store_answer(&asked, page.items);
                 None
             }
             Ok(_) => Some(
@@ -149,15 +154,15 @@ impl CloudState {
         if is_refused && asked.len() == 1 {
             // The cloud rejected this one name as invalid. Record the type as unknown, and query
             // the other types without a pause.
-            self.types.learn(&asked, Vec::new());
+            self.types.store_answer(&asked, Vec::new());
         } else if why.is_some() {
             self.types.next_ms = now_ms + PERIODS.types_retry_ms;
         }
         if is_refused || why.is_none() {
-            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+            out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
         }
-        self.types.failed = why.clone();
-        out.push(Effect::Told { asked, why });
+        self.types.last_error = why.clone();
+        out.push(Effect::InstanceTypesAnswered { asked, why });
     }
 }
 

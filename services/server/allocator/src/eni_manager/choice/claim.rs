@@ -2,7 +2,10 @@
 //! under two conditions: no other sandbox can still use it, and it has been moved to the pod's
 //! node.
 
-use super::{Allocations, Choice, Decision, FACTS_LAG_MS, Found, REQUESTED, known, other_zone};
+use super::{
+    Allocations, Choice, Decision, FACTS_LAG_MS, Found, REQUESTED, other_zone,
+    pod_info_for_decision,
+};
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
@@ -11,12 +14,12 @@ use crate::hand_over;
 use crate::holder::{Judge, Verdict};
 use crate::request::Pod;
 use crate::sessions::UnconfirmedRelease;
-use crate::term::Standing;
+use crate::term::ClaimLocation;
 use berth_domain::command::BindClaim;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, Node, OnEni};
-use berth_domain::version::LOSSES;
+use berth_domain::version::V11;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -67,7 +70,7 @@ fn try_decide(
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Result<Decision, Box<Decision>> {
-    fits(add, claim, world).map_err(refuse)?;
+    check_request_matches_claim(add, claim, world).map_err(refuse)?;
     let (need, elsewhere) = match other_zone::check_zone(&claim.name, claim.vswitch, node, world) {
         Ok(()) if is_restart(add, claim, allocations) => (None, None),
         Ok(()) => (need(add, node, claim, world)?, None),
@@ -110,19 +113,19 @@ fn try_decide(
         // No pod holds the claim. `settled_at_ms` is the end of a safety delay after the previous
         // pod was deleted. If the address has to move to another ENI, skip that delay, because the
         // move itself cuts off the previous pod.
-        ClaimState::Held { settled_at_ms, .. } => match world.view.standing(claim) {
-            Standing::Moves(_) if !is_near && world.view.version() >= LOSSES => bind(None),
-            Standing::Moves(job) => move_from(Source::Job(job)),
-            Standing::Nowhere if need.is_some() => move_from(Source::Nowhere),
-            Standing::On(on) if is_near && (on.node != node.id || !suits(&on.eni)) => {
+        ClaimState::Held { settled_at_ms, .. } => match world.view.location_of(claim) {
+            ClaimLocation::Moves(_) if !is_near && world.view.version() >= V11 => bind(None),
+            ClaimLocation::Moves(job) => move_from(Source::Job(job)),
+            ClaimLocation::Nowhere if need.is_some() => move_from(Source::Nowhere),
+            ClaimLocation::On(on) if is_near && (on.node != node.id || !suits(&on.eni)) => {
                 move_from(Source::Parked(on))
             }
-            _ if let Some(doubt) = doubted(claim, node, world) => {
-                await_silence(claim, doubt, world)
+            _ if let Some(doubt) = unconfirmed_release(claim, node, world) => {
+                await_block_confirmation(claim, doubt, world)
             }
             _ if world.ledger_ms() < *settled_at_ms => await_settling(claim, *settled_at_ms, world),
-            Standing::On(on) => bind(Some(on.eni)),
-            Standing::Nowhere => bind(None),
+            ClaimLocation::On(on) => bind(Some(on.eni)),
+            ClaimLocation::Nowhere => bind(None),
         },
         ClaimState::Bound {
             key,
@@ -175,13 +178,13 @@ fn need(
     if node.pool.is_none() && claim.security_groups.is_empty() {
         return Ok(None);
     }
-    let rule = match &add.wishes.lookup {
+    let rule = match &add.pod_request.lookup {
         _ if pod_networking::isolating_rule(add, node, world).is_some() => {
-            known(add, node, world)?.rule
+            pod_info_for_decision(add, node, world)?.rule
         }
         // The operator has only reported an earlier pod with this name. Use that pod's
         // PodNetworking rule, which is probably the same.
-        Some(Lookup::Known(fact, _)) if !add.wishes.is_reported => {
+        Some(Lookup::Known(fact, _)) if !add.pod_request.is_reported => {
             let pod = &add.request.pod;
             Pod::with_fact(
                 &add.key.cluster,
@@ -192,7 +195,7 @@ fn need(
             )
             .rule(world.view)
         }
-        _ => add.wishes.request.rule.clone(),
+        _ => add.pod_request.request.rule.clone(),
     };
     let pod = Requirements::of_claim(claim, rule.as_deref());
     let mut need = pod_networking::need(&pod, node, world).map_err(refuse)?;
@@ -216,7 +219,7 @@ fn await_settling(claim: &Claim, settled_at_ms: u64, world: &World<'_>) -> Decis
     Decision::Park {
         until_ms: Some(world.clock.monotonic_ms(settled_at_ms)),
         claim: Some(claim.name.clone()),
-        failure: held(refusal, world),
+        failure: failure_from_refusal(refusal, world),
     }
 }
 
@@ -224,7 +227,11 @@ fn await_settling(claim: &Claim, settled_at_ms: u64, world: &World<'_>) -> Decis
 /// someone other than that node's agent reported the old pod as gone, and the agent has not
 /// confirmed it yet. Returns that unconfirmed release, unless the previous node is the ADD's own
 /// node.
-pub(super) fn doubted(claim: &Claim, node: &Node, world: &World<'_>) -> Option<UnconfirmedRelease> {
+pub(super) fn unconfirmed_release(
+    claim: &Claim,
+    node: &Node,
+    world: &World<'_>,
+) -> Option<UnconfirmedRelease> {
     let own = world.view.session(node.id).map(|session| session.epoch);
     let doubt = world.sessions.unconfirmed_release(claim.generation);
     doubt.filter(|doubt| Some(doubt.session) != own)
@@ -232,10 +239,14 @@ pub(super) fn doubted(claim: &Claim, node: &Node, world: &World<'_>) -> Option<U
 
 /// Returns a decision to wait until the old node's agent confirms that it has blocked the address.
 /// The agent reports that with its next session renewal.
-fn await_silence(claim: &Claim, doubt: UnconfirmedRelease, world: &World<'_>) -> Decision {
+fn await_block_confirmation(
+    claim: &Claim,
+    doubt: UnconfirmedRelease,
+    world: &World<'_>,
+) -> Decision {
     let name = claim.name.clone();
     Decision::Park {
-        until_ms: Some(world.now_ms + doubt.look_again_in_ms()),
+        until_ms: Some(world.now_ms + doubt.recheck_in_ms()),
         claim: Some(name.clone()),
         failure: Failure::HandOverPending {
             claim: name,
@@ -249,7 +260,7 @@ fn await_silence(claim: &Claim, doubt: UnconfirmedRelease, world: &World<'_>) ->
 /// Converts a ledger refusal into the error for the caller. If the address will become available by
 /// itself at a known time, the error includes the remaining delay. Other refusals are passed on
 /// unchanged.
-pub(in crate::eni_manager) fn held(refusal: Refusal, world: &World<'_>) -> Failure {
+pub(in crate::eni_manager) fn failure_from_refusal(refusal: Refusal, world: &World<'_>) -> Failure {
     match refusal {
         Refusal::HeldByLiveHolder {
             claim,
@@ -276,7 +287,9 @@ pub(super) fn judge<'a>(world: &World<'a>) -> Judge<'a> {
 /// enforces it too.
 pub(super) fn verdict(key: &AttachmentKey, world: &World<'_>) -> Verdict {
     let row = world.view.static_sandbox(key);
-    row.map_or(Verdict::Stays, |row| judge(world).awaited(row, false))
+    row.map_or(Verdict::Stays, |row| {
+        judge(world).verdict_for_awaited(row, false)
+    })
 }
 
 /// Decides whether to take the claim's address away from the old pod's ENI on node `at`. Doing so
@@ -310,7 +323,7 @@ fn take_over(
         _ => return None,
     };
     let uid = add.request.pod.uid.as_str();
-    let is_here = !uid.is_empty() && fact.uid == uid && node.name.is_said(&fact.node);
+    let is_here = !uid.is_empty() && fact.uid == uid && node.name.matches_lenient(&fact.node);
     if !is_here || at == node.id {
         return None;
     }
@@ -318,7 +331,7 @@ fn take_over(
     // older report could describe a pod that existed before the one that now holds the address.
     let bound_at_ms = world.clock.monotonic_ms(world.view.bound_at_ms(claim.id));
     let facts = world.facts;
-    let since_ms = match facts.is_heard_since(&name.cluster, bound_at_ms + FACTS_LAG_MS) {
+    let since_ms = match facts.has_reported_since(&name.cluster, bound_at_ms + FACTS_LAG_MS) {
         true => add.came_at_ms,
         false => world.now_ms,
     };
@@ -345,7 +358,7 @@ fn take_over(
 /// events wake the ADD.
 fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<'_>) -> Decision {
     let session = world.view.session(node);
-    let left = session.and_then(|session| world.sessions.left(session.epoch));
+    let left = session.and_then(|session| world.sessions.time_left(session.epoch));
     let name = world.view.node_by_id(node).map(|row| row.name.to_string());
     let (name, vswitch) = (
         name.unwrap_or_default(),
@@ -362,13 +375,14 @@ fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<
         failure: Failure::HandOverAwaited {
             holder: holder(key, node, world),
             awaited: vswitch.map_or_else(String::new, |vswitch| {
-                let proofs = hand_over::awaited(&claim.name, vswitch, holder_of);
+                let proofs = hand_over::describe_awaited_proofs(&claim.name, vswitch, holder_of);
                 match judge(world).obstacle(&claim.name) {
                     Some(obstacle) => format!("{proofs}. {obstacle}"),
                     None => proofs,
                 }
             }),
-            retry_after_ms: vswitch.and_then(|vswitch| hand_over::by_itself_ms(vswitch, holder_of)),
+            retry_after_ms: vswitch
+                .and_then(|vswitch| hand_over::time_until_expiry_ms(vswitch, holder_of)),
         },
     }
 }
@@ -416,7 +430,7 @@ pub(super) fn holder(key: &AttachmentKey, node: NodeId, world: &World<'_>) -> St
 }
 
 /// Checks that the addresses and the vSwitch that the ADD explicitly requests match the claim.
-fn fits(add: &Add, claim: &Claim, world: &World<'_>) -> Result<(), Refusal> {
+fn check_request_matches_claim(add: &Add, claim: &Claim, world: &World<'_>) -> Result<(), Refusal> {
     if let Some(other) = add
         .request
         .requested

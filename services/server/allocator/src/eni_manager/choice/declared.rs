@@ -9,7 +9,7 @@ use crate::request::{AddressRequest, Pod};
 use berth_domain::command::{ClaimNote, Command, NoteClaim};
 use berth_domain::row::{Claim, ClaimState};
 use berth_proto::v1::DeclaredState;
-use berthd_facts::declared::{CLAIM, Declared, RULE, TEMPLATE, VSWITCH, is_young};
+use berthd_facts::declared::{CLAIM, Declared, RULE, TEMPLATE, VSWITCH, is_created_with_resource};
 use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -28,12 +28,12 @@ const POLL_MIN_MS: u64 = 50;
 /// - Wait until the object has been applied to the ledger.
 /// - End a claim that the pod got before the object was applied.
 pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
-    let object = awaited(add, world);
-    if let Some(claim) = &add.wishes.request.existing
+    let object = awaited_object(add, world);
+    if let Some(claim) = &add.pod_request.request.existing
         && claim.first_add_wall_ms != 0
         && matches!(claim.state, ClaimState::Held { .. })
         && add.group.is_none()
-        && gives_way(claim, object.as_deref(), add, world)
+        && should_end_claim(claim, object.as_deref(), add, world)
     {
         return Some(Decision::Claim(Box::new(Command::NoteClaim(NoteClaim {
             claim: claim.id,
@@ -41,7 +41,7 @@ pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
             note: ClaimNote::GivesWay(claim.generation),
         }))));
     }
-    let why = object?.trouble();
+    let why = object?.describe_problem();
     let waited_ms = world.now_ms.saturating_sub(add.came_at_ms);
     Some(Decision::Park {
         until_ms: Some(world.now_ms + POLL_MIN_MS.max(waited_ms / 4)),
@@ -53,30 +53,35 @@ pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
 /// Returns true if the claim of the pod's previous sandbox should now be ended. This handles a
 /// race: the pod got its claim just before the creation of a template, rule or IPClaim that was
 /// meant to apply to it.
-fn gives_way(claim: &Claim, awaited: Option<&Declared>, add: &Add, world: &World<'_>) -> bool {
+fn should_end_claim(
+    claim: &Claim,
+    awaited: Option<&Declared>,
+    add: &Add,
+    world: &World<'_>,
+) -> bool {
     // Pods may start before their objects are applied, and get addresses that those objects assign
     // to other pods. The ledger then keeps rejecting the objects until the pods' claims end.
     if let Some(object) = awaited {
-        let is_heir = object.kind == TEMPLATE && claim.name.pod().is_some()
+        let replaces_claim = object.kind == TEMPLATE && claim.name.pod().is_some()
             || object.claim(&add.key.cluster).as_ref() == Some(&claim.name);
-        return is_heir
+        return replaces_claim
             && object.fact.state() == DeclaredState::Refused
-            && is_young(claim, object.fact.created_wall_ms);
+            && is_created_with_resource(claim, object.fact.created_wall_ms);
     }
     let is_replaced = |request: &AddressRequest| {
         (add.request.vswitch.is_none() || request.asked.shared.get().is_some())
-            && request.claim_gives_way(world.view, world.facts)
+            && request.should_end_own_claim(world.view, world.facts)
     };
-    match &add.wishes.lookup {
+    match &add.pod_request.lookup {
         // The operator's report may still describe the previous pod with this name, so evaluate the
         // request of that pod.
         Some(Lookup::Known(fact, _))
-            if !add.wishes.is_reported && add.key.is_of_cluster_network() =>
+            if !add.pod_request.is_reported && add.key.is_of_cluster_network() =>
         {
             let pod = Pod::reported(named(add, Arc::clone(fact), world), world.facts);
             is_replaced(&AddressRequest::of_pod(&pod, world.view))
         }
-        _ => is_replaced(&add.wishes.request),
+        _ => is_replaced(&add.pod_request.request),
     }
 }
 
@@ -92,8 +97,8 @@ fn named(add: &Add, fact: Arc<PodFact>, world: &World<'_>) -> NamedPod {
 }
 
 /// Returns the Kubernetes object that the ADD must wait for, if any.
-fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
-    let wishes = &add.wishes;
+fn awaited_object(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
+    let wishes = &add.pod_request;
     let own = wishes.own_claim.as_ref()?;
     let objects = world.facts.unsettled_in(&own.cluster, &own.namespace);
     if objects.is_empty() {
@@ -105,7 +110,7 @@ fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
         // takes precedence over a template. It also takes precedence over an IPClaim that has a
         // different name but lists the same address.
         let has_older = wishes.request.existing.as_ref().is_some_and(|claim| {
-            !is_young(claim, object.fact.created_wall_ms)
+            !is_created_with_resource(claim, object.fact.created_wall_ms)
                 && object.claim(&own.cluster).as_ref() != Some(&claim.name)
         });
         let names_address = add
@@ -118,14 +123,14 @@ fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
         } else {
             names_address && !has_older
         };
-        concerns && holds(object, &pod, world)
+        concerns && delays_pod(object, &pod, world)
     })
 }
 
 /// Returns true if a pod should wait for this Kubernetes object, which is pending, rejected or
 /// being deleted. Pods do not wait for a rejected edit, because the object's previous version stays
 /// in force in the ledger.
-fn holds(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
+fn delays_pod(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
     let view = world.view;
     let for_ms = world.now_ms.saturating_sub(object.since_ms);
     match (object.fact.state(), object.kind.as_str()) {
@@ -142,7 +147,7 @@ fn holds(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
             let claim = object
                 .claim(&pod.cluster)
                 .and_then(|name| view.claim(&name));
-            claim.is_none_or(|claim| is_young(claim, object.fact.created_wall_ms))
+            claim.is_none_or(|claim| is_created_with_resource(claim, object.fact.created_wall_ms))
         }
         (_, TEMPLATE) => !view
             .claim_templates_of(&pod.cluster, &pod.namespace)

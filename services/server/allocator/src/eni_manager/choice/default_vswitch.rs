@@ -6,7 +6,7 @@
 //! link, and from the network's existing pods. It therefore survives a change of leader. A node
 //! also keeps its bridge's subnet even if other nodes use a different one.
 
-use super::{Allocations, of_zone};
+use super::{Allocations, vswitches_in_zone};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::term::LedgerView;
@@ -24,7 +24,7 @@ type Counts = BTreeMap<VSwitchId, u64>;
 
 /// Returns the candidate vSwitches for the ADD's network. The vSwitch that the network already uses
 /// comes first, followed by any fallbacks for when it is full.
-pub(super) fn of_network(
+pub(super) fn candidates_for_network(
     add: &Add,
     node: &Node,
     allocations: &Allocations,
@@ -34,10 +34,10 @@ pub(super) fn of_network(
     // Never guess the vSwitch of a secondary network whose `ipam` section is minimal (names neither
     // servers nor an agent socket). Such a network must not default to the oldest vSwitch. It must
     // not fall back to another vSwitch either when its own is full.
-    let must_know =
-        definition.is_some_and(|one| one.is_minimal) && !add.key.is_of_cluster_network();
-    let mut found = match of_zone(node, world.view) {
-        Err(_) if must_know => return Err(which_subnet(add, &[]).into()),
+    let must_know = definition.is_some_and(|definition| definition.is_minimal)
+        && !add.key.is_of_cluster_network();
+    let mut found = match vswitches_in_zone(node, world.view) {
+        Err(_) if must_know => return Err(ambiguous_subnet_error(add, &[]).into()),
         found => found?,
     };
     let plugin = add.request.plugin.as_ref();
@@ -65,12 +65,12 @@ pub(super) fn of_network(
     };
     let place = of_bridge(plugin, &found)
         .or_else(|| on_link(plugin.filter(|_| is_new()), &found))
-        .or_else(|| most(&here(add, allocations), &found))
-        .or_else(|| spread(&world.view.uses().of_network(&add.key), node, &found))
+        .or_else(|| most_used(&local_pod_counts(add, allocations), &found))
+        .or_else(|| used_by_other_nodes(&world.view.uses().of_network(&add.key), node, &found))
         .or_else(|| on_link(plugin, &found))
         .or_else(|| named(add.key.network.as_str(), &found));
     if must_know && place.is_none() {
-        return Err(which_subnet(add, &found).into());
+        return Err(ambiguous_subnet_error(add, &found).into());
     }
     // Move the network's vSwitch to the front. If nothing identifies it, use the oldest vSwitch.
     let own = found.remove(place.unwrap_or(0));
@@ -112,7 +112,7 @@ fn is_tied_to(add: &Add, row: &Arc<VSwitch>, view: &LedgerView) -> bool {
                 || view.uses().of_network(&add.key).keys().eq([&row.id]))
 }
 
-fn which_subnet(add: &Add, found: &[Arc<VSwitch>]) -> Refusal {
+fn ambiguous_subnet_error(add: &Add, found: &[Arc<VSwitch>]) -> Refusal {
     Refusal::Invalid {
         field: definition::FIELD,
         reason: format!(
@@ -127,17 +127,19 @@ fn which_subnet(add: &Add, found: &[Arc<VSwitch>]) -> Refusal {
 /// Picks, from the vSwitches of a PodNetworking rule, the one that the pod's link (such as a
 /// bridge) already uses. Returns all of the vSwitches if the main CNI plugin can route several
 /// subnets, or is not the link's gateway.
-pub(super) fn of_link(
+pub(super) fn restrict_to_link(
     add: &Add,
     allocations: &Allocations,
     mut given: Vec<Arc<VSwitch>>,
 ) -> Vec<Arc<VSwitch>> {
     let plugin = add.request.plugin.as_ref();
-    let is_one = plugin.is_some_and(|plugin| !plugin.routes_subnets && plugin.is_gateway);
-    if given.len() < 2 || !is_one {
+    let has_single_subnet =
+        plugin.is_some_and(|plugin| !plugin.routes_subnets && plugin.is_gateway);
+    if given.len() < 2 || !has_single_subnet {
         return given;
     }
-    let place = of_bridge(plugin, &given).or_else(|| most(&here(add, allocations), &given));
+    let place = of_bridge(plugin, &given)
+        .or_else(|| most_used(&local_pod_counts(add, allocations), &given));
     given.swap(0, place.unwrap_or(0));
     given.truncate(1);
     given
@@ -148,12 +150,12 @@ pub(super) fn of_link(
 ///
 /// The current choice, `stocked`, is kept as long as any pod on the node uses it. So the choice
 /// does not change just because a pod has several interfaces.
-pub(in crate::eni_manager) fn of_node(
+pub(in crate::eni_manager) fn warm_vswitch_of_node(
     node: &Node,
     (allocations, stocked): (&Allocations, Option<VSwitchId>),
     view: &LedgerView,
 ) -> Option<Arc<VSwitch>> {
-    let mut found = of_zone(node, view).ok()?;
+    let mut found = vswitches_in_zone(node, view).ok()?;
     found.retain(|row| !is_opt_in(row, node, view));
     if found.is_empty() {
         return None;
@@ -163,8 +165,8 @@ pub(in crate::eni_manager) fn of_node(
         Some(row.id) == stocked && (here.is_empty() || here.contains_key(&row.id))
     };
     let place = { found.iter().position(stays) }
-        .or_else(|| most(&here, &found))
-        .or_else(|| spread(&view.uses().of_all(), node, &found));
+        .or_else(|| most_used(&here, &found))
+        .or_else(|| used_by_other_nodes(&view.uses().of_all(), node, &found));
     Some(found.swap_remove(place.unwrap_or(0))).filter(|row| is_kept_warm(row, node, view))
 }
 
@@ -180,13 +182,13 @@ fn on_link(plugin: Option<&MainPlugin>, found: &[Arc<VSwitch>]) -> Option<usize>
 }
 
 /// Counts this node's pods in the ADD's network, by vSwitch.
-fn here(add: &Add, allocations: &Allocations) -> Counts {
+fn local_pod_counts(add: &Add, allocations: &Allocations) -> Counts {
     allocations.uses().of_network(&add.key)
 }
 
 /// Returns the index of the vSwitch with the most pods. A tie goes to the oldest vSwitch. Returns
 /// `None` if none has pods.
-fn most(counts: &Counts, found: &[Arc<VSwitch>]) -> Option<usize> {
+fn most_used(counts: &Counts, found: &[Arc<VSwitch>]) -> Option<usize> {
     let count = |place: &usize| counts.get(&found[*place].id).copied().unwrap_or(0);
     let used = (0..found.len()).rev().filter(|place| count(place) > 0);
     used.max_by_key(|place| count(place))
@@ -195,14 +197,14 @@ fn most(counts: &Counts, found: &[Arc<VSwitch>]) -> Option<usize> {
 /// Returns the index of the vSwitch that other nodes use. If they use several, the node's ID
 /// selects one. Earlier releases spread nodes over a zone's vSwitches in the same way. If the
 /// selected vSwitch has no pods, the most used one is returned instead.
-fn spread(counts: &Counts, node: &Node, found: &[Arc<VSwitch>]) -> Option<usize> {
+fn used_by_other_nodes(counts: &Counts, node: &Node, found: &[Arc<VSwitch>]) -> Option<usize> {
     let is_used = |place: &usize| counts.contains_key(&found[*place].id);
     let used = (0..found.len()).filter(is_used).count();
     // The remainder is less than the length, so the cast cannot truncate.
     let own = (node.id.0 % found.len() as u64) as usize;
     match used > 1 && is_used(&own) {
         true => Some(own),
-        false => most(counts, found),
+        false => most_used(counts, found),
     }
 }
 

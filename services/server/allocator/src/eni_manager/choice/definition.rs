@@ -12,8 +12,8 @@ use crate::eni_manager::work::Add;
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Node, Provenance, VSwitch};
-use berth_domain::version::AUDIT;
-use berthd_replica::definition::{Definition, FIELD, SUBNET, described};
+use berth_domain::version::V7;
+use berthd_replica::definition::{Definition, FIELD, SUBNET, describe_ranges};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::has_own_link;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ struct Exceptions {
     /// A configured subnet that matches no vSwitch does not fail the ADD.
     subnet: bool,
     /// The network keeps using its current vSwitch, although the configuration selects another one.
-    stays: bool,
+    keeps_vswitch: bool,
 }
 
 impl Exceptions {
@@ -62,7 +62,7 @@ impl Exceptions {
                 && (has_claim || !legacy.is_empty() || !pods(Provenance::Unknown).is_empty()),
             link: is_there || claim.is_some_and(|claim| Some(claim.vswitch) == found),
             subnet: has_claim || is_there || is_elsewhere,
-            stays: is_elsewhere && !is_established && add.request.vswitch.is_none(),
+            keeps_vswitch: is_elsewhere && !is_established && add.request.vswitch.is_none(),
         }
     }
 }
@@ -86,7 +86,7 @@ pub(super) fn apply(add: &mut Add, node: &Node, world: &World<'_>) -> Result<(),
         false => apply_subnets(add, &definition, &exceptions, node, world)?,
     };
     add.provenance =
-        match is_honoured && definition.refused.is_empty() && world.view.version() >= AUDIT {
+        match is_honoured && definition.refused.is_empty() && world.view.version() >= V7 {
             true => Provenance::Defined,
             false => Provenance::Legacy,
         };
@@ -106,7 +106,7 @@ fn apply_subnets(
     let checked = check(add, definition, found, node)
         .and_then(|row| check_size(add, definition, row, exceptions, world).map(|()| row));
     let row = match checked {
-        Ok(row) if !exceptions.stays => row,
+        Ok(row) if !exceptions.keeps_vswitch => row,
         Err(failure) if !exceptions.subnet => return Err(failure),
         _ => {
             let request = Arc::make_mut(&mut add.request);
@@ -122,7 +122,7 @@ fn apply_subnets(
     if part.ranges.is_empty() {
         return Err(refused(format!(
             "the range {} has only the gateway, network or broadcast address; widen it",
-            described(&definition.ranges)
+            describe_ranges(&definition.ranges)
         )));
     }
     let request = Arc::make_mut(&mut add.request);
@@ -138,7 +138,7 @@ fn may_differ(add: &Add, row: &VSwitch, world: &World<'_>) -> bool {
     let uses = world.view.uses();
     let is_its =
         uses.of_network(&add.key).contains_key(&row.id) || !uses.of_all().contains_key(&row.id);
-    is_its && has_own_link(&add.request, row) && world.view.version() >= AUDIT
+    is_its && has_own_link(&add.request, row) && world.view.version() >= V7
 }
 
 /// Compares the size of the subnet in the network's definition with that of the vSwitch. A smaller
@@ -151,7 +151,7 @@ fn check_size(
     exceptions: &Exceptions,
     world: &World<'_>,
 ) -> Result<(), Failure> {
-    let Some(reason) = definition.other_subnet(row) else {
+    let Some(reason) = definition.subnet_mismatch(row) else {
         return Ok(());
     };
     let may_differ = may_differ(add, row, world) && (definition.is_minimal || !exceptions.subnet);
@@ -171,7 +171,7 @@ fn has_grown_from(definition: &Definition, row: &VSwitch) -> bool {
     let mut ends = definition
         .subnets
         .iter()
-        .flat_map(|one| one.subnet.excluded_by_rule(row.kind));
+        .flat_map(|defined| defined.subnet.excluded_by_rule(row.kind));
     ends.all(|end| row.excludes(end.first))
 }
 
@@ -184,7 +184,7 @@ fn check_gateway(
     exceptions: &Exceptions,
     world: &World<'_>,
 ) -> Result<bool, Failure> {
-    match definition.other_gateway(row) {
+    match definition.gateway_mismatch(row) {
         None => {
             Ok(!exceptions.link || definition.links(&add.request, row).iter().eq(row.subnets()))
         }
@@ -208,7 +208,7 @@ fn missing(definition: &Definition) -> Failure {
     let cidrs: Vec<_> = definition
         .subnets
         .iter()
-        .map(|one| one.subnet.cidr.to_string())
+        .map(|defined| defined.subnet.cidr.to_string())
         .collect();
     Failure::Refused(Refusal::NotFound {
         what: SUBNET,
@@ -233,7 +233,7 @@ fn check<'a>(
         )));
     }
     let Some(row) = found else {
-        let may_create = definition.subnets.iter().all(|one| one.may_create);
+        let may_create = definition.subnets.iter().all(|defined| defined.may_create);
         return Err(match may_create && node.pool.is_none() {
             true => missing(definition),
             false => refused(format!(
@@ -263,7 +263,7 @@ pub(super) fn check_requested(add: &Add) -> Result<(), Failure> {
             reason: format!(
                 "is outside the ranges of network {}; request an address in {}",
                 add.key.network,
-                described(&definition.ranges)
+                describe_ranges(&definition.ranges)
             ),
         }),
     }

@@ -8,7 +8,7 @@ use berth_domain::apply::check_interfaces;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, BOUND_AHEAD};
-use berth_domain::version::{MACHINES, STATIC};
+use berth_domain::version::{V4, V5};
 use berthd_facts::Lookup;
 use berthd_facts::annotations::INTERFACES_ANNOTATION;
 use berthd_replica::failure::Failure;
@@ -16,30 +16,34 @@ use berthd_replica::request::Allocate;
 use std::sync::Arc;
 
 /// Returns an ADD request for each of the other interfaces that the pod lists in its annotation.
-pub(in crate::eni_manager) fn beside(
+pub(in crate::eni_manager) fn sibling_requests(
     add: &Add,
     world: &World<'_>,
 ) -> Result<Vec<Allocate>, Failure> {
     let pod = &add.request.pod;
     // Older cluster versions cannot allocate several interfaces together, so each interface is
     // handled by its own ADD.
-    if pod.name.as_str().is_empty() || world.view.version() < STATIC {
+    if pod.name.as_str().is_empty() || world.view.version() < V4 {
         return Ok(Vec::new());
     }
-    let said = { add.request.annotations.as_ref() }.and_then(|own| own.get(INTERFACES_ANNOTATION));
+    let from_runtime =
+        { add.request.annotations.as_ref() }.and_then(|own| own.get(INTERFACES_ANNOTATION));
     let by_facts = || {
-        let last = world.facts.last_of(&add.key.cluster, pod);
+        let last = world.facts.last_known_pod(&add.key.cluster, pod);
         let fact = match world.facts.pod(&add.key.cluster, &pod.namespace, &pod.name) {
             Lookup::Known(fact, _) => Some(fact),
             _ => last,
         };
         fact?.annotations.get(INTERFACES_ANNOTATION).cloned()
     };
-    let Some(text) = said.cloned().or_else(by_facts) else {
+    let Some(text) = from_runtime.cloned().or_else(by_facts) else {
         return Ok(Vec::new());
     };
-    let mut requests = listed(&add.request, &text).map_err(refused)?;
-    for name in requests.iter_mut().filter_map(|one| one.vswitch.as_mut()) {
+    let mut requests = parse_interface_list(&add.request, &text).map_err(refused)?;
+    for name in requests
+        .iter_mut()
+        .filter_map(|request| request.vswitch.as_mut())
+    {
         if let Ok(meant) = VSwitchName::new(world.view.vswitch_meant(name.as_str())) {
             *name = meant;
         }
@@ -47,12 +51,13 @@ pub(in crate::eni_manager) fn beside(
     Ok(requests)
 }
 
-fn listed(first: &Allocate, text: &str) -> Result<Vec<Allocate>, String> {
+fn parse_interface_list(first: &Allocate, text: &str) -> Result<Vec<Allocate>, String> {
     let entries = text.split(',').map(str::trim);
     let entries = entries.filter(|entry| !entry.is_empty());
-    let requests: Result<Vec<Allocate>, String> = entries.map(|entry| read(first, entry)).collect();
+    let requests: Result<Vec<Allocate>, String> =
+        entries.map(|entry| parse_entry(first, entry)).collect();
     let mut requests = requests?;
-    requests.retain(|request| !is_same_place(&request.key, &first.key));
+    requests.retain(|request| !is_same_interface(&request.key, &first.key));
     let all = std::iter::once(first).chain(&requests);
     let all: Vec<_> = all
         .map(|request| (&request.key, &request.pod, &request.boot))
@@ -69,7 +74,7 @@ fn listed(first: &Allocate, text: &str) -> Result<Vec<Allocate>, String> {
 
 /// Parses one entry of the annotation, such as "storage@net1=vsw-storage" (network, interface and
 /// optional vSwitch). A Multus-style "namespace/" prefix on the network is ignored.
-fn read(first: &Allocate, entry: &str) -> Result<Allocate, String> {
+fn parse_entry(first: &Allocate, entry: &str) -> Result<Allocate, String> {
     let (place, vswitch) = match entry.split_once('=') {
         Some((place, vswitch)) => (place, Some(vswitch.trim())),
         None => (entry, None),
@@ -96,27 +101,30 @@ fn read(first: &Allocate, entry: &str) -> Result<Allocate, String> {
 
 /// Returns true if both keys refer to the same interface of the same sandbox, even if their network
 /// names differ.
-pub(in crate::eni_manager) fn is_same_place(one: &AttachmentKey, other: &AttachmentKey) -> bool {
-    (&one.cluster, &one.container, &one.interface)
+pub(in crate::eni_manager) fn is_same_interface(
+    key: &AttachmentKey,
+    other: &AttachmentKey,
+) -> bool {
+    (&key.cluster, &key.container, &key.interface)
         == (&other.cluster, &other.container, &other.interface)
 }
 
 /// Returns the allocation that was made in advance for the ADD's interface, if any. The network
 /// name is not compared, because the pod's annotation may use a different name than the CNI
 /// configuration.
-pub(super) fn ahead<'a>(
+pub(super) fn allocation_made_ahead<'a>(
     add: &Add,
     allocations: &'a Allocations,
     world: &World<'_>,
 ) -> Option<&'a Arc<Allocation>> {
     // The runtime sets up the cluster network first, so that interface is never allocated in
     // advance.
-    if add.key.is_of_cluster_network() || world.view.version() < MACHINES {
+    if add.key.is_of_cluster_network() || world.view.version() < V5 {
         return None;
     }
     let is_it = |row: &&Arc<Allocation>| {
         row.parameters == BOUND_AHEAD
-            && is_same_place(&row.key, &add.key)
+            && is_same_interface(&row.key, &add.key)
             && row.pod == add.request.pod
     };
     allocations.values().find(is_it)
@@ -125,7 +133,11 @@ pub(super) fn ahead<'a>(
 /// Checks an allocation that was made in advance against the ADD that has now arrived for that
 /// interface. The allocation was based on the pod's annotation only. The network's configuration
 /// may have further restrictions.
-pub(super) fn fits(add: &Add, bound: &Allocation, world: &World<'_>) -> Result<(), Failure> {
+pub(super) fn check_allocation_made_ahead(
+    add: &Add,
+    bound: &Allocation,
+    world: &World<'_>,
+) -> Result<(), Failure> {
     let request = &add.request;
     if bound.parameters != BOUND_AHEAD {
         return Ok(());
@@ -176,7 +188,10 @@ mod tests {
                 request.key.network, request.key.interface
             )
         };
-        Ok(listed(&add("c1", "n1"), text)?.iter().map(place).collect())
+        Ok(parse_interface_list(&add("c1", "n1"), text)?
+            .iter()
+            .map(place)
+            .collect())
     }
 
     /// Promise: a list is read as Multus writes it, with a vSwitch where one is named, and without the interface that asks.

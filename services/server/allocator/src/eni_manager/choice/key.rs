@@ -1,7 +1,7 @@
 //! Decides the ADD of a pod that refers to a claim in its namespace by a key, instead of by the
 //! pod's name.
 
-use super::{Allocations, Decision, Known, claim, shared};
+use super::{Allocations, Decision, PodInfo, claim, with_shared_claim};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use berth_domain::command::BindClaim;
@@ -15,11 +15,11 @@ use berthd_replica::failure::Failure;
 pub(super) fn decide(
     add: &Add,
     node: &Node,
-    known: &Known,
+    known: &PodInfo,
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Option<Decision> {
-    let asked = &add.wishes.request.asked;
+    let asked = &add.pod_request.request.asked;
     if let Err(refusal) = asked.shared.checked() {
         return Some(Decision::Refuse(refusal.into()));
     }
@@ -27,7 +27,7 @@ pub(super) fn decide(
     let claim = world.view.claim(&name(add, &key))?;
     let policy = claim.policy;
     let decision = claim::decide(add, node, claim, allocations, world);
-    Some(shared(
+    Some(with_shared_claim(
         decision,
         BindClaim::Key { key, policy },
         known.version,

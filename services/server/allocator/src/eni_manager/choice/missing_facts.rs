@@ -2,17 +2,17 @@
 //! annotations are enough to decide it, and otherwise waits for the report. A node's agent applies
 //! the same rule when no leader is available (see `berth_domain::lending`).
 
-use super::{Known, default_vswitch, of_zone};
+use super::{PodInfo, default_vswitch, vswitches_in_zone};
 use crate::eni_manager::pod_networking::isolating_rule;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::request::Part;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::VSwitchId;
-use berth_domain::lending::{may_forbid, may_rule};
+use berth_domain::lending::{may_forbid_static, may_restrict_address};
 use berth_domain::row::{AllocationType, Node, PodNetworking};
 use berthd_facts::annotations::STATIC_ANNOTATION;
-use berthd_facts::{FENCED, Lookup, PodFact};
+use berthd_facts::{Lookup, OPERATOR_EPOCH_MIN, PodFact};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -24,8 +24,8 @@ pub(super) fn known(
     node: &Node,
     lookup: &Lookup,
     world: &World<'_>,
-) -> Result<Known, String> {
-    let fact = match &add.wishes.fact {
+) -> Result<PodInfo, String> {
+    let fact = match &add.pod_request.fact {
         Some(fact) => Arc::clone(fact),
         // No operator reports this cluster's Kubernetes state, and the container runtime passed no
         // annotations. Treat the pod as an ordinary one.
@@ -36,34 +36,34 @@ pub(super) fn known(
                 \"capabilities\": {\"io.kubernetes.cri.pod-annotations\": true})".into());
         }
     };
-    if !add.wishes.knows_owner {
+    if !add.pod_request.knows_owner {
         check_owner(add, world)?;
     }
-    let is_told = *lookup != Lookup::NoSource;
-    check_rules(add, node, is_told, world)?;
-    Ok(Known {
+    let has_source = *lookup != Lookup::NoSource;
+    check_rules(add, node, has_source, world)?;
+    Ok(PodInfo {
         version: world.facts.last_version(&add.key.cluster),
         fact: Some(fact),
-        ..Known::default()
+        ..PodInfo::default()
     })
 }
 
 /// Returns true if the operator is certain to report this pod. If the pod is missing from the
 /// reports, then either the report is late or the pod was deleted.
 ///
-/// Reports with an epoch of at least `FENCED` come from the operator. It reports every pod in the
+/// Reports with an epoch of at least `OPERATOR_EPOCH_MIN` come from the operator. It reports every pod in the
 /// API server, although its watch may lag by a minute. Those pods have a UUID as their UID. The
 /// kubelet's own static pods have a hash instead, and may never be reported.
 pub(super) fn will_be_reported(add: &Add, facts: FactsVersion) -> bool {
     let groups = add.request.pod.uid.as_str().split('-');
-    facts.epoch >= FENCED && groups.map(str::len).eq([8, 4, 4, 4, 12])
+    facts.epoch >= OPERATOR_EPOCH_MIN && groups.map(str::len).eq([8, 4, 4, 4, 12])
 }
 
 /// Fails if the ADD cannot be decided without knowing the pod's owner. The owner determines whether
 /// a claim template applies, and whether the pod belongs to a StatefulSet.
 fn check_owner(add: &Add, world: &World<'_>) -> Result<(), String> {
     let pod = &add.request.pod;
-    let asked = &add.wishes.request.asked;
+    let asked = &add.pod_request.request.asked;
     if asked.needs_stateful_set {
         return Err(format!(
             "the pod has {STATIC_ANNOTATION}=scale-down, so Berth must first confirm that it belongs to a StatefulSet"
@@ -83,25 +83,26 @@ fn check_owner(add: &Add, world: &World<'_>) -> Result<(), String> {
     }
 }
 
-fn check_rules(add: &Add, node: &Node, is_told: bool, world: &World<'_>) -> Result<(), String> {
+fn check_rules(add: &Add, node: &Node, has_source: bool, world: &World<'_>) -> Result<(), String> {
     if add.key.cluster.is_load_test() {
         return Ok(());
     }
-    let mut vswitches = of_zone(node, world.view).unwrap_or_default();
+    let mut vswitches = vswitches_in_zone(node, world.view).unwrap_or_default();
     vswitches.retain(|row| !default_vswitch::is_opt_in(row, node, world.view));
     let vswitches: BTreeSet<VSwitchId> = vswitches.iter().map(|row| row.id).collect();
-    let asked = &add.wishes.request.asked;
+    let asked = &add.pod_request.request.asked;
     let is_static = asked.key().is_some() || !matches!(asked.policy, Part::Open);
     let namespace = add.request.pod.namespace.as_str();
     let mut rules = world.view.pod_networkings();
     // If no operator reports the cluster's Kubernetes state, most PodNetworking rules do not make
     // the ADD wait. It waits only for a rule that concerns static addresses or requires separate
     // ENIs.
-    let counts =
-        |rule: &PodNetworking| is_told || matches!(rule.spec.allocation, AllocationType::Fixed(_));
+    let counts = |rule: &PodNetworking| {
+        has_source || matches!(rule.spec.allocation, AllocationType::Fixed(_))
+    };
     let matters = |rule: &&Arc<PodNetworking>| {
-        counts(rule) && may_rule(rule, &vswitches, namespace)
-            || is_static && may_forbid(rule, namespace)
+        counts(rule) && may_restrict_address(rule, &vswitches, namespace)
+            || is_static && may_forbid_static(rule, namespace)
     };
     match rules
         .find(matters)
@@ -119,7 +120,7 @@ fn check_rules(add: &Add, node: &Node, is_told: bool, world: &World<'_>) -> Resu
 /// of the pod. The runtime's annotations win, because they describe exactly this pod and may be
 /// newer than the report.
 pub(super) fn with_runtime(add: &Add, fact: Option<Arc<PodFact>>) -> Option<Arc<PodFact>> {
-    let Some(said) = &add.request.annotations else {
+    let Some(from_runtime) = &add.request.annotations else {
         return fact;
     };
     let mut fact = fact.unwrap_or_else(|| {
@@ -128,11 +129,13 @@ pub(super) fn with_runtime(add: &Add, fact: Option<Arc<PodFact>>) -> Option<Arc<
             ..PodFact::default()
         })
     });
-    if said
+    if from_runtime
         .iter()
         .any(|(key, value)| fact.annotations.get(key) != Some(value))
     {
-        Arc::make_mut(&mut fact).annotations.extend(said.clone());
+        Arc::make_mut(&mut fact)
+            .annotations
+            .extend(from_runtime.clone());
     }
     Some(fact)
 }

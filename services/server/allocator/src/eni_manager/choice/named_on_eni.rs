@@ -9,7 +9,7 @@ use crate::eni_manager::work::Add;
 use berth_domain::command::{BindClaim, CreateClaim};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Node;
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berthd_facts::annotations::ADDRESS_ANNOTATION;
 use berthd_replica::failure::Failure;
 
@@ -27,7 +27,7 @@ pub fn answer(add: &Add, node: &Node, plan: &Plan, world: &World<'_>) -> Failure
             reason,
         })
     };
-    if world.view.version() < OWNERS {
+    if world.view.version() < V9 {
         return refuse("finish the upgrade of the servers, or ");
     }
     let (name, policy) = match &plan.claim {

@@ -1,7 +1,7 @@
 //! Decides the ADD of a pod that was scheduled outside its claim's zone. If the pod's annotation
 //! allows it, the claim gets a new address in the pod's zone.
 
-use super::{Allocations, Decision, Known, Plan, known, places, room};
+use super::{Allocations, Decision, Plan, PodInfo, plan_new_address, pod_info_for_decision, room};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::ClaimRequirements;
@@ -61,15 +61,15 @@ pub(super) fn decide(
     if claim.name.pod().is_none() || is_asked_for {
         return Err(refuse(pinned));
     }
-    let known = match known(add, node, world) {
+    let known = match pod_info_for_decision(add, node, world) {
         Ok(known) => known,
-        Err(parked) => return Err(Box::new(pinned_too(*parked, &pinned))),
+        Err(parked) => return Err(Box::new(add_zone_error(*parked, &pinned))),
     };
     let Some(fact) = &known.fact else {
         return Err(refuse(pinned));
     };
     let may_leave = add
-        .wishes
+        .pod_request
         .request
         .asked
         .may_change_zone
@@ -93,7 +93,7 @@ pub(super) fn decide(
 
 /// Adds the zone mismatch to the error message of an ADD that is waiting for the operator to report
 /// its pod. The user can then see why the report is needed.
-fn pinned_too(parked: Decision, pinned: &Refusal) -> Decision {
+fn add_zone_error(parked: Decision, pinned: &Refusal) -> Decision {
     match parked {
         Decision::Park {
             until_ms,
@@ -115,7 +115,7 @@ fn plan(
     add: &Add,
     node: &Node,
     claim: &Claim,
-    known: &Known,
+    known: &PodInfo,
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Result<Plan, Failure> {
@@ -124,7 +124,7 @@ fn plan(
         ..ClaimRequirements::of(claim)
     };
     let bind = BindClaim::Elsewhere(claim.id);
-    let mut plan = places(add, node, allocations, bind, Some(of_claim), known, world)?;
+    let mut plan = plan_new_address(add, node, allocations, bind, Some(of_claim), known, world)?;
     let is_near = |id: VSwitchId| check_zone(&claim.name, id, node, world).is_ok();
     plan.candidates
         .retain(|row| row.id != claim.vswitch && is_near(row.id));

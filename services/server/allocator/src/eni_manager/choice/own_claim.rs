@@ -4,13 +4,13 @@
 //! pod's network list is edited. A claim then keeps its name, but follows its network to the new
 //! interface.
 
-use super::{Allocations, is_first, requirements};
+use super::{Allocations, is_first_interface, requirements};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::request::Interface;
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName, InterfaceName, NetworkName};
 use berth_domain::row::Claim;
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use berthd_facts::annotations::{Link, STATIC_ANNOTATION, network_names, secondary_networks};
 
 /// Returns the name of the interface's existing claim, or the name that a new claim would get.
@@ -27,17 +27,18 @@ pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> O
     let plain = plain_name(add);
     // Find the claim that is named after this interface. If another plugin provides the cluster
     // network, the claim with the plain pod name belongs to the first interface that Berth serves.
-    let positional = view
-        .claim(&own)
-        .or_else(|| view.claim(&plain).filter(|_| is_first(add, allocations)));
-    if view.version() < AUDIT {
+    let positional = view.claim(&own).or_else(|| {
+        view.claim(&plain)
+            .filter(|_| is_first_interface(add, allocations))
+    });
+    if view.version() < V7 {
         return Some(positional.map_or(own, |claim| claim.name.clone()));
     }
     let is_positional = |claim: &Claim| positional.is_some_and(|it| it.id == claim.id);
     let fitting = all(add, world).filter(|claim| match is_positional(claim) {
-        _ if claim.is_bound_beside(&add.key) => false,
-        true => stays(add, claim, world),
-        false => follows(add, claim, world),
+        _ if claim.is_bound_to_sibling_interface(&add.key) => false,
+        true => still_belongs_to_interface(add, claim, world),
+        false => has_moved_to_interface(add, claim, world),
     });
     let best = fitting.max_by_key(|claim| {
         let is_there = is_in_vswitch(add, claim, world) != Some(false);
@@ -74,7 +75,7 @@ fn plain_name(add: &Add) -> ClaimName {
 
 /// Checks a claim that is named after this interface. Returns true if the claim still belongs to
 /// the interface, although the pod's network list may have been edited.
-fn stays(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
+fn still_belongs_to_interface(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let is_there = is_in_vswitch(add, claim, world) != Some(false);
     match claim.network() {
         Some(network) if *network == add.key.network => is_there,
@@ -85,13 +86,17 @@ fn stays(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
         // The claim does not record its network. If no other interface will take the claim, keep it
         // even if its vSwitch does not match. The ADD then fails, which is better than silently
         // giving the pod another address.
-        None => is_there || add.group.is_some() || !claim.had_a_holder() && networks(add) == 1,
+        None => {
+            is_there
+                || add.group.is_some()
+                || !claim.had_a_holder() && secondary_network_count(add) == 1
+        }
     }
 }
 
 /// Checks a claim that is named after another interface of the pod. Returns true if the claim now
 /// belongs to the ADD's interface, for example because the pod's networks were reordered.
-fn follows(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
+fn has_moved_to_interface(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let is_there = is_in_vswitch(add, claim, world);
     // Several interfaces may be allocated together. They choose their claims at the same time, and
     // cannot see each other's choices. So skip the claim if it matches another interface in the
@@ -125,7 +130,7 @@ fn follows(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
 fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let own = world
         .view
-        .claim(&ClaimName::of_sandbox(&add.key, &add.request.pod, AUDIT));
+        .claim(&ClaimName::of_sandbox(&add.key, &add.request.pod, V7));
     if own.is_some_and(|own| own.vswitch != claim.vswitch) {
         return false;
     }
@@ -134,14 +139,17 @@ fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
         suffix(claim).map_or(Some(1), position),
     );
     own.zip(its)
-        .is_none_or(|(own, its)| own < its && !(1..its).contains(&networks(add)))
+        .is_none_or(|(own, its)| own < its && !(1..its).contains(&secondary_network_count(add)))
 }
 
 /// Returns true if this interface's network appears to have been renamed from `former`, the name
 /// that the claim has recorded. That cannot be the case if the pod lists `former` for another
 /// interface.
 fn is_renamed(add: &Add, former: &NetworkName, claim: &Claim, world: &World<'_>) -> bool {
-    let (names, own) = (listed(add), position(add.key.interface.as_str()));
+    let (names, own) = (
+        listed_network_names(add),
+        position(add.key.interface.as_str()),
+    );
     let is_listed = (1..)
         .zip(&names)
         .any(|(at, name)| Some(at) != own && name == former.as_str());
@@ -150,15 +158,22 @@ fn is_renamed(add: &Add, former: &NetworkName, claim: &Claim, world: &World<'_>)
         .vswitches()
         .find(|row| row.name.as_str() == add.key.network.as_str());
     match is_in_vswitch(add, claim, world) {
-        Some(_) => networks(add) == 1 || networks(add) > 1 && !is_listed,
-        None => networks(add) == 1 && namesake.is_none_or(|row| row.id == claim.vswitch),
+        Some(_) => {
+            secondary_network_count(add) == 1 || secondary_network_count(add) > 1 && !is_listed
+        }
+        None => {
+            secondary_network_count(add) == 1 && namesake.is_none_or(|row| row.id == claim.vswitch)
+        }
     }
 }
 
 /// Returns true if the claim belongs to another interface whose network has the same name. That
 /// happens if the pod lists a network twice, or if two network definitions share a name.
 fn is_for_namesake(add: &Add, claim: &Claim) -> bool {
-    let (names, own) = (listed(add), position(add.key.interface.as_str()));
+    let (names, own) = (
+        listed_network_names(add),
+        position(add.key.interface.as_str()),
+    );
     let entry = |at: Option<usize>| names.get(at?.checked_sub(1)?);
     let its = suffix(claim).and_then(position);
     let is_annotated =
@@ -167,7 +182,8 @@ fn is_for_namesake(add: &Add, claim: &Claim) -> bool {
     let is_repeated = its > own
         && entry(its).is_some()
         && (entry(its) == entry(own) || is_annotated && !is_listed_by_name);
-    is_repeated || networks(add) > 1 && !is_listed_by_name && !is_in_range(add, claim)
+    is_repeated
+        || secondary_network_count(add) > 1 && !is_listed_by_name && !is_in_range(add, claim)
 }
 
 /// Checks a claim whose address is outside this network's ranges. Returns true if the claim belongs
@@ -178,7 +194,7 @@ fn is_for_namesake(add: &Add, claim: &Claim) -> bool {
 /// this also returns false unless the pod requests a static address.
 fn is_in_anothers_range(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     if is_in_range(add, claim)
-        || networks(add) < 2
+        || secondary_network_count(add) < 2
         || add.group.is_some()
         || !asks_to_be_static(add)
     {
@@ -190,8 +206,8 @@ fn is_in_anothers_range(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
         .into_iter()
         .flat_map(|row| row.networks());
     let mut others = stored
-        .filter(|one| one.network != add.key.network)
-        .flat_map(|one| &one.ranges);
+        .filter(|other| other.network != add.key.network)
+        .flat_map(|other| &other.ranges);
     let uses = world.view.uses();
     let is_newcomer =
         uses.of_network(&add.key).is_empty() && uses.of_all().contains_key(&claim.vswitch);
@@ -201,16 +217,16 @@ fn is_in_anothers_range(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
 fn asks_to_be_static(add: &Add) -> bool {
     let interface = Interface {
         peer_annotations: requirements::honours_peers(add),
-        ..Interface::named(Link::of(&add.key))
+        ..Interface::named(Link::from_attachment(&add.key))
     };
-    add.wishes
+    add.pod_request
         .fact
         .as_ref()
-        .is_some_and(|fact| interface.said(fact, STATIC_ANNOTATION).is_some())
+        .is_some_and(|fact| interface.annotation(fact, STATIC_ANNOTATION).is_some())
 }
 
 fn has_annotation(add: &Add, key: &str) -> bool {
-    add.wishes
+    add.pod_request
         .fact
         .as_ref()
         .is_some_and(|own| own.annotations.contains_key(key))
@@ -221,16 +237,16 @@ fn position(interface: &str) -> Option<usize> {
     interface.strip_prefix("net")?.parse().ok()
 }
 
-fn listed(add: &Add) -> Vec<String> {
-    add.wishes
+fn listed_network_names(add: &Add) -> Vec<String> {
+    add.pod_request
         .fact
         .as_ref()
         .map_or_else(Vec::new, |own| network_names(&own.annotations))
 }
 
 /// Returns the number of secondary networks that the pod lists, or 0 if that is unknown.
-fn networks(add: &Add) -> usize {
-    add.wishes
+fn secondary_network_count(add: &Add) -> usize {
+    add.pod_request
         .fact
         .as_ref()
         .map_or(0, |own| secondary_networks(&own.annotations))

@@ -4,7 +4,7 @@
 //! The address goes to the first interface whose network uses the vSwitch of that address. If the
 //! pod has only one interface, that interface must take the address, or else its ADD fails.
 
-use super::{Allocations, is_first};
+use super::{Allocations, is_first_interface};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::request::{Fit, Placement};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 /// One interface of a pod that is being started, with the data needed to decide whether it gets the
 /// pod's static address.
-pub(super) struct Starting<'a> {
+pub(super) struct StartingInterface<'a> {
     pub add: &'a Add,
     /// The pod's annotations.
     pub annotations: &'a BTreeMap<String, String>,
@@ -23,7 +23,7 @@ pub(super) struct Starting<'a> {
     pub world: &'a World<'a>,
 }
 
-impl Placement for Starting<'_> {
+impl Placement for StartingInterface<'_> {
     fn fit(
         &self,
         vswitch: Option<&VSwitch>,
@@ -41,7 +41,7 @@ impl Placement for Starting<'_> {
     }
 }
 
-impl Starting<'_> {
+impl StartingInterface<'_> {
     /// Returns the allocations of the sandbox's other interfaces.
     fn others(&self) -> impl Iterator<Item = &Allocation> {
         let own = &self.add.key;
@@ -52,7 +52,7 @@ impl Starting<'_> {
     }
 
     fn is_first(&self) -> bool {
-        self.add.key.is_of_cluster_network() || is_first(self.add, self.allocations)
+        self.add.key.is_of_cluster_network() || is_first_interface(self.add, self.allocations)
     }
 
     /// Returns true if this is the pod's only interface: no other interface has an address yet, and

@@ -4,9 +4,10 @@
 //! The operator's report of the pod is read only once per decision. So even if a new report arrives
 //! in the meantime, the whole decision is based on one consistent state.
 
-use super::placement::Starting;
+use super::placement::StartingInterface;
 use super::{
-    Allocations, Decision, await_fact, definition, has_waited, is_of, missing_facts, own_claim,
+    Allocations, Decision, await_fact, definition, has_waited, is_same_pod, missing_facts,
+    own_claim,
 };
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
@@ -24,7 +25,7 @@ use std::sync::Arc;
 /// A pod's address request, and the inputs that it was computed from. The default value is for a
 /// sandbox that has no pod name.
 #[derive(Debug, Default)]
-pub(in crate::eni_manager) struct Wishes {
+pub(in crate::eni_manager) struct PodRequest {
     pub(super) request: AddressRequest,
     /// The result of looking up the pod's name in the Kubernetes state that the operator reports.
     pub(super) lookup: Option<Lookup>,
@@ -32,7 +33,7 @@ pub(in crate::eni_manager) struct Wishes {
     pub(super) is_reported: bool,
     /// True if the operator has had enough time to report this pod, so that waiting longer is
     /// pointless.
-    pub(super) is_told: bool,
+    pub(super) is_report_settled: bool,
     /// True if a PodNetworking rule needs the labels of the pod's namespace, and the operator has
     /// not reported them yet.
     pub(super) lacks_namespace: bool,
@@ -62,15 +63,15 @@ pub(in crate::eni_manager) fn prepare(
     }
     definition::apply(add, node, world).map_err(refuse)?;
     if !add.request.pod.name.as_str().is_empty() {
-        add.wishes = look_up(add, node, world);
-        add.wishes.own_claim = own_claim::name(add, allocations, world);
-        add.wishes.request = request(add, allocations, world);
+        add.pod_request = look_up(add, node, world);
+        add.pod_request.own_claim = own_claim::name(add, allocations, world);
+        add.pod_request.request = request(add, allocations, world);
         request_annotated(add, world)?;
     }
     definition::check_requested(add).map_err(refuse)
 }
 
-fn look_up(add: &Add, node: &Node, world: &World<'_>) -> Wishes {
+fn look_up(add: &Add, node: &Node, world: &World<'_>) -> PodRequest {
     let (cluster, pod) = (&add.key.cluster, &add.request.pod);
     let lookup = world.facts.pod(cluster, &pod.namespace, &pod.name);
     // If a PodNetworking rule may require a separate ENI, accept only a report of this exact pod.
@@ -80,33 +81,33 @@ fn look_up(add: &Add, node: &Node, world: &World<'_>) -> Wishes {
         missing_facts::will_be_reported(add, version)
             && pod_networking::isolating_rule(add, node, world).is_some()
     };
-    let is_told = has_had_its_chance(add, world)
+    let is_told = is_report_overdue(add, world)
         && !matches!(&lookup, Lookup::Known(_, version) if must_be_exact(*version));
     let reported = match &lookup {
-        Lookup::Known(fact, _) if is_told || is_of(add, fact) => Some(Arc::clone(fact)),
+        Lookup::Known(fact, _) if is_told || is_same_pod(add, fact) => Some(Arc::clone(fact)),
         _ => None,
     };
     let is_reported = reported.is_some();
-    let last = reported.or_else(|| world.facts.last_of(cluster, pod));
-    Wishes {
+    let last = reported.or_else(|| world.facts.last_known_pod(cluster, pod));
+    PodRequest {
         lookup: Some(lookup),
         is_reported,
-        is_told,
+        is_report_settled: is_told,
         lacks_namespace: is_reported && !is_told && pod_networking::lacks_namespace(add, world),
         knows_owner: last.is_some(),
         fact: missing_facts::with_runtime(add, last),
-        ..Wishes::default()
+        ..PodRequest::default()
     }
 }
 
 /// Returns true if the operator should have reported the pod by now: the ADD has waited long
 /// enough, and the operator has reported since the ADD arrived.
-fn has_had_its_chance(add: &Add, world: &World<'_>) -> bool {
+fn is_report_overdue(add: &Add, world: &World<'_>) -> bool {
     has_waited(add, world) && world.facts.is_complete(&add.key.cluster, add.came_at_ms)
 }
 
 fn request(add: &Add, allocations: &Allocations, world: &World<'_>) -> AddressRequest {
-    let wishes = &add.wishes;
+    let wishes = &add.pod_request;
     let cluster = &add.key.cluster;
     let identity = &add.request.pod;
     let needs_namespace = wishes.is_reported && world.view.pod_networkings().len() > 0;
@@ -122,17 +123,17 @@ fn request(add: &Add, allocations: &Allocations, world: &World<'_>) -> AddressRe
         has_labels: wishes.is_reported,
         ..Pod::reported(named, world.facts)
     };
-    if wishes.lookup == Some(Lookup::NoSource) || has_had_its_chance(add, world) {
+    if wishes.lookup == Some(Lookup::NoSource) || is_report_overdue(add, world) {
         pod = pod.or_counted_from_zero();
     }
     let interface = Interface {
-        link: Link::of(&add.key),
+        link: Link::from_attachment(&add.key),
         peer_annotations: honours_peers(add),
         own_claim: wishes
             .own_claim
             .as_ref()
             .and_then(|name| world.view.claim(name)),
-        placement: &Starting {
+        placement: &StartingInterface {
             add,
             annotations: &pod.named.fact.annotations,
             allocations,
@@ -146,13 +147,13 @@ pub(super) fn honours_peers(add: &Add) -> bool {
     add.request
         .definition
         .as_ref()
-        .is_some_and(|one| one.peer_annotations)
+        .is_some_and(|definition| definition.peer_annotations)
 }
 
 /// Adds the addresses from the pod's address annotation to the ADD's requested addresses.
 fn request_annotated(add: &mut Add, world: &World<'_>) -> Result<(), Box<Decision>> {
     let addresses = match add
-        .wishes
+        .pod_request
         .request
         .asked
         .addresses

@@ -29,7 +29,7 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
                     "the running pod {}/{} ({holder})",
                     row.pod.namespace, row.pod.name
                 );
-                let advice = deadlock(add, &fact, listed_count(add).unwrap_or(1), world);
+                let advice = deadlock_advice(add, &fact, listed_count(add).unwrap_or(1), world);
                 let advice = advice
                     .as_deref()
                     .unwrap_or("Give one of them another address, or delete one");
@@ -52,7 +52,8 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
                 .map(|name| running_holder(add, name, world))
                 .collect();
             let mut holders = holders.into_iter().flatten();
-            if let Some(advice) = holders.find_map(|(_, fact)| deadlock(add, &fact, *slots, world))
+            if let Some(advice) =
+                holders.find_map(|(_, fact)| deadlock_advice(add, &fact, *slots, world))
             {
                 *rollout = format!(". {advice}");
             }
@@ -64,8 +65,8 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
 
 /// Returns how many pods can get an address from the list in the waiting pod's address annotation.
 fn listed_count(add: &Add) -> Option<u32> {
-    let said = add.wishes.request.asked.addresses.annotation()?;
-    let count = AddressList::parse(&said.value).ok()?.pods();
+    let annotation = add.pod_request.request.asked.addresses.annotation()?;
+    let count = AddressList::parse(&annotation.value).ok()?.pods();
     Some(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
@@ -92,10 +93,10 @@ fn running_holder<'a>(
     {
         return None;
     }
-    let name = world.view.node_by_id(*node)?.name.small();
+    let name = world.view.node_by_id(*node)?.name.to_lowercase();
     let is_up = match world.facts.kubelet(&key.cluster, name.as_str(), |_| false) {
-        Kubelet::Unsaid | Kubelet::There { is_ready: true, .. } => true,
-        Kubelet::There { .. } => world
+        Kubelet::Unknown | Kubelet::Present { is_ready: true, .. } => true,
+        Kubelet::Present { .. } => world
             .view
             .session(*node)
             .is_some_and(|session| world.sessions.is_renewing(session.epoch)),
@@ -107,8 +108,13 @@ fn running_holder<'a>(
 /// Returns advice for resolving a deadlock, in which the waiting pod needs an address that another
 /// pod of the same workload (`holder`) has. `addresses` is the number of static addresses that the
 /// workload has.
-fn deadlock(add: &Add, holder: &PodFact, addresses: u32, world: &World<'_>) -> Option<String> {
-    let workload = add.wishes.fact.as_ref()?.workload();
+fn deadlock_advice(
+    add: &Add,
+    holder: &PodFact,
+    addresses: u32,
+    world: &World<'_>,
+) -> Option<String> {
+    let workload = add.pod_request.fact.as_ref()?.workload();
     let (kind, name) = workload
         .split_once('/')
         .filter(|_| workload == holder.workload())?;

@@ -1,9 +1,11 @@
 //! Decides the ADD of a pod whose workload has a claim template. A template has a fixed number of
 //! claims, called slots. The pod gets its own slot if it has one, and otherwise a free slot.
 
-use super::claim::{self, doubted, holder, judge, supersedes, verdict};
+use super::claim::{self, holder, judge, supersedes, unconfirmed_release, verdict};
 use super::other_zone::check_zone;
-use super::{Allocations, Decision, Known, Move, Plan, await_fact, has_waited, room, shared};
+use super::{
+    Allocations, Decision, Move, Plan, PodInfo, await_fact, has_waited, room, with_shared_claim,
+};
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
@@ -15,7 +17,7 @@ use berth_domain::command::{BindClaim, CreateClaim};
 use berth_domain::id::ClaimName;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate, Node, Overflow};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berth_domain::workload::{renames_pods, stateful_set_of};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -40,7 +42,7 @@ enum Slot {
 
 /// An ADD that is choosing a slot, with the data needed for that.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct SlotChooser<'a> {
     add: &'a Add,
     node: &'a Node,
     allocations: &'a Allocations,
@@ -52,12 +54,12 @@ struct Asked<'a> {
 pub(super) fn decide(
     add: &Add,
     node: &Node,
-    known: &Known,
+    known: &PodInfo,
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Option<Decision> {
-    let template = add.wishes.request.template()?;
-    let asked = Asked {
+    let template = add.pod_request.request.template()?;
+    let asked = SlotChooser {
         add,
         node,
         allocations,
@@ -70,7 +72,7 @@ pub(super) fn decide(
         .fact
         .as_ref()
         .is_some_and(|fact| renames_pods(&fact.qualified_owner()));
-    if !is_renamed && world.view.version() >= OWNERS {
+    if !is_renamed && world.view.version() >= V9 {
         if ordinal.is_some()
             && last_slot(template, pod, world.view).is_none()
             && let Some(wait) = asked.await_ordinals(owner)
@@ -93,7 +95,7 @@ pub(super) fn decide(
     let restored = stateful_set_of(pod).filter(|_| owner.is_empty());
     let preferred = ordinal
         .or(restored.map(|(_, ordinal)| ordinal))
-        .filter(|_| world.view.version() >= OWNERS);
+        .filter(|_| world.view.version() >= V9);
     let free = (0..).zip(&slots).filter_map(|(number, slot)| match slot {
         // If the template lists its addresses, prefer slots whose claims still exist. The list may
         // have no address left for a deleted claim.
@@ -212,7 +214,7 @@ fn none_free(template: &ClaimTemplate, slots: Vec<Slot>, world: &World<'_>) -> O
 
 // === impl Asked ===
 
-impl Asked<'_> {
+impl SlotChooser<'_> {
     /// Returns a decision to wait briefly if the operator has not reported the pod's StatefulSet
     /// yet. The StatefulSet's first ordinal is needed to find the pod's slot, and the StatefulSet
     /// may be reported just after its pods.
@@ -225,7 +227,7 @@ impl Asked<'_> {
             .then(|| await_fact(add, &format!("do not include {set} yet"), world))
     }
 
-    fn take(&self, template: &ClaimTemplate, number: u32, known: &Known) -> Decision {
+    fn take(&self, template: &ClaimTemplate, number: u32, known: &PodInfo) -> Decision {
         let bind = BindClaim::Slot {
             template: template.name.name.clone(),
             number,
@@ -233,9 +235,9 @@ impl Asked<'_> {
         };
         let decision = match self.world.view.claim(&template.name.slot(number)) {
             Some(claim) => claim::decide(self.add, self.node, claim, self.allocations, self.world),
-            None => self.make(template, number, &bind, known),
+            None => self.create_slot_claim(template, number, &bind, known),
         };
-        shared(decision, bind, known.version)
+        with_shared_claim(decision, bind, known.version)
     }
 
     fn state_of(&self, template: &ClaimTemplate, number: u32) -> Slot {
@@ -247,7 +249,7 @@ impl Asked<'_> {
             world,
         } = *self;
         let promises = world.view.slot_promises();
-        let promised = promises.look(name, &add.key, world.now_ms);
+        let promised = promises.reservation_of(name, &add.key, world.now_ms);
         let free = |claim: Option<&Arc<Claim>>| match promised {
             Promised::Anothers => Slot::Soon(world.now_ms + PROMISE_MS),
             promised => Slot::Free(promised, claim.cloned()),
@@ -262,8 +264,10 @@ impl Asked<'_> {
             {
                 Slot::Taken(format!("the next pod named {pod}"))
             }
-            ClaimState::Held { .. } if let Some(doubt) = doubted(claim, node, world) => {
-                Slot::Soon(world.now_ms + doubt.look_again_in_ms())
+            ClaimState::Held { .. }
+                if let Some(doubt) = unconfirmed_release(claim, node, world) =>
+            {
+                Slot::Soon(world.now_ms + doubt.recheck_in_ms())
             }
             ClaimState::Held { settled_at_ms, .. } if *settled_at_ms <= world.ledger_ms() => {
                 free(Some(claim))
@@ -296,12 +300,12 @@ impl Asked<'_> {
 
     /// Decides the ADD for a template slot whose claim no longer exists, because the release policy
     /// deleted it. The pod gets a new address, which belongs to the slot from then on.
-    fn make(
+    fn create_slot_claim(
         &self,
         template: &ClaimTemplate,
         number: u32,
         claim: &BindClaim,
-        known: &Known,
+        known: &PodInfo,
     ) -> Decision {
         let (node, world) = (self.node, self.world);
         let name = template.name.slot(number);

@@ -8,7 +8,8 @@ mod instance;
 mod takeover;
 
 use super::{
-    Allocations, Choice, Decision, Found, Known, Plan, claim, has_waited, is_of, plan, shared,
+    Allocations, Choice, Decision, Found, Plan, PodInfo, claim, has_waited, is_same_pod, plan,
+    with_shared_claim,
 };
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
@@ -19,7 +20,7 @@ use berth_domain::id::{ClaimIdentity, ClaimName, PodName};
 use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AllocationType, ClaimState, Node, Policy, VSwitch};
-use berth_domain::version::OVERLAY;
+use berth_domain::version::V6;
 use berth_proto::v1::IpamClaimFact;
 use berthd_facts::{INSTANCE, IPAM_CLAIM, Lookup, Object};
 use berthd_replica::failure::Failure;
@@ -32,7 +33,7 @@ const STATUS: &str = "the IPAMClaim's status.ips";
 /// The pauses between checks for a Kubernetes object that the ADD is waiting for. The short pause
 /// applies at first, because other controllers usually create these objects within moments. The
 /// long pause applies after `FACTS_LAG_MS`.
-const LOOK_EVERY_MS: [u64; 2] = [25, 250];
+const POLL_INTERVALS_MS: [u64; 2] = [25, 250];
 
 /// The result of one step of the decision. An `Err` holds a final decision, so that `?` can return
 /// it early.
@@ -42,7 +43,7 @@ type Step<T> = Result<T, Box<Decision>>;
 struct Case<'a> {
     add: &'a Add,
     node: &'a Node,
-    known: &'a Known,
+    known: &'a PodInfo,
     allocations: &'a Allocations,
     world: &'a World<'a>,
 }
@@ -52,7 +53,7 @@ struct Case<'a> {
 pub(super) fn decide(
     add: &Add,
     node: &Node,
-    known: &Known,
+    known: &PodInfo,
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Option<Decision> {
@@ -87,7 +88,7 @@ impl Case<'_> {
     fn choose(&self) -> Step<Option<Decision>> {
         // Until all servers are upgraded to a version that supports these claims, virtual machines
         // get dynamic addresses.
-        if self.world.view.version() < OVERLAY {
+        if self.world.view.version() < V6 {
             return Ok(None);
         }
         self.await_own_fact()?;
@@ -123,7 +124,7 @@ impl Case<'_> {
             .facts
             .pod(&add.key.cluster, &pod.namespace, &pod.name)
         {
-            Lookup::Known(fact, _) if is_of(add, &fact) => Ok(()),
+            Lookup::Known(fact, _) if is_same_pod(add, &fact) => Ok(()),
             Lookup::NoSource | Lookup::Missing(_) if !may_have_claim() => Ok(()),
             _ => Err(self.await_facts("do not include this virtual machine's pod yet".into())),
         }
@@ -193,7 +194,11 @@ impl Case<'_> {
         let Some(first) = addresses.first() else {
             return Ok(());
         };
-        if let Some(other) = plan.requested.iter().find(|one| !addresses.contains(one)) {
+        if let Some(other) = plan
+            .requested
+            .iter()
+            .find(|address| !addresses.contains(address))
+        {
             return Err(refuse(
                 STATUS,
                 format!(
@@ -212,7 +217,7 @@ impl Case<'_> {
     }
 
     fn by_identity(&self, vm: &str) -> Step<Option<Decision>> {
-        if let Some(key) = self.add.wishes.request.asked.key() {
+        if let Some(key) = self.add.pod_request.request.asked.key() {
             return self.by_key(&self.name(ClaimIdentity::Key(key.clone())), vm);
         }
         let Some(name) = self.of_vm(vm) else {
@@ -286,7 +291,7 @@ impl Case<'_> {
         }
         let decision = claim::decide(self.add, self.node, claim, self.allocations, self.world);
         let (name, policy) = (name.clone(), claim.policy);
-        Ok(Some(shared(
+        Ok(Some(with_shared_claim(
             decision,
             BindClaim::Owned { name, policy },
             self.known.version,
@@ -329,7 +334,7 @@ impl Case<'_> {
     /// Returns a decision to check again shortly. The caller receives `failure` if the ADD's
     /// deadline comes first.
     fn wait(&self, failure: Failure) -> Box<Decision> {
-        let every_ms = LOOK_EVERY_MS[usize::from(has_waited(self.add, self.world))];
+        let every_ms = POLL_INTERVALS_MS[usize::from(has_waited(self.add, self.world))];
         Box::new(Decision::Park {
             until_ms: Some(self.world.now_ms + every_ms),
             claim: None,

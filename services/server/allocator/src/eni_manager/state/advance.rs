@@ -1,7 +1,7 @@
 //! Advances the ADDs and DELs of one pod interface. For an ADD, it makes a decision, finds
 //! addresses, and proposes the allocation to the ledger.
 
-use super::{Effect, EniManagerState, Tag, World, chosen, lane_full};
+use super::{Effect, EniManagerState, Tag, World, build_choice, lane_full};
 use crate::claims::Inputs;
 use crate::eni_manager::choice::{self, Choice, Decision, Found, Plan};
 use crate::eni_manager::work::*;
@@ -9,7 +9,7 @@ use crate::term::message::without;
 use berth_domain::choose::{Barred, Families};
 use berth_domain::command::{self, BindLent, Command, FactsVersion, Proof, Proposal};
 use berth_domain::id::{AttachmentKey, Reason};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
@@ -81,11 +81,11 @@ impl EniManagerState {
         }
         self.supply.waiting.remove(&add.key);
         self.supply.incoming.remove(&add.key);
-        if let Some(failure) = self.released(world) {
+        if let Some(failure) = self.released_error(world) {
             add.answer(Err(failure));
             return None;
         }
-        if let Err(failure) = self.bring_others(&mut add, world, out) {
+        if let Err(failure) = self.start_sibling_adds(&mut add, world, out) {
             add.answer(Err(failure));
             return None;
         }
@@ -93,7 +93,7 @@ impl EniManagerState {
             Ok(()) => choice::decide(&add, &self.node, &self.allocations, &world),
             Err(decision) => *decision,
         };
-        if world.view.version() >= OWNERS {
+        if world.view.version() >= V9 {
             add.owners = world.facts.owners(&add.key.cluster, &add.request.pod);
         }
         let decision = self.with_drift(&add, decision, world);
@@ -197,7 +197,7 @@ impl EniManagerState {
         let vswitch = Arc::clone(&plan.candidates[candidate]);
         let families = without(Families::of(&vswitch), &plan.requested);
         if families.iter().next().is_none() {
-            let choice = chosen(&plan, &vswitch, None, Vec::new(), Found::Given);
+            let choice = build_choice(&plan, &vswitch, None, Vec::new(), Found::Given);
             return self.propose_bind(add, choice, out);
         }
         let ranges = add.ranges().cloned();
@@ -208,7 +208,7 @@ impl EniManagerState {
         if ranges.is_none()
             && let Some((eni, set)) = self.warm.take(vswitch.id, families, barred, world.facts)
         {
-            let choice = chosen(&plan, &vswitch, eni, set.clone(), Found::Warm(set));
+            let choice = build_choice(&plan, &vswitch, eni, set.clone(), Found::Warm(set));
             return self.propose_bind(add, choice, out);
         }
         if self.wanted.is_empty() {
@@ -236,7 +236,7 @@ impl EniManagerState {
         choice: Choice,
         out: &mut Vec<Effect>,
     ) -> Box<Add> {
-        spans::found(&add.span, choice.found.word());
+        spans::record_address_origin(&add.span, choice.found.label());
         if add.group.is_some() {
             return self.ready(add, choice, out);
         }
@@ -382,7 +382,7 @@ fn park(
         until_ms.min(add.give_up_at_ms)
     });
     let (cluster, pod) = (&add.key.cluster, &add.request.pod);
-    world.facts.note_wait(cluster, pod, &failure);
+    world.facts.record_wait(cluster, pod, &failure);
     // Wake up at least 1 ms from now, so that the clock has advanced however the time was rounded.
     out.push(Effect::WakeAt(wake_at_ms.max(world.now_ms + 1)));
     add.phase = Phase::Parked(failure);

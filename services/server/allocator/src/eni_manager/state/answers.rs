@@ -2,8 +2,10 @@
 //! to requests for free addresses.
 
 use super::advance::Search;
-use super::{Asked, Effect, EniManagerState, REFUSED_MAX, Tag, World, chosen, lane_full};
-use crate::eni_manager::choice::{Choice, Found, Plan, held};
+use super::{
+    Effect, EniManagerState, PendingAsk, REFUSED_MAX, Tag, World, build_choice, lane_full,
+};
+use crate::eni_manager::choice::{Choice, Found, Plan, failure_from_refusal};
 use crate::eni_manager::work::*;
 use crate::term::LedgerView;
 use crate::term::message::{Grant, without};
@@ -44,7 +46,7 @@ impl EniManagerState {
             Tag::Free { addresses } => {
                 if !matches!(&committed, Ok(answer) if answer.result.is_ok()) {
                     self.warm.give_back(&addresses);
-                    out.push(Effect::WakeAt(self.warm.rest(world.now_ms)));
+                    out.push(Effect::WakeAt(self.warm.pause(world.now_ms)));
                 }
             }
             Tag::Stock {
@@ -54,7 +56,7 @@ impl EniManagerState {
             } => {
                 self.warm.answered(vswitch, count);
                 if !matches!(&committed, Ok(answer) if answer.result.is_ok()) {
-                    out.push(Effect::WakeAt(self.warm.rest(world.now_ms)));
+                    out.push(Effect::WakeAt(self.warm.pause(world.now_ms)));
                     out.push(Effect::GiveBack { vswitch, addresses });
                 }
             }
@@ -68,14 +70,14 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        self.settle((key, number), committed, world, out);
+        self.finish_proposal((key, number), committed, world, out);
         self.run(key, world, out);
     }
 
     /// Handles the ledger's result for an ADD or DEL. It either replies to the callers, or puts the
     /// ADD back into its queue to choose another address. Call `run` afterwards to continue with
     /// the queue.
-    pub(super) fn settle(
+    pub(super) fn finish_proposal(
         &mut self,
         (key, number): (&Arc<AttachmentKey>, u64),
         committed: Committed,
@@ -188,7 +190,7 @@ impl EniManagerState {
                     "other requests took the chosen address first, {REFUSED_MAX} times in a row; try again"
                 ),
             },
-            refusal => held(refusal, &world),
+            refusal => failure_from_refusal(refusal, &world),
         }));
         None
     }
@@ -263,7 +265,7 @@ impl EniManagerState {
                 }),
             }
         }
-        asked.dry = grant.dry;
+        asked.shortage = grant.shortage;
         while let Some(key) = self.next_asking(&mut asked) {
             self.not_granted(&key, &asked, world, out);
         }
@@ -271,7 +273,7 @@ impl EniManagerState {
 
     /// Takes the next pod interface from the list in `asked`. Interfaces are skipped if their ADD
     /// is no longer waiting for the kind of address that was requested.
-    fn next_asking(&self, asked: &mut Asked) -> Option<Arc<AttachmentKey>> {
+    fn next_asking(&self, asked: &mut PendingAsk) -> Option<Arc<AttachmentKey>> {
         while let Some(key) = asked.keys.pop_front() {
             let front = self.lanes.get(&key).and_then(VecDeque::front);
             if let Some(Work::Add(add)) = front
@@ -294,7 +296,7 @@ impl EniManagerState {
             return;
         };
         let found = Found::Promised(set.clone());
-        let choice = chosen(&plan, &plan.candidates[candidate], None, set, found);
+        let choice = build_choice(&plan, &plan.candidates[candidate], None, set, found);
         let add = self.propose_bind(add, choice, out);
         self.put_front(key, add);
     }
@@ -304,7 +306,7 @@ impl EniManagerState {
     fn not_granted(
         &mut self,
         key: &Arc<AttachmentKey>,
-        asked: &Asked,
+        asked: &PendingAsk,
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
@@ -313,13 +315,13 @@ impl EniManagerState {
         };
         let waits_longer =
             add.give_up_at_ms > asked.give_up_at_ms && world.now_ms < add.give_up_at_ms;
-        let next = match &asked.dry {
+        let next = match &asked.shortage {
             None => Some(candidate),
             Some(_) if candidate + 1 < plan.candidates.len() => Some(candidate + 1),
             Some(Failure::Cooling { .. }) if waits_longer => Some(candidate),
             Some(_) => None,
         };
-        match (next, &asked.dry) {
+        match (next, &asked.shortage) {
             (Some(next), _) => {
                 let add = self.find(
                     add,

@@ -7,7 +7,7 @@
 //! other ADDs fail too.
 
 use super::{Effect, EniManagerState, Tag, World};
-use crate::eni_manager::choice::interfaces::is_same_place;
+use crate::eni_manager::choice::interfaces::is_same_interface;
 use crate::eni_manager::choice::{Choice, interfaces};
 use crate::eni_manager::work::*;
 use berth_domain::apply::check_interfaces;
@@ -48,17 +48,17 @@ impl EniManagerState {
         if let Err(refusal) = check_interfaces(&interfaces) {
             return caller.reply.answer(Err(Failure::Refused(refusal)));
         }
-        if let Err(failure) = self.hear_request(&requests[0], world, out) {
+        if let Err(failure) = self.check_request_origin(&requests[0], world, out) {
             return caller.reply.answer(Err(failure));
         }
-        let replies = gathered(requests.len(), caller.reply);
-        let group = self.agree(requests.iter().map(|request| &request.key));
+        let replies = split_reply(requests.len(), caller.reply);
+        let group = self.create_group(requests.iter().map(|request| &request.key));
         for (mut request, reply) in requests.into_iter().zip(replies) {
             // Ignore addresses that the agent offers. Those need their own kind of command, which
             // cannot be part of a group.
             request.offered.clear();
             let parameters = request.parameters();
-            let add = self.taken_in(Arc::new(request), parameters, &caller.span, world);
+            let add = self.new_add(Arc::new(request), parameters, &caller.span, world);
             let add = Box::new(Add {
                 callers: vec![reply],
                 group: Some(Arc::clone(&group)),
@@ -70,7 +70,7 @@ impl EniManagerState {
 
     /// If the pod lists its interfaces in an annotation, starts ADDs for the other interfaces, and
     /// groups them with this one. Fails if the annotation is invalid.
-    pub(super) fn bring_others(
+    pub(super) fn start_sibling_adds(
         &mut self,
         add: &mut Add,
         world: World<'_>,
@@ -79,7 +79,7 @@ impl EniManagerState {
         if add.group.is_some() || self.is_bound(&add.key, &add.request.boot) {
             return Ok(());
         }
-        let mut others = interfaces::beside(add, &world)?;
+        let mut others = interfaces::sibling_requests(add, &world)?;
         // First remove the ADDs of groups that have just failed. They may still be queued for the
         // same interfaces.
         self.clear_failed(out);
@@ -96,16 +96,16 @@ impl EniManagerState {
         let taken: Vec<_> = taken
             .filter(|key| key.container == add.key.container)
             .collect();
-        others.retain(|other| !{ taken.iter() }.any(|key| is_same_place(key, &other.key)));
+        others.retain(|other| !{ taken.iter() }.any(|key| is_same_interface(key, &other.key)));
         if others.is_empty() {
             return Ok(());
         }
         let keys = std::iter::once(&*add.key).chain(others.iter().map(|other| &other.key));
-        let group = self.agree(keys);
+        let group = self.create_group(keys);
         add.group = Some(Arc::clone(&group));
         Arc::make_mut(&mut add.request).offered.clear();
         for request in others {
-            let other = self.taken_in(Arc::new(request), BOUND_AHEAD, &add.span, world);
+            let other = self.new_add(Arc::new(request), BOUND_AHEAD, &add.span, world);
             let other = Box::new(Add {
                 group: Some(Arc::clone(&group)),
                 give_up_at_ms: add.give_up_at_ms,
@@ -123,7 +123,10 @@ impl EniManagerState {
         row.is_some_and(|row| row.boot == *boot)
     }
 
-    fn agree<'a>(&mut self, keys: impl Iterator<Item = &'a AttachmentKey>) -> Arc<BindGroup> {
+    fn create_group<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a AttachmentKey>,
+    ) -> Arc<BindGroup> {
         let members: Vec<_> = keys.map(|key| (self.shared_key(key), None)).collect();
         let of_cluster = members.iter().find(|(key, _)| key.is_of_cluster_network());
         // `members` is not empty, because `check_interfaces` rejects an empty list.
@@ -134,7 +137,7 @@ impl EniManagerState {
             group: Arc::clone(&group),
             members,
         };
-        self.together.insert(group.number, together);
+        self.bind_groups.insert(group.number, together);
         group
     }
 
@@ -147,7 +150,7 @@ impl EniManagerState {
         out: &mut Vec<Effect>,
     ) -> Box<Add> {
         let number = add.group.as_ref().map(|group| group.number);
-        let together = number.and_then(|number| self.together.get_mut(&number));
+        let together = number.and_then(|number| self.bind_groups.get_mut(&number));
         let mut members = together.into_iter().flat_map(|all| &mut all.members);
         match members.find(|(key, _)| *key == add.key) {
             Some((_, found)) => *found = Some(choice),
@@ -159,10 +162,13 @@ impl EniManagerState {
 
     /// Proposes the groups in which every ADD has a choice, and cleans up the groups that have
     /// failed. This must be called after every other operation on the state.
-    pub(crate) fn come_together(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
+    pub(crate) fn advance_bind_groups(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         loop {
-            let complete = self.together.values().filter(|one| one.is_complete());
-            let complete: Vec<_> = complete.map(|one| Arc::clone(&one.group)).collect();
+            let complete = self
+                .bind_groups
+                .values()
+                .filter(|state| state.is_complete());
+            let complete: Vec<_> = complete.map(|state| Arc::clone(&state.group)).collect();
             for group in complete {
                 self.propose_all(&group, out);
             }
@@ -180,8 +186,8 @@ impl EniManagerState {
     /// ADDs. The affected request queues are not processed here, because the caller may be in the
     /// middle of processing one. They are added to `cleared` for later.
     fn clear_failed(&mut self, out: &mut Vec<Effect>) {
-        let failed = |_: &u64, one: &mut GroupState| one.group.failure().is_some();
-        let failed: Vec<_> = self.together.extract_if(.., failed).collect();
+        let failed = |_: &u64, state: &mut GroupState| state.group.failure().is_some();
+        let failed: Vec<_> = self.bind_groups.extract_if(.., failed).collect();
         for (number, together) in failed {
             let Some(failure) = together.group.failure() else {
                 continue; // it was taken out for having one
@@ -204,7 +210,7 @@ impl EniManagerState {
     }
 
     fn propose_all(&mut self, group: &BindGroup, out: &mut Vec<Effect>) {
-        let Some(together) = self.together.get_mut(&group.number) else {
+        let Some(together) = self.bind_groups.get_mut(&group.number) else {
             return;
         };
         if group.failure().is_some() {
@@ -264,7 +270,7 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        let Some(together) = self.together.get(&number) else {
+        let Some(together) = self.bind_groups.get(&number) else {
             return;
         };
         let keys = together.members.iter().map(|(key, _)| Arc::clone(key));
@@ -285,10 +291,10 @@ impl EniManagerState {
                 out,
             );
         }
-        self.together.remove(&number);
+        self.bind_groups.remove(&number);
         for (place, key) in keys.iter().enumerate() {
             let own = own_answer(&committed, place);
-            self.settle((key, number), own, world, out);
+            self.finish_proposal((key, number), own, world, out);
         }
         // Continue with the queues only after all ADDs have their result, because the next request
         // in one queue may involve the other interfaces too.

@@ -11,7 +11,7 @@ use crate::sessions::Call;
 use berth_domain::id::{AttachmentKey, BootId, MachineId, NodeName};
 use berth_domain::row::Provenance;
 use berth_domain::row::Session;
-use berth_domain::version::INTEGRITY;
+use berth_domain::version::V10;
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
 use berthd_replica::request::{Allocate, Allocating, Caller};
@@ -32,11 +32,11 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        if let Err(failure) = self.hear_request(&request, world, out) {
+        if let Err(failure) = self.check_request_origin(&request, world, out) {
             return caller.reply.answer(Err(failure));
         }
         let parameters = request.parameters();
-        let add = self.taken_in(request, parameters, &caller.span, world);
+        let add = self.new_add(request, parameters, &caller.span, world);
         let callers = vec![caller.reply];
         self.enqueue_add(Box::new(Add { callers, ..add }), world, out);
     }
@@ -44,7 +44,7 @@ impl EniManagerState {
     /// Rejects an ADD if it comes from another machine that uses this node's name, or from before a
     /// reboot. If this is the first ADD of a new boot, the waiting ADDs of other boots are failed
     /// too.
-    pub(super) fn hear_request(
+    pub(super) fn check_request_origin(
         &mut self,
         request: &Allocate,
         world: World<'_>,
@@ -52,7 +52,7 @@ impl EniManagerState {
     ) -> Result<(), Failure> {
         let boot = &request.boot;
         self.check_agent(boot, world)?;
-        self.hear(boot, request.invoked_at_ms, request.machine.as_ref(), world)?;
+        self.record_call_boot(boot, request.invoked_at_ms, request.machine.as_ref(), world)?;
         self.check_order(boot, request.invoked_at_ms, world)?;
         if world.sessions.record_add(self.node.id, boot) && !planted::has(Planted::OldBootsHeard) {
             self.end_other_boots(boot, world, out);
@@ -62,7 +62,7 @@ impl EniManagerState {
 
     /// Records the boot ID of a CNI call. Fails if the call comes from another machine, because
     /// that must never be mistaken for a reboot of this node.
-    pub(super) fn hear(
+    pub(super) fn record_call_boot(
         &self,
         boot: &BootId,
         uptime_ms: u64,
@@ -114,8 +114,9 @@ impl EniManagerState {
         };
         let is_another = |row: &&Arc<Session>| {
             let relation = Machine::of_node(&self.node, Some(row)).compare(seen);
-            let speaks = row.expired.is_none() && world.sessions.speaks(row.epoch);
-            relation == Relation::Namesake || relation.is_other_boot() && speaks
+            let is_agent_alive =
+                row.expired.is_none() && world.sessions.is_recently_renewed(row.epoch);
+            relation == Relation::Namesake || relation.is_other_boot() && is_agent_alive
         };
         match world.view.session(self.node.id).filter(is_another) {
             None => Ok(()),
@@ -131,7 +132,7 @@ impl EniManagerState {
 
     /// Builds the state of a new ADD, and records the pod annotations that came with the request.
     /// The list of callers that await the result is left empty.
-    pub(super) fn taken_in(
+    pub(super) fn new_add(
         &self,
         request: Arc<Allocate>,
         parameters: [u8; 16],
@@ -139,7 +140,9 @@ impl EniManagerState {
         world: World<'_>,
     ) -> Add {
         if let Some(own) = request.annotations.as_ref().filter(|own| !own.is_empty()) {
-            world.facts.hear(&request.key.cluster, &request.pod, own);
+            world
+                .facts
+                .record_annotations(&request.key.cluster, &request.pod, own);
         }
         let wait_ms = request
             .deadline_ms
@@ -153,13 +156,13 @@ impl EniManagerState {
             machine: request
                 .machine
                 .clone()
-                .filter(|_| world.view.version() >= INTEGRITY),
+                .filter(|_| world.view.version() >= V10),
             request,
             span: spans::add(span, &self.node.name),
             callers: Vec::new(),
             refused: 0,
             group: None,
-            wishes: Default::default(),
+            pod_request: Default::default(),
             provenance: Provenance::Unknown,
             phase: Phase::New,
             owners: None,
@@ -172,7 +175,7 @@ impl EniManagerState {
         let key = Arc::clone(&add.key);
         let lane = self.lanes.entry(Arc::clone(&key)).or_default();
         if let Some(Work::Add(last)) = lane.back_mut()
-            && last.is_same(&add)
+            && last.is_retry_of(&add)
         {
             last.give_up_at_ms = last.give_up_at_ms.max(add.give_up_at_ms);
             last.until_ms = last.until_ms.max(add.until_ms);

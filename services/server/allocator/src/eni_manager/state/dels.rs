@@ -30,23 +30,28 @@ impl EniManagerState {
         let is_named = request
             .node
             .iter()
-            .any(|name| self.node.name.is_said(name.as_str()));
+            .any(|name| self.node.name.matches_lenient(name.as_str()));
         let machine = request.machine.as_ref();
         // If the DEL comes from another machine, acknowledge it but release nothing. This happens
         // when a machine is cloned. The clone's runtime deletes the sandboxes that it finds on the
         // copied disk, but they are still running on the original machine.
         if is_named
             && self
-                .hear(&request.boot, request.invoked_at_ms, machine, world)
+                .record_call_boot(&request.boot, request.invoked_at_ms, machine, world)
                 .is_err()
         {
             return caller.reply.answer(Ok(nothing(world.view.revision())));
         }
-        let keys = self.meant(&request.named);
+        let keys = self.attachments_to_release(&request.named);
         let replies = match keys.len() {
             0 => return caller.reply.answer(Ok(nothing(world.view.revision()))),
             1 => vec![caller.reply],
-            count => gathered(count, caller.reply.map(|all: ReleasingAll| all.map(as_one))),
+            count => split_reply(
+                count,
+                caller
+                    .reply
+                    .map(|all: ReleasingAll| all.map(combine_releases)),
+            ),
         };
         let request = Arc::new(request);
         for (key, reply) in keys.into_iter().zip(replies) {
@@ -69,7 +74,7 @@ impl EniManagerState {
     ///
     /// If nothing matches, it returns the DEL's own key. The ledger then remembers the DEL, and
     /// rejects an ADD that arrives late.
-    fn meant(&self, named: &Named) -> Vec<Arc<AttachmentKey>> {
+    fn attachments_to_release(&self, named: &Named) -> Vec<Arc<AttachmentKey>> {
         let exact = named.key();
         let is_here = |key: &AttachmentKey| {
             self.allocations.contains_key(key) || self.lanes.contains_key(key)
@@ -78,7 +83,10 @@ impl EniManagerState {
             return vec![self.shared_key(key)];
         }
         let known = self.allocations.keys().chain(self.lanes.keys());
-        let known: BTreeSet<_> = known.filter(|key| named.may_be(key)).cloned().collect();
+        let known: BTreeSet<_> = known
+            .filter(|key| named.matches_sandbox(key))
+            .cloned()
+            .collect();
         match exact {
             Some(key) if known.is_empty() => vec![Arc::new(key)],
             _ => known.into_iter().collect(),
@@ -96,7 +104,9 @@ impl EniManagerState {
         let boot = &request.boot;
         let checked = self
             .check_agent(boot, world)
-            .and_then(|()| self.hear(boot, request.invoked_at_ms, request.machine.as_ref(), world))
+            .and_then(|()| {
+                self.record_call_boot(boot, request.invoked_at_ms, request.machine.as_ref(), world)
+            })
             .and_then(|()| self.check_order(boot, request.invoked_at_ms, world));
         if let Err(failure) = checked {
             return caller.reply.answer(Err(failure));
@@ -146,7 +156,7 @@ impl EniManagerState {
         let (ended, kept) = std::mem::take(lane)
             .into_iter()
             .partition(|work| match work {
-                Work::Add(add) => work.proposed().is_none() && del.ends(add),
+                Work::Add(add) => work.proposed().is_none() && del.cancels(add),
                 Work::Del(_) => false,
             });
         *lane = kept;
@@ -191,11 +201,11 @@ fn nothing(revision: Revision) -> Released {
     }
 }
 
-fn as_one(all: Vec<Released>) -> Released {
-    let revisions = all.iter().map(|one| one.revision);
+fn combine_releases(all: Vec<Released>) -> Released {
+    let revisions = all.iter().map(|result| result.revision);
     Released {
         revision: revisions.max().unwrap_or_default(),
-        released: all.iter().any(|one| one.released),
+        released: all.iter().any(|result| result.released),
     }
 }
 

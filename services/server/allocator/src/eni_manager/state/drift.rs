@@ -12,12 +12,12 @@ use crate::term::{CloudErrors, Flaw};
 use berth_domain::id::{EniId, EniNumber};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Eni, EniKind};
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
 /// The interval at which an ADD rechecks a static address whose ENI is being repaired.
-const UNUSABLE_LOOK_MS: u64 = 500;
+const UNUSABLE_POLL_MS: u64 = 500;
 
 // === impl EniManagerState ===
 
@@ -31,7 +31,7 @@ impl EniManagerState {
             .map(|pool| pool.groups_of(&self.node));
         // Skip the check for older cluster versions, which cannot record new security groups for an
         // ENI.
-        world.view.cluster_row().version >= AUDIT
+        world.view.cluster_row().version >= V7
             && eni.follows_pool()
             && wanted.is_some_and(|wanted| !wanted.is_empty() && wanted != eni.security_groups)
     }
@@ -40,14 +40,14 @@ impl EniManagerState {
     pub(super) fn defect(&self, eni: &Eni, world: World<'_>) -> Option<String> {
         let (troubles, id) = (world.cloud?.troubles, eni.id.as_ref()?);
         let gate = world.view.cloud_gate();
-        let is_unchecked = gate.inherits(eni.number)
+        let is_unchecked = gate.is_older_eni(eni.number)
             && gate.may_be_behind(world.ledger_ms())
             && !troubles.is_audited(eni.number);
         let what = match (
             troubles.drift.enis.get(&eni.number),
             troubles.outdated.get(&eni.number),
         ) {
-            (Some(flaw), _) => flaw.words().to_owned(),
+            (Some(flaw), _) => flaw.description().to_owned(),
             _ if is_unchecked => {
                 "has not been compared with the cloud since the recovery".to_owned()
             }
@@ -88,7 +88,7 @@ impl EniManagerState {
         match &decision {
             Decision::Bind(choice) if let Some(failure) = self.unusable(add, choice, world) => {
                 Decision::Park {
-                    until_ms: Some(world.now_ms + UNUSABLE_LOOK_MS),
+                    until_ms: Some(world.now_ms + UNUSABLE_POLL_MS),
                     claim: None,
                     failure,
                 }
@@ -128,7 +128,7 @@ impl EniManagerState {
 
     /// Returns the error for all ADDs on this node if `berthctl cloud release` has given up the
     /// cluster's ENIs, and `None` otherwise.
-    pub(super) fn released(&self, world: World<'_>) -> Option<Failure> {
+    pub(super) fn released_error(&self, world: World<'_>) -> Option<Failure> {
         let reason = "`berthctl cloud release` has returned this cluster's ENIs; to start pods again, run `berthctl cloud release --undo`";
         let is_released = self.node.pool.is_some() && world.view.cluster_row().is_released;
         is_released.then(|| Failure::Unavailable {
@@ -216,11 +216,11 @@ impl EniManagerState {
         let (Some(row), Some(cloud)) = (self.supply.enis.get(&eni), world.cloud) else {
             return false;
         };
-        let mut held = world.view.standing_on(self.node.id);
+        let mut held = world.view.idle_claims_on(self.node.id);
         let drift = &cloud.troubles.drift;
         let has_claim = matches!(drift.enis.get(&eni), Some(Flaw::Detached | Flaw::Regrouped))
             && held.any(|(claim, _)| claim.addresses.contains(&row.primary));
-        (has_claim || drift.has_unknown(row)) && self.released(world).is_none()
+        (has_claim || drift.has_unknown(row)) && self.released_error(world).is_none()
     }
 
     fn carries_members(&self, eni: &Eni) -> bool {
@@ -251,7 +251,7 @@ impl EniManagerState {
     ) {
         for (usage, eni) in inventory.enis() {
             if eni.is_deletable(usage) && !self.carries_members(&eni.row) {
-                self.act(Action::Delete(eni.row.number), world, out);
+                self.start_action(Action::Delete(eni.row.number), world, out);
             }
         }
     }

@@ -9,8 +9,8 @@ use crate::eni_model::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Status};
 use crate::term::{Flaw, Scope};
 use berth_cloud::budget::Level;
 use berth_domain::row::{Eni, EniKind, EniState};
-use berth_domain::version::LIFE_CYCLE;
-use berth_domain::version::OWNERS;
+use berth_domain::version::V8;
+use berth_domain::version::V9;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ impl EniManagerState {
         {
             return None;
         }
-        let rests = |scope| cloud.troubles.rests(scope, world.now_ms).is_some();
+        let rests = |scope| cloud.troubles.pause_of(scope, world.now_ms).is_some();
         let rows = self.supply.enis.values();
         let (mut enis, details): (Vec<_>, Vec<_>) =
             rows.map(|row| self.eni(row, &spec, cloud, world)).unzip();
@@ -48,16 +48,16 @@ impl EniManagerState {
             is_blocked: rests(Scope::Node(self.node.id))
                 || !world.view.cloud_gate().may_change(self.node.id, None)
                 || spec.pool_groups.is_empty()
-                || self.released(world).is_some(),
+                || self.released_error(world).is_some(),
             keeps_all: cloud.troubles.level() != Level::Normal,
             version: world.view.version(),
             model: NodeEnis {
                 enis,
                 can_create: !rests(Scope::Enis(self.node.id)),
-                can_park: world.view.version() >= OWNERS && !cloud.troubles.is_parking_refused(),
+                can_park: world.view.version() >= V9 && !cloud.troubles.is_parking_refused(),
                 refused_classes: cloud
                     .troubles
-                    .resting_classes(world.now_ms)
+                    .paused_classes(world.now_ms)
                     .into_keys()
                     .collect(),
                 bad_groups: cloud.troubles.drift.groups.keys().cloned().collect(),
@@ -87,7 +87,7 @@ impl EniManagerState {
             inventory.tight.extend(is_tight.then_some(id));
             inventory
                 .bulk
-                .extend((row.ipv6.is_none() && world.view.version() >= LIFE_CYCLE).then_some(id));
+                .extend((row.ipv6.is_none() && world.view.version() >= V8).then_some(id));
         }
         Some(inventory)
     }
@@ -103,7 +103,7 @@ impl EniManagerState {
         let id = row.id.as_ref();
         let parked = world
             .view
-            .standing_on(self.node.id)
+            .idle_claims_on(self.node.id)
             .filter(|(_, on)| Some(*on) == id);
         let mut eni = EniDetail {
             warm: id.map(|id| stock.warm_on(id)).unwrap_or_default(),
@@ -167,7 +167,7 @@ impl EniManagerState {
             .supply
             .proposed
             .values()
-            .filter(|one| one.eni() == Some(number))
+            .filter(|proposed| proposed.eni() == Some(number))
         {
             eni.is_ready = false;
             if let Proposed::Action(Action::Fetch { sets, .. }) = proposed {
@@ -180,18 +180,22 @@ impl EniManagerState {
     /// the node's. Either their creation has only been proposed so far, or they are moving to
     /// another node.
     fn enis_in_transit(&self, world: World<'_>) -> Vec<EniUsage> {
-        let coming = self.supply.proposed.values().filter_map(|one| match one {
-            Proposed::Action(Action::Fetch {
-                intent: Intent::Create { kind, class },
-                sets,
-                ..
-            }) => Some(EniUsage {
-                warm: *sets,
-                primary: Primary::Warm,
-                ..EniUsage::new(*kind, class.clone())
-            }),
-            _ => None,
-        });
+        let coming = self
+            .supply
+            .proposed
+            .values()
+            .filter_map(|proposed| match proposed {
+                Proposed::Action(Action::Fetch {
+                    intent: Intent::Create { kind, class },
+                    sets,
+                    ..
+                }) => Some(EniUsage {
+                    warm: *sets,
+                    primary: Primary::Warm,
+                    ..EniUsage::new(*kind, class.clone())
+                }),
+                _ => None,
+            });
         let moves = self
             .supply
             .jobs

@@ -2,7 +2,7 @@
 //! normal operation, the agent offers these addresses with its ADDs.
 
 use super::waiting::Unfit;
-use super::{Effect, EniManagerState, Tag, World, chosen};
+use super::{Effect, EniManagerState, Tag, World, build_choice};
 use crate::eni_manager::choice::{Choice, Found, Plan, default_vswitch};
 use crate::eni_manager::work::Add;
 use crate::eni_model::Requirements;
@@ -53,7 +53,7 @@ impl EniManagerState {
         let is_open = eni.as_ref().is_none_or(|eni| !unfit.enis.contains(eni));
         let is_in_range = offered.iter().all(|at| add.may_have(*at));
         let fits = is_whole && is_in_order && is_usable && is_open && is_in_range;
-        fits.then(|| chosen(plan, vswitch, eni.clone(), offered.clone(), Found::Lent))
+        fits.then(|| build_choice(plan, vswitch, eni.clone(), offered.clone(), Found::Lent))
     }
 
     /// Lends warm (pre-allocated) addresses to the agent, up to the number that the node keeps warm
@@ -73,7 +73,7 @@ impl EniManagerState {
         let missing = kept
             .min(LENT_SETS_MAX)
             .saturating_sub(self.warm.stock().lent_sets());
-        if missing == 0 || self.released(world).is_some() {
+        if missing == 0 || self.released_error(world).is_some() {
             return;
         }
         let has_more = |vswitch: &&Arc<VSwitch>| {

@@ -1,7 +1,7 @@
 //! The background work of a node's actor. It batches requests for free addresses, applies ledger
 //! changes, refills the warm (pre-allocated) addresses, and cleans up when the actor stops.
 
-use super::{Asked, Effect, EniManagerState, NodeSnapshot, Observation, Tag, World};
+use super::{Effect, EniManagerState, NodeSnapshot, Observation, PendingAsk, Tag, World};
 use crate::eni_manager::choice::{self, Allocations};
 use crate::eni_manager::warm::{Shortfall, Warm};
 use crate::eni_manager::work::*;
@@ -34,14 +34,14 @@ impl EniManagerState {
             };
             // The cast is safe, because a node has far fewer than 2^32 waiting ADDs.
             let count = keys.len() as u32;
-            let asked = Asked {
+            let asked = PendingAsk {
                 vswitch,
                 families,
                 ranges,
                 count,
                 keys: keys.into(),
                 give_up_at_ms,
-                dry: None,
+                shortage: None,
                 for_job: false,
             };
             self.ask(asked, Purpose::Pods, out);
@@ -49,7 +49,12 @@ impl EniManagerState {
         self.supply(world, out);
     }
 
-    pub(super) fn ask(&mut self, asked: Asked, purpose: Purpose, out: &mut Vec<Effect>) -> u64 {
+    pub(super) fn ask(
+        &mut self,
+        asked: PendingAsk,
+        purpose: Purpose,
+        out: &mut Vec<Effect>,
+    ) -> u64 {
         let number = self.next_number();
         out.push(Effect::Ask {
             number,
@@ -118,12 +123,15 @@ impl EniManagerState {
     /// vSwitch that the node's pods use. Surplus addresses, and those from other vSwitches, are
     /// freed.
     fn keep_warm(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
-        let stocked = self.warm.stock().stocked();
+        let stocked = self.warm.stock().main_vswitch();
         if self.node.warm_target == 0 && stocked.is_none() {
             return;
         }
-        let home =
-            choice::default_vswitch::of_node(&self.node, (&self.allocations, stocked), world.view);
+        let home = choice::default_vswitch::warm_vswitch_of_node(
+            &self.node,
+            (&self.allocations, stocked),
+            world.view,
+        );
         let id = home.as_ref().map(|row| row.id);
         if let Some((vswitch, addresses)) = self.warm.surplus(id, world.now_ms) {
             self.free(vswitch, addresses, out);
@@ -137,14 +145,14 @@ impl EniManagerState {
         else {
             return;
         };
-        let asked = Asked {
+        let asked = PendingAsk {
             vswitch,
             families,
             ranges: None,
             count,
             keys: VecDeque::new(),
             give_up_at_ms: world.now_ms,
-            dry: None,
+            shortage: None,
             for_job: false,
         };
         self.ask(asked, Purpose::Later, out);
@@ -167,7 +175,7 @@ impl EniManagerState {
 
     pub(super) fn stock(
         &mut self,
-        asked: &Asked,
+        asked: &PendingAsk,
         grant: Grant,
         world: World<'_>,
         out: &mut Vec<Effect>,
@@ -176,7 +184,7 @@ impl EniManagerState {
         let addresses: Vec<IpAddr> = grant.sets.into_iter().flatten().collect();
         if addresses.is_empty() {
             self.warm.answered(vswitch, asked.count);
-            return out.push(Effect::WakeAt(self.warm.rest(world.now_ms)));
+            return out.push(Effect::WakeAt(self.warm.pause(world.now_ms)));
         }
         let stock = Stock {
             vswitch,
@@ -201,7 +209,7 @@ impl EniManagerState {
     /// A request that was already proposed gets an "unknown outcome" error instead of `failure`.
     pub fn end(&mut self, failure: &Failure) {
         let mut lanes: Vec<_> = self.lanes.drain().collect();
-        lanes.sort_by(|(one, _), (other, _)| one.cmp(other));
+        lanes.sort_by(|(left, _), (right, _)| left.cmp(right));
         for work in lanes.into_iter().flat_map(|(_, lane)| lane) {
             let failure = match work.proposed() {
                 Some(_) => Failure::Unknown {

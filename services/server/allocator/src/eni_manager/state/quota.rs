@@ -72,7 +72,7 @@ impl EniManagerState {
             .collect();
         let mut spared = 0;
         for eni in unused {
-            self.act(Action::Delete(eni), world, out);
+            self.start_action(Action::Delete(eni), world, out);
             self.supply.spared_until_ms = world.now_ms + SPARED_MS;
             spared += 1;
         }

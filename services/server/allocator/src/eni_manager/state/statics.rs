@@ -13,7 +13,7 @@ use crate::eni_manager::choice::{Move, Source};
 use crate::eni_manager::supply::{Incoming, Intent, Inventory, Planner, Proposed, is_stuck};
 use crate::eni_manager::work::{Add, Phase};
 use crate::eni_model::{Class, Need, NodeSpec, Shortage, Step};
-use crate::term::{Flaw, Standing};
+use crate::term::{ClaimLocation, Flaw};
 use berth_domain::command::Plan;
 use berth_domain::id::{ClaimId, NodeId};
 use berth_domain::ledger::CloudGate;
@@ -57,7 +57,7 @@ impl EniManagerState {
                 self.move_here(&wanted, need, world, out)
             }
             None => {
-                self.take_off(&wanted, world, out);
+                self.begin_removal_from_eni(&wanted, world, out);
                 Ok(())
             }
         };
@@ -67,17 +67,17 @@ impl EniManagerState {
         out.extend(moving.is_ok().then(|| Effect::Watch(claim.name.clone())));
         let failure = match moving {
             Err(failure) if claim.lost.is_none() => failure,
-            _ => self.progress(&wanted, world),
+            _ => self.progress_error(&wanted, world),
         };
         world
             .facts
-            .note_wait(&add.key.cluster, &add.request.pod, &failure);
+            .record_wait(&add.key.cluster, &add.request.pod, &failure);
         if matches!(failure, Failure::Refused(_)) || world.now_ms >= add.give_up_at_ms {
             self.supply.incoming.remove(&add.key);
             add.answer(Err(failure));
             return None;
         }
-        out.extend(matches!(add.phase, Phase::New).then_some(Effect::Gather));
+        out.extend(matches!(add.phase, Phase::New).then_some(Effect::PlanSoon));
         out.push(Effect::WakeAt(
             add.give_up_at_ms.min(world.now_ms + RETRY_MS),
         ));
@@ -93,15 +93,21 @@ impl EniManagerState {
             .supply
             .jobs
             .values()
-            .filter(|job| job.node == self.node.id && job.work.brings());
+            .filter(|job| job.node == self.node.id && job.work.adds_addresses());
         let coming: BTreeSet<_> = jobs.flat_map(|job| &job.addresses).collect();
         let mut all: Vec<&Incoming> = self.supply.incoming.values().collect();
-        all.retain(|one| !one.claim.addresses.iter().any(|at| coming.contains(at)));
-        all.sort_by_key(|one| one.rank);
-        let plan = |one: &Incoming| {
+        all.retain(|incoming| {
+            !incoming
+                .claim
+                .addresses
+                .iter()
+                .any(|at| coming.contains(at))
+        });
+        all.sort_by_key(|incoming| incoming.rank);
+        let plan = |incoming: &Incoming| {
             (
-                Arc::clone(&one.claim),
-                planner.incoming(&one.need, &one.claim.addresses),
+                Arc::clone(&incoming.claim),
+                planner.plan_incoming_static(&incoming.need, &incoming.claim.addresses),
             )
         };
         all.into_iter().map(plan).collect()
@@ -137,7 +143,7 @@ impl EniManagerState {
             // primary address.
             return Err(self.why_waiting(need, &Err(Shortage::Addresses), world));
         }
-        let plan = arrival(claim, &steps, &inventory);
+        let plan = arrival_job(claim, &steps, &inventory);
         // The target ENI counts as having room even if another job is busy with it. That job will
         // have ended by the time the address has left its old ENI.
         let has_room = plan.is_some()
@@ -147,7 +153,7 @@ impl EniManagerState {
                 let others = planned.iter().filter(|(other, its_steps)| {
                     its_steps.as_ref() == Ok(&steps)
                         && !self.supply.is_proposed(other.id)
-                        && matches!(world.view.standing(other), Standing::Nowhere)
+                        && matches!(world.view.location_of(other), ClaimLocation::Nowhere)
                         && world.view.claim_by_id(other.id).is_some_and(|now| {
                             now == other && matches!(now.state, ClaimState::Held { .. })
                         })
@@ -179,7 +185,7 @@ impl EniManagerState {
                 self.begin_move(vec![claim.id], self.node.id, plan, world, out);
             }
             _ if has_room && self.in_transit(world) < IN_TRANSIT_MAX => {
-                self.take_off(wanted, world, out)
+                self.begin_removal_from_eni(wanted, world, out)
             }
             _ => {}
         }
@@ -190,12 +196,12 @@ impl EniManagerState {
     /// count if another cloud resource has taken it, or if its job is stuck. Such addresses would
     /// otherwise block the other moves.
     fn in_transit(&self, world: World<'_>) -> usize {
-        let moves = |claim: &Claim| match world.view.standing(claim) {
-            Standing::Moves(id) => world
+        let moves = |claim: &Claim| match world.view.location_of(claim) {
+            ClaimLocation::Moves(id) => world
                 .view
                 .jobs()
                 .any(|job| job.id == id && !is_stuck(job, world.ledger_ms())),
-            Standing::Nowhere if matches!(claim.state, ClaimState::Held { .. }) => {
+            ClaimLocation::Nowhere if matches!(claim.state, ClaimState::Held { .. }) => {
                 claim.lost.is_none()
             }
             _ => self.supply.is_proposed(claim.id),
@@ -251,13 +257,13 @@ impl EniManagerState {
             && row.security_groups == spec.groups_or_pools(&need.groups);
         let late = row.late_detach.as_ref();
         let is_threatened =
-            late.is_some_and(|late| late.threatens(&self.node.identity, world.ledger_ms()));
+            late.is_some_and(|late| late.may_detach_from(&self.node.identity, world.ledger_ms()));
         (is_intact && is_alike && !is_threatened).then_some(row)
     }
 
     /// Starts the cloud job that removes the claim's address from its current ENI, on whichever
     /// node that is. If the address is the ENI's primary address, the ENI is deleted.
-    fn take_off(&mut self, wanted: &Move, world: World<'_>, out: &mut Vec<Effect>) {
+    fn begin_removal_from_eni(&mut self, wanted: &Move, world: World<'_>, out: &mut Vec<Effect>) {
         let claim = &wanted.claim;
         let (node, plan) = match &wanted.from {
             Source::Holder(node, generation) => (
@@ -303,7 +309,9 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        if self.supply.rests(world.now_ms) || claims.iter().any(|id| self.supply.is_proposed(*id)) {
+        if self.supply.is_paused(world.now_ms)
+            || claims.iter().any(|id| self.supply.is_proposed(*id))
+        {
             return;
         }
         let eni = match plan {
@@ -317,7 +325,7 @@ impl EniManagerState {
 
     /// Returns an error that describes the progress of the move. The caller receives it if the
     /// ADD's deadline comes first.
-    fn progress(&self, wanted: &Move, world: World<'_>) -> Failure {
+    fn progress_error(&self, wanted: &Move, world: World<'_>) -> Failure {
         let claim = &wanted.claim;
         let name = |id| {
             world
@@ -375,7 +383,7 @@ impl EniManagerState {
 
 /// Returns the cloud job that puts the claim's address on this node, if that is the only remaining
 /// step and it can start now.
-fn arrival(claim: &Claim, steps: &[Step], inventory: &Inventory) -> Option<Plan> {
+fn arrival_job(claim: &Claim, steps: &[Step], inventory: &Inventory) -> Option<Plan> {
     let addresses = claim.addresses.clone();
     match steps {
         [Step::Assign(index)] => {

@@ -1,6 +1,6 @@
 //! Plans the ENIs and addresses of a node in a pool, and starts the cloud jobs that the plan needs.
 
-use super::{Asked, CloudWorld, Effect, EniManagerState, Tag, World};
+use super::{CloudWorld, Effect, EniManagerState, PendingAsk, Tag, World};
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::supply::{self, Action, Counts, Inventory, Planner, Proposed, STUCK_MS};
 use crate::eni_manager::work::Work;
@@ -47,15 +47,15 @@ impl EniManagerState {
         }
         let Some(cloud) = world.cloud else { return };
         self.supply.note_ages(world.now_ms, world.ledger_ms());
-        if !self.supply.rests(world.now_ms)
+        if !self.supply.is_paused(world.now_ms)
             && let Some(inventory) = self.inventory(world)
         {
-            if self.released(world).is_some() {
+            if self.released_error(world).is_some() {
                 self.release_enis(&inventory, world, out);
             } else {
                 self.plan(&inventory, world, out);
                 self.ask_for_room(cloud, world, out);
-                self.hurry(out);
+                self.mark_jobs_urgent(out);
             }
         }
         self.recall_unfit(world);
@@ -77,10 +77,10 @@ impl EniManagerState {
         // Plan the pods with the fewest options first.
         waiting.sort_by_key(|need| (spec.takes_warm(need), need.vswitches.len(), *need));
         for need in waiting {
-            let _ = planner.waiting(need);
+            let _ = planner.plan_waiting_pod(need);
         }
         for need in &expected.others {
-            planner.expected(need);
+            planner.plan_scheduled_pod(need);
         }
         if let Ok(ordinary) = spec.need(&Requirements::default(), world.view) {
             planner.keep_warm(&ordinary, wanted);
@@ -95,9 +95,9 @@ impl EniManagerState {
         let is_awaited = planner.awaits_pending;
         for action in planner.finish(surplus) {
             if !matches!(action, Action::Fetch { .. }) {
-                self.supply.idle.reclaimed(world.now_ms);
+                self.supply.idle.record_release(world.now_ms);
             }
-            self.act(action, world, out);
+            self.start_action(action, world, out);
         }
         self.recall_for_waiting(is_awaited, world);
     }
@@ -139,7 +139,9 @@ impl EniManagerState {
 
     pub(super) fn expected(&self, spec: &NodeSpec, world: World<'_>) -> Expected {
         let mut expected = Expected::default();
-        let scheduled = world.facts.scheduled(self.node.name.small().as_str());
+        let scheduled = world
+            .facts
+            .scheduled(self.node.name.to_lowercase().as_str());
         if scheduled.is_empty() {
             return expected;
         }
@@ -181,7 +183,7 @@ impl EniManagerState {
         }
     }
 
-    pub(super) fn act(&mut self, action: Action, world: World<'_>, out: &mut Vec<Effect>) {
+    pub(super) fn start_action(&mut self, action: Action, world: World<'_>, out: &mut Vec<Effect>) {
         let plan = match action.clone() {
             Action::Fetch {
                 intent,
@@ -191,14 +193,14 @@ impl EniManagerState {
                 let Some(vswitch) = world.view.vswitch_by_id(intent.vswitch()) else {
                     return;
                 };
-                let asked = Asked {
+                let asked = PendingAsk {
                     ranges: None,
                     vswitch: vswitch.id,
                     families: Families::of(vswitch),
                     count: sets,
                     keys: VecDeque::new(),
                     give_up_at_ms: world.now_ms + SCARCE_WAIT_MS,
-                    dry: None,
+                    shortage: None,
                     for_job: true,
                 };
                 let purpose = if scarce {
@@ -258,7 +260,7 @@ impl EniManagerState {
             return out.push(Effect::GiveBack { vswitch, addresses });
         };
         if addresses.is_empty() {
-            let why = grant.dry.unwrap_or_else(super::lane_full);
+            let why = grant.shortage.unwrap_or_else(super::lane_full);
             self.supply.mark_dry(vswitch, scarce, why, world.now_ms);
             return self.supply(world, out);
         }
@@ -315,7 +317,7 @@ impl EniManagerState {
                     out.push(Effect::GiveBack { vswitch, addresses });
                 }
                 tracing::debug!(node = %self.node.name, ?other, "a job was not begun");
-                out.push(Effect::WakeAt(self.supply.rest(world.now_ms)));
+                out.push(Effect::WakeAt(self.supply.pause(world.now_ms)));
             }
         }
         self.supply(world, out);
@@ -323,17 +325,17 @@ impl EniManagerState {
 
     /// Raises the priority of the node's cloud jobs if a pod is waiting. They may have been started
     /// only to pre-allocate addresses.
-    fn hurry(&mut self, out: &mut Vec<Effect>) {
+    fn mark_jobs_urgent(&mut self, out: &mut Vec<Effect>) {
         let is_static = !self.supply.incoming.is_empty();
         if is_static || !self.supply.waiting.is_empty() {
-            let urgent = self.supply.hurry(is_static);
+            let urgent = self.supply.new_urgency_notices(is_static);
             out.extend(urgent.into_iter().map(Effect::Urgent));
         }
     }
 
     /// Gives warm (pre-allocated) addresses back to a vSwitch that has run out of free ones. The
     /// node keeps enough for the pods that are already scheduled to it. Returns false if no
-    /// addresses are given back. See [`supply::yielded`].
+    /// addresses are given back. See [`supply::jobs_to_yield`].
     pub(crate) fn on_yield(
         &mut self,
         vswitch: VSwitchId,
@@ -362,7 +364,7 @@ impl EniManagerState {
             _ => u32::MAX,
         };
         let waiting: Vec<&Need> = self.supply.needs().collect();
-        let actions = supply::yielded(
+        let actions = supply::jobs_to_yield(
             &inventory,
             &waiting,
             vswitch,
@@ -371,7 +373,7 @@ impl EniManagerState {
         );
         let has_some = !actions.is_empty();
         for action in actions {
-            self.act(action, world, out);
+            self.start_action(action, world, out);
         }
         has_some
     }

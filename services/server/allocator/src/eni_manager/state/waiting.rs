@@ -1,7 +1,7 @@
 //! Serves ADDs on a node in a pool. An ADD gets a warm (pre-allocated) address on a suitable ENI,
 //! or waits until there is one.
 
-use super::{Effect, EniManagerState, World, chosen};
+use super::{Effect, EniManagerState, World, build_choice};
 use crate::eni_manager::choice::{Found, Plan};
 use crate::eni_manager::work::{Add, Phase, Work};
 use crate::eni_model::{AddressKind, Class, Need, Shortage, Step};
@@ -48,7 +48,7 @@ impl EniManagerState {
                 self.warm
                     .take(vswitch.id, families, unfit.barred(), world.facts)
             {
-                let choice = chosen(&plan, vswitch, eni, set.clone(), Found::Warm(set));
+                let choice = build_choice(&plan, vswitch, eni, set.clone(), Found::Warm(set));
                 return Some(self.propose_bind(add, choice, out));
             }
         }
@@ -58,7 +58,7 @@ impl EniManagerState {
         let failure = self.why_waiting(&need, &steps, world);
         world
             .facts
-            .note_wait(&add.key.cluster, &add.request.pod, &failure);
+            .record_wait(&add.key.cluster, &add.request.pod, &failure);
         if steps == Err(Shortage::Members) || world.now_ms >= add.give_up_at_ms {
             add.answer(Err(failure));
             return None;
@@ -67,7 +67,7 @@ impl EniManagerState {
         // afterwards anyway. Planning also retries waiting ADDs, so a request on every retry would
         // loop forever.
         if self.supply.waiting.is_empty() && matches!(add.phase, Phase::New) {
-            out.push(Effect::Gather);
+            out.push(Effect::PlanSoon);
         }
         self.supply.waiting.insert(Arc::clone(&add.key), need);
         out.push(Effect::WakeAt(add.give_up_at_ms.max(world.now_ms + 1)));
@@ -100,7 +100,7 @@ impl EniManagerState {
             if rows.any(|row| {
                 self.warm
                     .stock()
-                    .has_beside(row.id, Families::of(row), unfit.barred())
+                    .has_any_except(row.id, Families::of(row), unfit.barred())
             }) {
                 self.run(key, world, out);
             }
@@ -250,7 +250,7 @@ impl EniManagerState {
     /// Describes the given ENI for the node's data path, which needs this information to route a
     /// pod's packets through the ENI.
     pub(super) fn carrier(&self, eni: Option<&EniId>, world: World<'_>) -> Option<Carrier> {
-        Carrier::of(
+        Carrier::find(
             eni?,
             self.supply.enis.values(),
             world.view.pool_of(&self.node)?,

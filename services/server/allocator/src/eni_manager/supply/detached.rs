@@ -47,8 +47,8 @@ pub(crate) struct Demand {
 }
 
 impl Demand {
-    fn rests(&self, scope: Scope) -> bool {
-        self.errors.rests(scope, self.now_ms).is_some()
+    fn is_paused(&self, scope: Scope) -> bool {
+        self.errors.pause_of(scope, self.now_ms).is_some()
     }
 
     fn wants(&self, address: IpAddr) -> bool {
@@ -105,7 +105,7 @@ fn plan_vswitch(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Vec<Pla
     let mut arrivals: BTreeMap<usize, Vec<&Claim>> = BTreeMap::new();
     let mut unplaced = None;
     for claim in claims {
-        match planner.arriving(&need, &claim.addresses).as_deref() {
+        match planner.plan_static_move(&need, &claim.addresses).as_deref() {
             Ok([Step::Assign(index)]) => arrivals.entry(*index).or_default().push(claim),
             Err(_) if ledger.is_in_cloud(claim) == Some(false) => {
                 unplaced = unplaced.or(Some(claim))
@@ -210,8 +210,8 @@ fn spare_primaries(ledger: &Ledger, demand: &Demand, id: VSwitchId) -> Vec<IpAdd
         .hidden_conflicts
         .get(&id)
         .map_or(0, |count| *count as usize);
-    let is_refused =
-        demand.rests(Scope::VSwitch(id)) || conflicts > 0 && demand.rests(Scope::Pair(NO_NODE, id));
+    let is_refused = demand.is_paused(Scope::VSwitch(id))
+        || conflicts > 0 && demand.is_paused(Scope::Pair(NO_NODE, id));
     let Some(vswitch) = ledger.vswitch(id).filter(|_| !is_refused) else {
         return Vec::new();
     };

@@ -51,7 +51,7 @@ impl<'a> Planner<'a> {
 
     /// Plans an address for a pod whose ADD is waiting. Only such a pod may cause other nodes' warm
     /// (pre-allocated) addresses to be reclaimed.
-    pub fn waiting(&mut self, need: &Need) -> Result<Vec<Step>, Shortage> {
+    pub fn plan_waiting_pod(&mut self, need: &Need) -> Result<Vec<Step>, Shortage> {
         let mut steps = self.model.serve(need);
         if !self.inventory.dry.is_empty()
             && matches!(steps.as_deref(), Err(_) | Ok([Step::Await(_), ..]))
@@ -61,13 +61,17 @@ impl<'a> Planner<'a> {
             self.model.free = free;
         }
         self.keeps_a_slot |= matches!(steps, Err(Shortage::Addresses | Shortage::Quota));
-        steps.inspect(|steps| self.take(need, steps))
+        steps.inspect(|steps| self.apply_steps(need, steps))
     }
 
     /// Plans room on an ENI for the static addresses of a waiting pod, and returns the steps. The
     /// caller must perform the last step, which moves the addresses. The list is empty if the
     /// addresses are already on a suitable ENI of this node.
-    pub fn incoming(&mut self, need: &Need, addresses: &[IpAddr]) -> Result<Vec<Step>, Shortage> {
+    pub fn plan_incoming_static(
+        &mut self,
+        need: &Need,
+        addresses: &[IpAddr],
+    ) -> Result<Vec<Step>, Shortage> {
         let details = &self.inventory.details;
         let here = details
             .iter()
@@ -75,13 +79,17 @@ impl<'a> Planner<'a> {
         if here.is_some_and(|eni| self.model.unpark(need, eni.row.number)) {
             return Ok(Vec::new());
         }
-        self.arriving(need, addresses)
+        self.plan_static_move(need, addresses)
     }
 
     /// Plans room for static addresses that must move to another ENI, and returns the steps. It
     /// avoids any ENI that these addresses have recently left, because a delayed unassign call
     /// could remove them from it again.
-    pub fn arriving(&mut self, need: &Need, addresses: &[IpAddr]) -> Result<Vec<Step>, Shortage> {
+    pub fn plan_static_move(
+        &mut self,
+        need: &Need,
+        addresses: &[IpAddr],
+    ) -> Result<Vec<Step>, Shortage> {
         let details = &self.inventory.details;
         let mut barred = Vec::new();
         for (index, eni) in self.model.enis.iter_mut().enumerate().take(details.len()) {
@@ -92,7 +100,7 @@ impl<'a> Planner<'a> {
                 barred.push(index);
             }
         }
-        let steps = self.waiting(need);
+        let steps = self.plan_waiting_pod(need);
         for index in barred {
             self.model.enis[index].status = Status::Open;
         }
@@ -102,10 +110,10 @@ impl<'a> Planner<'a> {
     /// Plans an ENI for a scheduled pod that needs other settings than the pool's default ENIs
     /// have. Doing this early reserves an ENI slot for the pod, before ordinary pods fill all
     /// slots.
-    pub fn expected(&mut self, need: &Need) {
+    pub fn plan_scheduled_pod(&mut self, need: &Need) {
         match self.model.serve(need).as_deref() {
             Ok([Step::Evict(_), ..]) => {}
-            Ok(steps) => self.take(need, steps),
+            Ok(steps) => self.apply_steps(need, steps),
             Err(shortage) => {
                 self.keeps_a_slot |= matches!(shortage, Shortage::Addresses | Shortage::Quota)
             }
@@ -119,7 +127,7 @@ impl<'a> Planner<'a> {
             match self.model.serve(need).as_deref() {
                 Ok([Step::Create(..), ..]) if self.keeps_a_slot && self.is_last_slot() => return,
                 Ok(steps @ [Step::Take(_) | Step::Assign(_) | Step::Create(..), ..]) => {
-                    self.take(need, steps)
+                    self.apply_steps(need, steps)
                 }
                 _ => return,
             }
@@ -146,7 +154,7 @@ impl<'a> Planner<'a> {
         used.count() + 1 >= self.model.spec.eni_slots as usize
     }
 
-    fn take(&mut self, need: &Need, steps: &[Step]) {
+    fn apply_steps(&mut self, need: &Need, steps: &[Step]) {
         let new_index = self.model.enis.len();
         self.model.apply(need, steps);
         self.awaits_pending |= matches!(steps[0], Step::Await(_));

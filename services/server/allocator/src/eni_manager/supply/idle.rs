@@ -36,7 +36,7 @@ pub(in crate::eni_manager) struct Counts {
 impl Idle {
     /// Creates the state for a node. Pass `true` to skip the initial warm-up, for example if a
     /// previous leader already started it.
-    pub fn of_node(is_warmed_up: bool) -> Self {
+    pub fn new(is_warmed_up: bool) -> Self {
         Self {
             is_warmed_up,
             ..Self::default()
@@ -70,7 +70,7 @@ impl Idle {
             false => 0,
         };
         let above = self.for_long_enough(above, now_ms);
-        let old = self.old(settings, counts.idle.saturating_sub(least), warm, now_ms);
+        let old = self.long_unused(settings, counts.idle.saturating_sub(least), warm, now_ms);
         above.max(old)
     }
 
@@ -89,7 +89,7 @@ impl Idle {
 
     /// Returns how many address sets to release because they have been unused for too long. At most
     /// `spare` are released, in rate-limited batches.
-    fn old(
+    fn long_unused(
         &mut self,
         settings: &IdleSettings,
         spare: u32,
@@ -126,7 +126,7 @@ impl Idle {
     }
 
     /// Records that a batch of addresses was released at `now_ms`.
-    pub(crate) fn reclaimed(&mut self, now_ms: u64) {
+    pub(crate) fn record_release(&mut self, now_ms: u64) {
         self.reclaimed_at_ms = Some(now_ms);
     }
 
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(go(&mut idle, &settings, 10, 100_001), (1, 0));
         assert_eq!(go(&mut idle, &settings, 10, 160_001), (1, 7));
         assert_eq!(go(&mut idle, &settings, 0, 160_002), (1, 0));
-        assert_eq!(go(&mut Idle::of_node(true), &settings, 0, 0), (1, 0));
+        assert_eq!(go(&mut Idle::new(true), &settings, 0, 0), (1, 0));
     }
 
     /// Promise: an address that nobody wanted for long goes back, in batches, and never below the minimum.
@@ -211,7 +211,7 @@ mod tests {
         for at_ms in [120_000, 150_000, 180_000, 210_000] {
             assert_eq!(go(&mut idle, &settings, left, at_ms - 1).1, 0);
             let (_, goes) = go(&mut idle, &settings, left, at_ms);
-            idle.reclaimed(at_ms);
+            idle.record_release(at_ms);
             left -= goes as u8;
         }
         assert_eq!(left, 3, "3, 3 and 1");

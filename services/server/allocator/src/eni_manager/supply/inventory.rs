@@ -7,7 +7,7 @@ use berth_domain::apply::JOB_ADDRESSES_MAX;
 use berth_domain::command::Plan;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{Claim, Eni, EniState, Job, Step, Work};
-use berth_domain::version::{ClusterVersion, INTEGRITY};
+use berth_domain::version::{ClusterVersion, V10};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -82,16 +82,14 @@ impl Inventory {
         first: &'a Claim,
         others: impl Iterator<Item = &'a Claim>,
     ) -> Vec<&'a Claim> {
-        let most = if self.version < INTEGRITY
-            || first.lost.is_some()
-            || self.tight.contains(&first.vswitch)
-        {
-            1
-        } else if self.bulk.contains(&first.vswitch) {
-            Plan::ASSIGN_IPV4_MAX
-        } else {
-            JOB_ADDRESSES_MAX
-        };
+        let most =
+            if self.version < V10 || first.lost.is_some() || self.tight.contains(&first.vswitch) {
+                1
+            } else if self.bulk.contains(&first.vswitch) {
+                Plan::ASSIGN_IPV4_MAX
+            } else {
+                JOB_ADDRESSES_MAX
+            };
         let mut taken = BTreeSet::from([first.id]);
         let others = others.filter(|claim| claim.lost.is_none() && taken.insert(claim.id));
         [first].into_iter().chain(others).take(most).collect()
@@ -100,7 +98,7 @@ impl Inventory {
     /// Decides how to remove a shared ENI from its node. Returns true if the ENI holds static
     /// addresses, and so should be detached instead of deleted.
     pub fn detaches(&self, eni: &EniDetail) -> bool {
-        self.version >= INTEGRITY
+        self.version >= V10
             && eni
                 .parked
                 .iter()
@@ -170,11 +168,11 @@ impl EniDetail {
             // Count a stuck job's addresses as in use. After a call with an unknown outcome, they
             // may take up room on the ENI for 15 minutes.
             EniState::InUse | EniState::Kept if is_stuck => usage.pods += sets,
-            _ if job.claim.is_some() && job.work.brings() => usage.pods += sets,
+            _ if job.claim.is_some() && job.work.adds_addresses() => usage.pods += sets,
             _ if brings => usage.warm += sets,
             _ => usage.pending += sets,
         }
-        if job.yields_to_deletion() {
+        if job.is_cancelled_by_eni_deletion() {
             self.in_doubt += sets;
         }
         self.left.extend(&job.left);
@@ -203,7 +201,7 @@ impl EniDetail {
         now_ms: u64,
     ) -> Option<u32> {
         let itself = Scope::Eni(self.row.node, self.row.number);
-        let more = u32::from(errors.rests(itself, now_ms).is_none());
+        let more = u32::from(errors.pause_of(itself, now_ms).is_none());
         errors
             .was_refused(itself)
             .then(|| spec.addresses_per_eni.min(usage.load() + more))

@@ -5,7 +5,7 @@ use super::{Action, EniDetail, Inventory, SETS_PER_JOB};
 use crate::eni_model::{EniUsage, Need, NodeEnis, Status};
 use berth_domain::id::VSwitchId;
 use berth_domain::row::EniKind;
-use berth_domain::version::INTEGRITY;
+use berth_domain::version::V10;
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
@@ -36,7 +36,7 @@ pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) 
     // Release the surplus from one ENI at a time. The next plan counts it again.
     let whole = ordinary
         .iter()
-        .find(|(usage, eni)| is_unused(usage) && may_go(eni) && usage.load() <= surplus);
+        .find(|(usage, eni)| is_unused(usage) && may_delete(eni) && usage.load() <= surplus);
     let whole = whole.map(|(_, eni)| Action::Delete(eni.row.number));
     let part = || ordinary.iter().find_map(|(_, eni)| unassign(eni, surplus));
     whole.or_else(part).into_iter().collect()
@@ -72,7 +72,7 @@ pub(super) fn missing(inventory: &Inventory) -> Vec<Action> {
 /// A primary address can only be released by deleting its ENI. That is done last and only for a
 /// waiting pod, but regardless of the ENI's age. An ENI keeps its addresses if one of this node's
 /// `waiting` pods can use it.
-pub(in crate::eni_manager) fn yielded(
+pub(in crate::eni_manager) fn jobs_to_yield(
     inventory: &Inventory,
     waiting: &[&Need],
     vswitch: VSwitchId,
@@ -122,17 +122,20 @@ fn emptiest_first(inventory: &Inventory) -> impl Iterator<Item = (&EniUsage, &En
 /// (pre-allocated) addresses. If the ENI is closed to new pods, unused static addresses are moved
 /// off it too. A recently created ENI is not deleted until a pod needs its slot.
 fn drain(inventory: &Inventory, usage: &EniUsage, eni: &EniDetail) -> Option<Action> {
-    if usage.status == Status::Closed && usage.pods == 0 && inventory.detaches(eni) && may_go(eni) {
+    if usage.status == Status::Closed
+        && usage.pods == 0
+        && inventory.detaches(eni)
+        && may_delete(eni)
+    {
         return (usage.pending == 0).then_some(Action::Detach(eni.row.number));
     }
-    let only_doubts =
-        inventory.version >= INTEGRITY && usage.parked == 0 && eni.is_deletable(usage);
-    if (is_unused(usage) || only_doubts) && may_go(eni) {
+    let only_doubts = inventory.version >= V10 && usage.parked == 0 && eni.is_deletable(usage);
+    if (is_unused(usage) || only_doubts) && may_delete(eni) {
         return Some(Action::Delete(eni.row.number));
     }
     let parked = || evict(usage, eni).filter(|_| usage.status == Status::Closed);
     let action = unassign(eni, u32::MAX).or_else(parked);
-    action.filter(|action| may_go(eni) || !matches!(action, Action::Delete(_)))
+    action.filter(|action| may_delete(eni) || !matches!(action, Action::Delete(_)))
 }
 
 /// Returns the job that removes one idle static address from the ENI, and so from the node.
@@ -160,7 +163,7 @@ fn is_unused(usage: &EniUsage) -> bool {
     usage.load() == usage.warm
 }
 
-fn may_go(eni: &EniDetail) -> bool {
+fn may_delete(eni: &EniDetail) -> bool {
     eni.is_dispensable || eni.is_old && eni.row.kind != EniKind::Trunk
 }
 

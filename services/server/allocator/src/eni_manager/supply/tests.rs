@@ -76,7 +76,7 @@ fn node(eni_slots: u32, addresses_per_eni: u32, enis: &[(u32, u32)]) -> Inventor
         member_creates: 0,
         is_blocked: false,
         keeps_all: false,
-        version: berth_domain::version::INTEGRITY,
+        version: berth_domain::version::V10,
     }
 }
 
@@ -139,7 +139,7 @@ fn text(actions: Vec<Action>) -> String {
 fn plan_for(node: &Inventory, need: &Need, pods: u32) -> String {
     let mut planner = Planner::new(node);
     for _ in 0..pods {
-        let _ = planner.waiting(need);
+        let _ = planner.plan_waiting_pod(need);
     }
     text(planner.finish(0))
 }
@@ -236,7 +236,7 @@ fn what_is_closed_goes() {
     assert_eq!(trim(&node, 0), "1 -2, delete 0");
     node.details.iter_mut().for_each(|eni| eni.is_ready = false);
     assert_eq!(trim(&node, 3), "");
-    assert_eq!(yielded(&node, &[], H, 3, 3), []);
+    assert_eq!(jobs_to_yield(&node, &[], H, 3, 3), []);
 }
 
 /// Promise: after the cloud has refused a batch, one address is tried, and the other pods do not wait for that ENI.
@@ -258,13 +258,13 @@ fn after_a_refusal_one_is_tried() {
 fn others_get_whole_enis() {
     let mut node = node(7, 30, &[(0, 1), (0, 1), (1, 0), (3, 2), (0, 1)]);
     set_kind(&mut node, 4, EniKind::Trunk);
-    assert_eq!(text(yielded(&node, &[], H, 9, 2)), "3 -2");
+    assert_eq!(text(jobs_to_yield(&node, &[], H, 9, 2)), "3 -2");
     assert_eq!(
-        text(yielded(&node, &[&need(&[I])], H, 9, 3)),
+        text(jobs_to_yield(&node, &[&need(&[I])], H, 9, 3)),
         "3 -2, delete 1"
     );
-    assert_eq!(yielded(&node, &[&need(&[H])], H, 9, 3), []);
-    assert_eq!(yielded(&node, &[], I, 9, 9), []);
+    assert_eq!(jobs_to_yield(&node, &[&need(&[H])], H, 9, 3), []);
+    assert_eq!(jobs_to_yield(&node, &[], I, 9, 9), []);
 }
 
 /// Promise: a vSwitch that had nothing is asked again after five seconds, or at once after it gave something.

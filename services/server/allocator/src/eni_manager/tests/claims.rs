@@ -10,7 +10,7 @@ use berth_domain::outcome::Outcome;
 use berth_domain::row::{
     AllocationType, ClaimTemplate, LabelSelector, Overflow, PodNetworkingSpec, PodSelector, Policy,
 };
-use berth_domain::version::STATIC;
+use berth_domain::version::V4;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::STALE_AFTER_MS;
@@ -178,7 +178,7 @@ pub(super) fn open(play: &mut Play, node: u64) -> SessionEpoch {
 #[test]
 fn the_end_of_a_session_is_waited_for() {
     let mut play = Play::new();
-    let raise = SetClusterVersion { to: STATIC };
+    let raise = SetClusterVersion { to: V4 };
     play.apply(Command::SetClusterVersion(raise));
     let row = play.ledger.vswitch(VSwitchId(1)).expect("there").clone();
     let lease = SetVSwitch {
@@ -217,7 +217,7 @@ fn the_end_of_a_session_is_waited_for() {
 
     play.clock.advance(1_000);
     for _ in 0..39 {
-        assert_eq!(play.sessions.due([session].into_iter()), []);
+        assert_eq!(play.sessions.take_expired([session].into_iter()), []);
         play.clock.advance(1_000);
     }
     let mut moved = add_pod("c2", "n1", "db-0");
@@ -390,7 +390,7 @@ fn what_may_be_static_waits_for_fresh_facts() {
     play.say(&mut session, Report::Synced(v1::FactsSynced {}));
     play.clock.advance(STALE_AFTER_MS + 1);
     let mut waiting = vec![(play.add(add("c2", "n1")), "pod-annotations")];
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: STATIC }));
+    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     let spec = PodNetworkingSpec {
         selector: PodSelector {
             pods: Some(LabelSelector::parse("app=db").expect("a selector")),
@@ -479,7 +479,7 @@ fn a_pod_that_a_dead_source_did_not_name_waits() {
 #[test]
 fn owners_are_a_matter_of_facts() {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: STATIC }));
+    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     let template = ClaimTemplate {
         name: ClaimTemplateName {
             cluster: claim_name("x").cluster,

@@ -5,7 +5,7 @@ use berth_domain::command::{Command, CreateClaim, SetClusterVersion};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Policy;
-use berth_domain::version::{MACHINES, STATIC};
+use berth_domain::version::{V4, V5};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_replica::failure::Failure;
@@ -14,7 +14,7 @@ use berthd_replica::samples::*;
 
 fn play() -> Play {
     let mut play = Play::new();
-    let raise = Command::SetClusterVersion(SetClusterVersion { to: STATIC });
+    let raise = Command::SetClusterVersion(SetClusterVersion { to: V4 });
     assert!(play.apply(raise).result.is_ok());
     play
 }
@@ -218,7 +218,7 @@ fn the_first_add_brings_what_the_pod_lists() {
 #[test]
 fn a_network_may_have_two_names() {
     let mut play = play();
-    let raise = Command::SetClusterVersion(SetClusterVersion { to: MACHINES });
+    let raise = Command::SetClusterVersion(SetClusterVersion { to: V5 });
     assert!(play.apply(raise).result.is_ok());
     let text = "shop/main@eth0, shop/storage@net1=b, other@net2=b";
     annotated(&mut play, "berth.io/interfaces", text);

@@ -6,7 +6,7 @@ use crate::claims::{Inputs, Sweep};
 use berth_domain::command::{Command, SetClaimTemplate, SetClusterVersion};
 use berth_domain::id::{ClaimIdentity, WorkloadName};
 use berth_domain::row::{ClaimTemplate, LabelSelector, Overflow, Policy};
-use berth_domain::version::{ClusterVersion, INTEGRITY, OWNERS};
+use berth_domain::version::{ClusterVersion, V9, V10};
 use berth_proto::v1::{self, facts_report::Report};
 use berthd_facts::Session;
 use berthd_replica::samples::{add_pod, del, ip};
@@ -123,9 +123,9 @@ fn fact(pod: &str) -> v1::PodFact {
 #[test]
 fn a_name_gets_its_last_slot() {
     for (owner, version, slot) in [
-        ("StrimziPodSet/db", INTEGRITY, 2),
-        ("StrimziPodSet/db", OWNERS, 0),
-        ("Deployment/db", INTEGRITY, 0),
+        ("StrimziPodSet/db", V10, 2),
+        ("StrimziPodSet/db", V9, 0),
+        ("Deployment/db", V10, 0),
     ] {
         let mut site = Site::new(owner, version);
         site.run_once(owner);
@@ -137,7 +137,7 @@ fn a_name_gets_its_last_slot() {
 #[test]
 fn a_restored_pod_gets_its_slot() {
     for workload in ["", DB] {
-        let mut site = Site::new(workload, INTEGRITY);
+        let mut site = Site::new(workload, V10);
         site.run_once(DB);
         assert_eq!(site.start("db-2", ""), Some(2));
     }
@@ -146,7 +146,7 @@ fn a_restored_pod_gets_its_slot() {
 /// Promise: when the first ordinal rises, pods keep their slots, and a new pod gets the retired one's.
 #[test]
 fn a_new_first_ordinal_moves_no_pod() {
-    let mut site = Site::new(DB, INTEGRITY);
+    let mut site = Site::new(DB, V10);
     site.run_once(DB);
     site.scale(DB, 1, 3);
     let slots = ["db-3", "db-2", "db-1"].map(|pod| site.start(pod, DB));
@@ -157,7 +157,7 @@ fn a_new_first_ordinal_moves_no_pod() {
 #[test]
 fn two_sets_share_a_template() {
     for (replicas, slot) in [(3, None), (2, Some(2))] {
-        let mut site = Site::new("", INTEGRITY);
+        let mut site = Site::new("", V10);
         site.run_once(DB);
         site.scale(DB, 0, replicas);
         site.scale("StatefulSet/kv", 0, 1);
@@ -168,7 +168,7 @@ fn two_sets_share_a_template() {
 /// Promise: `scale-down` ends the retired pod's slot, and not the one with the highest number.
 #[test]
 fn scale_down_follows_the_pod() {
-    let mut site = Site::new(DB, INTEGRITY);
+    let mut site = Site::new(DB, V10);
     site.run_once(DB);
     site.scale(DB, 1, 2);
     let play = &mut site.play;

@@ -8,7 +8,7 @@ use berth_domain::capacity::NodeMode;
 use berth_domain::command::{Command, DeleteClaim, ExtendClaim, SetClusterVersion, TransferClaim};
 use berth_domain::repair;
 use berth_domain::row::Policy;
-use berth_domain::version::{AUDIT, LIFE_CYCLE, OWNERS as CURRENT};
+use berth_domain::version::{V7, V8, V9 as CURRENT};
 use story::{Story, claim_name};
 use {Event::*, Owner::*};
 
@@ -170,7 +170,7 @@ fn follows_the_rules(story: &mut Story, order: &[Event]) -> bool {
 }
 
 fn started(case: Case) -> Story {
-    let mut story = Story::new(case, LIFE_CYCLE);
+    let mut story = Story::new(case, V8);
     story.start();
     story
 }
@@ -226,7 +226,9 @@ fn one_life_cycle_on_enis() {
     for mode in [NodeMode::Shared, NodeMode::Exclusive, NodeMode::SharedTrunk] {
         for case in cases() {
             // An import brings its ENIs along, and the first pod of a shared ENI has the primary address, which no claim can have.
-            if case.way == Way::Import || case.way == Way::CommandForRunningPod && mode.shares() {
+            if case.way == Way::Import
+                || case.way == Way::CommandForRunningPod && mode.shares_enis()
+            {
                 continue;
             }
             let mode = Some(mode);
@@ -247,7 +249,7 @@ fn one_life_cycle_on_enis() {
 #[test]
 fn a_restored_claim_is_like_any_other() {
     let restored = |case| {
-        let mut story = Story::new(case, LIFE_CYCLE);
+        let mut story = Story::new(case, V8);
         let backup = story.play.ledger.clone();
         story.start();
         story.restore(backup);
@@ -279,7 +281,7 @@ fn unused_claims_wait() {
         .into_iter()
         .filter(|case| matches!(case.way, Way::Command | Way::Template))
     {
-        let mut story = Story::new(case, LIFE_CYCLE);
+        let mut story = Story::new(case, V8);
         story.happen(Deleted);
         assert!(story.pass(LONG_MS), "{case:?}");
         assert_eq!(story.warning(), None);
@@ -302,7 +304,7 @@ fn unused_claims_wait() {
 /// Promise: facts that are older than a pod do not end its claim when its sandbox restarts. Newer ones do (control).
 #[test]
 fn old_facts_end_nothing() {
-    let mut story = Story::new(ORDINARY, LIFE_CYCLE);
+    let mut story = Story::new(ORDINARY, V8);
     story.happen(OutageBegins);
     story.pod = "db-1";
     story.start();
@@ -336,12 +338,12 @@ fn old_claims_end_only_on_proof() {
             has_agent: false,
             ..ORDINARY
         },
-        AUDIT,
+        V7,
     );
     settled.start();
     assert!(follows_the_rules(&mut settled, &[Del, Deleted]));
 
-    let mut leaked = Story::new(ORDINARY, AUDIT);
+    let mut leaked = Story::new(ORDINARY, V7);
     leaked.start();
     assert!(
         !follows_the_rules(&mut leaked, &[Del, Deleted]),
@@ -352,7 +354,7 @@ fn old_claims_end_only_on_proof() {
             way: Way::Command,
             ..ORDINARY
         },
-        AUDIT,
+        V7,
     );
     unused.apply(Command::TransferClaim(TransferClaim {
         claim: unused.claim().id,
@@ -360,9 +362,7 @@ fn old_claims_end_only_on_proof() {
         override_holder: false,
     }));
     for (mut story, is_kept) in [(leaked, false), (unused, true)] {
-        story.apply(Command::SetClusterVersion(SetClusterVersion {
-            to: LIFE_CYCLE,
-        }));
+        story.apply(Command::SetClusterVersion(SetClusterVersion { to: V8 }));
         assert!(story.pass(LONG_MS));
         assert_eq!(story.warning(), Some(Kind::InDoubt));
         assert_eq!(note_from_history(&story.claim(), &[]), None);
@@ -386,7 +386,7 @@ fn a_generated_name_is_noticed() {
                 policy: Policy::Never,
                 ..ORDINARY
             },
-            LIFE_CYCLE,
+            V8,
         );
         story.pod = pod;
         story.start();

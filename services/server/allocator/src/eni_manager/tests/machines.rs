@@ -3,7 +3,7 @@
 use super::world::*;
 use berth_domain::command::{Command, SetClusterVersion};
 use berth_domain::id::{BootId, MachineId, NodeId};
-use berth_domain::version::{INTEGRITY, OWNERS};
+use berth_domain::version::{V9, V10};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Release};
 use berthd_replica::samples::{add, boot, del};
@@ -31,9 +31,7 @@ fn bind(play: &mut Play, request: Allocate, address: &str) -> Result<NodeId, Fai
 /// Machine m1 has bound c1 a minute ago, after an hour in boot-1.
 fn running(has_new_leader: bool) -> (Play, NodeId) {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion {
-        to: INTEGRITY,
-    }));
+    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V10 }));
     let node = bind(&mut play, call("c1", "m1", "boot-1", HOUR_MS), "10.0.0.1");
     play.clock.advance(60_000);
     if has_new_leader {
@@ -55,7 +53,10 @@ fn a_namesake_is_no_reboot() {
                 assert_eq!(bind(&mut play, request, "10.0.0.2").is_ok(), is_reboot);
                 play.clock.advance(10_000);
             }
-            assert_eq!(play.sessions.over_for(node, &boot()).is_some(), is_reboot);
+            assert_eq!(
+                play.sessions.rebooted_ms_ago(node, &boot()).is_some(),
+                is_reboot
+            );
             assert_eq!(play.sessions.namesake(node).is_none(), is_reboot);
         }
     }
@@ -89,7 +90,7 @@ fn a_boot_that_speaks_again_is_heard() {
         let new = call("c4", "m1", "boot-1", HOUR_MS + 61_000);
         bind(&mut play, new, "10.0.0.3").expect("it is heard");
         assert!(play.sessions.namesake(node).is_some());
-        assert_eq!(play.sessions.over_for(node, &boot()), None);
+        assert_eq!(play.sessions.rebooted_ms_ago(node, &boot()), None);
         play.clock.advance(HOUR_MS);
         assert_eq!(play.sessions.namesake(node), None);
     }
@@ -113,7 +114,7 @@ fn a_paused_machine_returns() {
 #[test]
 fn an_older_cluster_binds_without_the_machine() {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: OWNERS }));
+    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V9 }));
     let node = bind(&mut play, call("c1", "m1", "boot-1", 10), "10.0.0.1").expect("bound");
     assert!(
         play.ledger

@@ -12,7 +12,7 @@ use berth_domain::command::{
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::{Cause, EniKind, IdleSettings, Job, Policy, Step, VSwitchChoice, Work};
-use berth_domain::version::{AUDIT, LIFE_CYCLE, STATIC};
+use berth_domain::version::{V4, V7, V8};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_replica::samples::{add, add_pod, create_vswitch, ip, key, register_node};
@@ -33,7 +33,7 @@ fn pooled_with_slots(eni_slots: u32) -> Play {
 
 pub(super) fn pooled_in(mode: NodeMode, eni_slots: u32) -> Play {
     let mut play = Play::new();
-    let raise = SetClusterVersion { to: STATIC };
+    let raise = SetClusterVersion { to: V4 };
     apply(&mut play, Command::SetClusterVersion(raise));
     let mut create = create_vswitch("pods", "10.2.0.0/24", 1_000).command;
     if let Command::CreateVSwitch(create) = &mut create {
@@ -64,7 +64,7 @@ pub(super) fn pooled_in(mode: NodeMode, eni_slots: u32) -> Play {
         let mut register = register_node(node, 0).command;
         if let Command::RegisterNode(register) = &mut register {
             register.eni_slots = eni_slots;
-            register.addresses_per_eni = if mode.shares() { 10 } else { 1 };
+            register.addresses_per_eni = if mode.shares_enis() { 10 } else { 1 };
             register.pool = Some(pool);
         }
         apply(&mut play, register);
@@ -101,7 +101,7 @@ fn a_pod_that_waits_is_tried_for_again() {
     let name = NodeName::new("n1").expect("a name");
     let node = play.view.node(&name).expect("there").id;
     let mut troubles = CloudErrors::default();
-    troubles.refused(Cause::SecurityGroup, &job(node), "no".into(), 0);
+    troubles.record_refusal(Cause::SecurityGroup, &job(node), "no".into(), 0);
     play.troubles = Some(troubles);
     let _waits = play.add(add("c1", "n1"));
     assert!(play.asks().is_empty());
@@ -143,7 +143,7 @@ fn a_quiet_node_deletes_its_empty_eni() {
 fn a_full_node_recalls_its_lent_addresses() {
     for (eni_slots, is_recalled) in [(1, true), (2, false)] {
         let mut play = pooled_with_slots(eni_slots);
-        let raise = SetClusterVersion { to: AUDIT };
+        let raise = SetClusterVersion { to: V7 };
         apply(&mut play, Command::SetClusterVersion(raise));
         play.troubles = Some(CloudErrors::default());
         let addresses: Vec<_> = (10..20)
@@ -203,7 +203,7 @@ fn a_rules_groups_are_never_passed_over() {
     assert!(refusal.contains("needs cluster version 8"), "{refusal}");
     apply(
         &mut play,
-        Command::SetClusterVersion(SetClusterVersion { to: LIFE_CYCLE }),
+        Command::SetClusterVersion(SetClusterVersion { to: V8 }),
     );
     need(&play.ledger).expect("served");
     let _waits = play.add(add_pod("c2", "n1", "db"));

@@ -4,10 +4,10 @@ use super::world::{Play, told};
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::row::{ClaimTemplate, Overflow, Policy};
-use berth_domain::version::STATIC;
+use berth_domain::version::V4;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
-use berthd_facts::{FENCED, Session};
+use berthd_facts::{OPERATOR_EPOCH_MIN, Session};
 use berthd_replica::failure::Failure;
 use berthd_replica::samples::*;
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ type Pod<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 /// With slots 10.0.0.50 and on, and the facts of these pods.
 fn playing(slots: u32, overflow: Overflow, pods: &[Pod<'_>]) -> (Play, Session) {
     let mut play = Play::new();
-    play.apply(Command::SetClusterVersion(SetClusterVersion { to: STATIC }));
+    play.apply(Command::SetClusterVersion(SetClusterVersion { to: V4 }));
     if slots > 0 {
         let addresses: Vec<IpAddr> = (0..slots)
             .map(|slot| ip(&format!("10.0.0.{}", 50 + slot)))
@@ -99,8 +99,8 @@ fn a_pod_waits_for_a_lagging_watch() {
     const UUID: &str = "0b1c6a52-7f0e-4c1d-9a57-3e2f8d9b6c44";
     const HASH: &str = "5d41402abc4b2a76b9719d911017c592";
     for (epoch, uid, waits) in [
-        (FENCED, UUID, true),
-        (FENCED, HASH, false),
+        (OPERATOR_EPOCH_MIN, UUID, true),
+        (OPERATOR_EPOCH_MIN, HASH, false),
         (2, UUID, false),
     ] {
         let (mut play, _) = playing(1, Overflow::Wait, &[]);

@@ -128,7 +128,7 @@ impl Play {
             }),
         };
         let played = play(&mut self.state, world, &mut self.out);
-        self.state.come_together(world, &mut self.out);
+        self.state.advance_bind_groups(world, &mut self.out);
         played
     }
 
@@ -188,14 +188,17 @@ impl Play {
     pub fn grant(&mut self, number: u64, addresses: &[&str]) {
         let set = |text: &&str| text.split(',').map(ip).collect();
         let sets = addresses.iter().map(set).collect();
-        let grant = Grant { sets, dry: None };
+        let grant = Grant {
+            sets,
+            shortage: None,
+        };
         self.play(|state, world, out| state.on_granted(number, grant, world, out));
     }
 
     pub fn refuse(&mut self, number: u64, failure: Failure) {
         let grant = Grant {
             sets: Vec::new(),
-            dry: Some(failure),
+            shortage: Some(failure),
         };
         self.play(|state, world, out| state.on_granted(number, grant, world, out));
     }
@@ -236,11 +239,11 @@ impl Play {
         let now_ms = self.now_ms();
         let applied = self.ledger.apply(&header(now_ms), vec![proposal(command)]);
         let mut batches = Batches::default();
-        batches.take(&applied.groups);
+        batches.add_groups(&applied.groups);
         for (_, change) in &batches.rows {
             self.view.observe(change);
         }
-        self.view.reach(self.ledger.revision());
+        self.view.set_revision(self.ledger.revision());
         let changes: Vec<_> = batches.nodes.remove(&self.node).unwrap_or_default();
         self.state.on_changed(
             &changes

@@ -17,7 +17,7 @@ pub(in crate::eni_manager) struct BindGroup {
 }
 
 /// Collects the results of several requests, until one combined reply can be sent.
-struct Missing<T> {
+struct PendingResults<T> {
     answers: Vec<Option<T>>,
     /// The combined reply, or `None` once it has been answered or dropped.
     reply: Option<Reply<Result<Vec<T>, Failure>>>,
@@ -39,7 +39,7 @@ impl BindGroup {
     /// Records that one interface has failed, and returns the error to report for all of them. That
     /// is always the group's first failure.
     pub fn fail(&self, key: &Arc<AttachmentKey>, why: Failure) -> Failure {
-        self.failure.get_or_init(|| why.of_interface(key)).clone()
+        self.failure.get_or_init(|| why.for_interface(key)).clone()
     }
 
     /// Returns the group's first failure, or `None` if all interfaces may still succeed.
@@ -50,27 +50,27 @@ impl BindGroup {
 
 /// Splits `reply` into `count` separate replies. `reply` receives all their results once every one
 /// has succeeded, or else the first failure.
-pub(in crate::eni_manager) fn gathered<T: Send + 'static>(
+pub(in crate::eni_manager) fn split_reply<T: Send + 'static>(
     count: usize,
     reply: Reply<Result<Vec<T>, Failure>>,
 ) -> Vec<Reply<Result<T, Failure>>> {
-    let missing = Arc::new(Mutex::new(Missing {
+    let missing = Arc::new(Mutex::new(PendingResults {
         answers: (0..count).map(|_| None).collect(),
         reply: Some(reply),
     }));
-    let one = |place| {
+    let reply_for = |place| {
         let missing = Arc::clone(&missing);
         Reply::call(move |answer: Result<Result<T, Failure>, Unanswered>| {
             let mut missing = missing.lock().unwrap_or_else(PoisonError::into_inner);
             missing.take(place, answer);
         })
     };
-    (0..count).map(one).collect()
+    (0..count).map(reply_for).collect()
 }
 
 // === impl Missing ===
 
-impl<T> Missing<T> {
+impl<T> PendingResults<T> {
     fn take(&mut self, place: usize, answer: Result<Result<T, Failure>, Unanswered>) {
         match answer {
             Ok(Ok(done)) => self.answers[place] = Some(done),

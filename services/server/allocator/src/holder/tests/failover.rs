@@ -119,7 +119,7 @@ fn a_namesake_proves_no_reboot() {
     for (machine, is_gone) in [("n9", false), ("n0", true)] {
         let mut scene = scene(|scene| scene.is_expired = true);
         scene.nodes[0].machine_id = machine_id(machine);
-        let kubelet = Kubelet::There {
+        let kubelet = Kubelet::Present {
             is_ready: true,
             boot: "boot-2".into(),
         };

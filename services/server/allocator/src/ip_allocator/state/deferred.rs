@@ -39,7 +39,7 @@ impl Deferred {
             self.places
                 .keys()
                 .copied()
-                .filter(|one| !self.is_stale(one)),
+                .filter(|address| !self.is_stale(address)),
         );
         cleared.iter().for_each(|address| self.forget(*address));
         if let Some(pool) = pool {
@@ -59,7 +59,7 @@ impl Deferred {
 
     fn forget(&mut self, address: IpAddr) {
         if let Some(place) = self.places.remove(&address) {
-            self.queues[Family::counted(address) as usize].remove(&place);
+            self.queues[Family::of_canonical(address) as usize].remove(&place);
         }
     }
 
@@ -111,7 +111,7 @@ impl Deferred {
     ) -> Vec<Vec<IpAddr>> {
         let ranges = waiting.ranges.as_deref();
         let fits = |address: &IpAddr| {
-            ranges.is_none_or(|all| all.iter().any(|one| one.contains(*address)))
+            ranges.is_none_or(|all| all.iter().any(|range| range.contains(*address)))
         };
         for family in waiting.families.iter() {
             if ranges.is_some() || pool.available(family) == 0 {
@@ -133,6 +133,6 @@ impl Deferred {
     fn set_aside(&mut self, address: IpAddr) {
         self.last_place += 1;
         self.places.insert(address, self.last_place);
-        self.queues[Family::counted(address) as usize].insert(self.last_place, address);
+        self.queues[Family::of_canonical(address) as usize].insert(self.last_place, address);
     }
 }

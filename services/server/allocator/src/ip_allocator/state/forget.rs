@@ -44,7 +44,7 @@ impl IpAllocatorState {
         // needs the rows to find them.
         let known = pool.surplus().filter(|free| !self.deferred.is_stale(free));
         let mut addresses = Vec::from_iter(known.take(ADDRESSES_MAX));
-        addresses.retain(|address| pool.promise(*address));
+        addresses.retain(|address| pool.set_aside(*address));
         if addresses.is_empty() {
             return self.on_forgotten(false, now_ms, out);
         }

@@ -5,7 +5,7 @@ use super::serve::Relief;
 use super::{EXPIRE_ROWS, Effect, IpAllocatorState, Pool, Tag};
 use berth_domain::address::AddressRange;
 use berth_domain::command::{Command, Expire};
-use berthd_replica::definition::described;
+use berthd_replica::definition::describe_ranges;
 use berthd_replica::failure::Failure;
 
 // === impl IpAllocatorState ===
@@ -17,7 +17,7 @@ impl IpAllocatorState {
     ///
     /// This does not reclaim warm (pre-allocated) addresses in the ranges. The leader's admission
     /// code does that, because only the ledger shows which of them are lent to agents.
-    pub(super) fn relieve_within(
+    pub(super) fn try_free_addresses_within(
         &mut self,
         ranges: &[AddressRange],
         give_up_at_ms: u64,
@@ -28,11 +28,11 @@ impl IpAllocatorState {
             Pool::Ready(pool, _) => pool.cooling_due_within_ms(ranges),
             Pool::Loading(_) => None,
         };
-        let (vswitch, ranges) = (self.row.name.clone(), described(ranges));
+        let (vswitch, ranges) = (self.row.name.clone(), describe_ranges(ranges));
         let Some(due_ms) = due_ms else {
             return Relief::None(Failure::RangeFull { vswitch, ranges });
         };
-        let at_ms = self.clock.monotonic_ms(due_ms).max(self.rest_until_ms);
+        let at_ms = self.clock.monotonic_ms(due_ms).max(self.paused_until_ms);
         if at_ms.max(now_ms) >= give_up_at_ms {
             return Relief::None(Failure::Cooling {
                 vswitch,

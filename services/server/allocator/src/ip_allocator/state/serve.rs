@@ -83,12 +83,14 @@ impl IpAllocatorState {
             ..
         } = &waiting.who
         {
-            waiting.refuse(self.dry(now_ms));
+            waiting.refuse(self.exhaustion_error(now_ms));
             return None;
         }
         let relief = match &waiting.ranges {
-            None => self.relieve(&waiting, pods, now_ms, out),
-            Some(ranges) => self.relieve_within(ranges, waiting.give_up_at_ms, now_ms, out),
+            None => self.try_free_addresses(&waiting, pods, now_ms, out),
+            Some(ranges) => {
+                self.try_free_addresses_within(ranges, waiting.give_up_at_ms, now_ms, out)
+            }
         };
         // As a last resort, use addresses that NetworkPolicy rules still treat as belonging to a
         // previous pod. Skip this only if other addresses are about to be freed. Freeing cooled or
@@ -141,7 +143,10 @@ impl IpAllocatorState {
         let promised = self.promised.entry(waiting.node()).or_default();
         promised.extend(sets.iter().flatten());
         match waiting.who {
-            Requester::Node { reply, .. } => reply.answer(Grant { sets, dry: None }),
+            Requester::Node { reply, .. } => reply.answer(Grant {
+                sets,
+                shortage: None,
+            }),
             Requester::Claim(mut claiming) => {
                 claiming.addresses = sets.pop().unwrap_or_default();
                 let mut proposal = claiming.proposal.clone();
@@ -164,7 +169,7 @@ impl IpAllocatorState {
     ///
     /// There are no other sources. So if none of these can help before the request's deadline, the
     /// request fails immediately.
-    fn relieve(
+    fn try_free_addresses(
         &mut self,
         waiting: &Waiting,
         pods: u32,
@@ -172,14 +177,14 @@ impl IpAllocatorState {
         out: &mut Vec<Effect>,
     ) -> Relief {
         if now_ms >= waiting.give_up_at_ms {
-            return Relief::None(self.dry(now_ms));
+            return Relief::None(self.exhaustion_error(now_ms));
         }
         if self.expiring || !self.reclaiming.is_empty() {
             return Relief::Waits;
         }
-        if now_ms < self.rest_until_ms {
+        if now_ms < self.paused_until_ms {
             out.push(Effect::WakeAt(
-                self.rest_until_ms.min(waiting.give_up_at_ms),
+                self.paused_until_ms.min(waiting.give_up_at_ms),
             ));
             return Relief::Waits;
         }
@@ -209,7 +214,7 @@ impl IpAllocatorState {
         let in_time = next_at_ms.filter(|at_ms| *at_ms < waiting.give_up_at_ms);
         let may_come_back = self.promised.values().any(|promised| !promised.is_empty());
         if in_time.is_none() && !may_come_back {
-            return Relief::None(self.dry(now_ms));
+            return Relief::None(self.exhaustion_error(now_ms));
         }
         out.push(Effect::WakeAt(in_time.unwrap_or(waiting.give_up_at_ms)));
         Relief::Waits
@@ -222,7 +227,10 @@ impl IpAllocatorState {
             return None;
         };
         let has_some = |node: NodeId| families.iter().any(|family| pool.idle(node, family) > 0);
-        let keeping = self.keeping.iter().filter(|(node, _)| has_some(**node));
+        let keeping = self
+            .skipped_nodes
+            .iter()
+            .filter(|(node, _)| has_some(**node));
         keeping.map(|(_, until_ms)| *until_ms).min()
     }
 
@@ -239,10 +247,10 @@ impl IpAllocatorState {
         now_ms: u64,
         out: &mut Vec<Effect>,
     ) -> bool {
-        self.keeping.retain(|_, until_ms| now_ms < *until_ms);
+        self.skipped_nodes.retain(|_, until_ms| now_ms < *until_ms);
         // Skip nodes that recently declined, and detached ENIs (`NO_NODE`). A detached ENI needs
         // its primary address, and releases its other addresses by itself.
-        let keeps = |node: NodeId| node == NO_NODE || self.keeping.contains_key(&node);
+        let keeps = |node: NodeId| node == NO_NODE || self.skipped_nodes.contains_key(&node);
         let Pool::Ready(pool, _) = &mut self.pool else {
             return false;
         };
@@ -257,15 +265,15 @@ impl IpAllocatorState {
                 taken.entry(node).or_default().extend(addresses);
             }
         }
-        self.asked = 0;
+        self.unanswered_nodes = 0;
         for (node, addresses) in taken {
             let share = pods.min(sets(&addresses));
             if share == 0 {
-                pool.keep(&addresses);
+                pool.cancel_reclaim(&addresses);
                 continue;
             }
             pods -= share;
-            self.asked += 1;
+            self.unanswered_nodes += 1;
             self.reclaiming.extend(&addresses);
             out.push(Effect::Take {
                 node,
@@ -288,14 +296,14 @@ impl IpAllocatorState {
 
     /// Records that one node has answered a request to release its warm (pre-allocated) addresses.
     /// Once all nodes have answered, any addresses that were not freed count as warm again.
-    pub(super) fn reclaimed(&mut self) {
-        self.asked = self.asked.saturating_sub(1);
-        if self.asked > 0 {
+    pub(super) fn record_reclaim_answer(&mut self) {
+        self.unanswered_nodes = self.unanswered_nodes.saturating_sub(1);
+        if self.unanswered_nodes > 0 {
             return;
         }
         let addresses = std::mem::take(&mut self.reclaiming);
         if let Pool::Ready(pool, _) = &mut self.pool {
-            pool.keep(&addresses);
+            pool.cancel_reclaim(&addresses);
         }
     }
 
@@ -319,7 +327,7 @@ impl IpAllocatorState {
 
     /// Returns the error for a request that got no address. It includes a retry delay if some
     /// address is cooling after its release.
-    fn dry(&self, now_ms: u64) -> Failure {
+    fn exhaustion_error(&self, now_ms: u64) -> Failure {
         let vswitch = self.row.name.clone();
         let counts = match &self.pool {
             Pool::Ready(pool, _) => pool.counts().summary(),

@@ -1,7 +1,7 @@
 mod recovery;
 
 use super::*;
-use crate::router::sessions::{dead, forget};
+use crate::router::sessions::{node_cleanup_commands, release_for_dead_node};
 use crate::sessions::Times;
 use berth_actors::ManualClock;
 use berth_domain::command::{
@@ -11,7 +11,7 @@ use berth_domain::command::{
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::NodeEndpoint;
-use berth_domain::version::{MACHINES, OVERLAY, STATIC};
+use berth_domain::version::{V4, V5, V6};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::Session;
@@ -79,7 +79,7 @@ impl World {
             is_told: true,
             heartbeat: v1::FactsHeartbeat::default(),
         };
-        let raise = SetClusterVersion { to: STATIC };
+        let raise = SetClusterVersion { to: V4 };
         world.apply(Command::SetClusterVersion(raise));
         world.apply(create_vswitch("a", "10.0.0.0/24", 1_000).command);
         world.apply(register_node("n1", 0).command);
@@ -141,7 +141,7 @@ impl World {
             boot: &boot(boot_id),
             uptime_ms: 1,
         };
-        sessions.hear_runtime(node.id);
+        sessions.record_runtime_call(node.id);
         sessions.record_boot(node, call, std::iter::empty(), 0);
     }
 
@@ -158,11 +158,16 @@ impl World {
     fn looks(&mut self) -> Vec<Suspect> {
         self.clock.advance(1_000);
         // The leader looks at sessions too, and so its time goes on.
-        assert!(self.evidence.sessions.due(std::iter::empty()).is_empty());
+        assert!(
+            self.evidence
+                .sessions
+                .take_expired(std::iter::empty())
+                .is_empty()
+        );
         if self.is_told {
             self.say(Report::Heartbeat(self.heartbeat));
         }
-        let seen = self.evidence.look(&self.ledger, self.orphans.after);
+        let seen = self.evidence.scan(&self.ledger, self.orphans.after);
         let now_ms = self.evidence.sessions.served_ms().expect("it leads");
         self.orphans.take(seen, now_ms)
     }
@@ -332,7 +337,7 @@ fn a_deleted_node_keeps_nothing_warm() {
 fn a_deleted_node_is_forgotten() {
     let forgotten_after_s = |joined: bool, is_spoken_for: bool| {
         let mut world = World::new();
-        let raise = SetClusterVersion { to: MACHINES };
+        let raise = SetClusterVersion { to: V5 };
         world.apply(Command::SetClusterVersion(raise));
         let mut register = register_node("n1", 0).command;
         if let Command::RegisterNode(register) = &mut register {
@@ -348,12 +353,16 @@ fn a_deleted_node_is_forgotten() {
             for gone in world.looks() {
                 assert!(!is_spoken_for);
                 let row = gone.allocation;
-                world.apply(Command::Release(dead(&row.key, row.node, row.generation)));
+                world.apply(Command::Release(release_for_dead_node(
+                    &row.key,
+                    row.node,
+                    row.generation,
+                )));
             }
             let now_ms = world.evidence.sessions.served_ms().expect("it leads");
             for id in world.orphans.take_deserted(now_ms) {
                 let row = world.ledger.node(id).expect("there").clone();
-                for command in forget(&row) {
+                for command in node_cleanup_commands(&row) {
                     world.apply(command);
                 }
             }
@@ -389,7 +398,7 @@ fn a_static_pod_is_not_its_own_successor() {
 #[test]
 fn a_deleted_and_silent_node_loses_its_endpoint() {
     let mut world = World::new();
-    for to in [MACHINES, OVERLAY] {
+    for to in [V5, V6] {
         world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
     }
     world.apply(Command::SetNodeEndpoint(command::SetNodeEndpoint {
@@ -407,7 +416,7 @@ fn a_deleted_and_silent_node_loses_its_endpoint() {
     let is_stale_after = |world: &mut World, silence_s| {
         sessions.extend(epoch).expect("it is open");
         assert_eq!(world.free_after_s_within(silence_s), None);
-        let seen = world.evidence.look(&world.ledger, NodeId::default());
+        let seen = world.evidence.scan(&world.ledger, NodeId::default());
         !seen.stale_endpoints.is_empty()
     };
     assert!(!is_stale_after(&mut world, 60));

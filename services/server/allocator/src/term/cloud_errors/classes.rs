@@ -1,18 +1,18 @@
 //! Tracks the ENI classes that the cloud rejects. A class is a combination of vSwitch and security
 //! groups that a PodNetworking rule or a claim requires.
 
-use super::{CloudErrors, REST_MAX_MS, Rest, Trouble};
+use super::{Backoff, CloudErrors, REST_MAX_MS, Trouble};
 use berth_domain::id::{SecurityGroup, VSwitchId};
 use std::collections::BTreeMap;
 
 /// Returns true if the error is recent enough to keep. If nobody has retried this vSwitch and these
 /// security groups for a while, they may no longer be in use.
-fn is_recent(rest: &Rest, now_ms: u64) -> bool {
+fn is_recent(rest: &Backoff, now_ms: u64) -> bool {
     now_ms < rest.until_ms + REST_MAX_MS
 }
 
 impl CloudErrors {
-    pub(crate) fn class_refused(
+    pub(crate) fn record_class_refusal(
         &mut self,
         vswitch: VSwitchId,
         groups: &[SecurityGroup],
@@ -26,7 +26,7 @@ impl CloudErrors {
             .extend(why, now_ms);
     }
 
-    pub(crate) fn class_brought(&mut self, vswitch: VSwitchId, groups: Vec<SecurityGroup>) {
+    pub(crate) fn record_class_success(&mut self, vswitch: VSwitchId, groups: Vec<SecurityGroup>) {
         self.classes.remove(&(vswitch, groups));
     }
 
@@ -54,7 +54,7 @@ impl CloudErrors {
 
     /// Returns the combinations of vSwitch and security groups that are paused at `at_ms`, each
     /// with its error.
-    pub(crate) fn resting_classes(
+    pub(crate) fn paused_classes(
         &self,
         at_ms: u64,
     ) -> BTreeMap<(VSwitchId, Vec<SecurityGroup>), String> {

@@ -35,7 +35,7 @@ fn resting(troubles: &CloudErrors, now_ms: u64) -> Vec<Scope> {
         Scope::Eni(NODE, EniNumber(2)),
         Scope::Node(NODE),
     ];
-    let rests = |what: &Scope| troubles.rests(*what, now_ms).is_some();
+    let rests = |what: &Scope| troubles.pause_of(*what, now_ms).is_some();
     asked.into_iter().filter(rests).collect()
 }
 
@@ -44,13 +44,13 @@ fn resting(troubles: &CloudErrors, now_ms: u64) -> Vec<Scope> {
 fn a_full_eni_blocks_only_itself() {
     let (mut troubles, full) = (CloudErrors::default(), Scope::Eni(NODE, EniNumber(1)));
     let assign = job(Work::Assign, 1);
-    troubles.refused(Cause::Quota, &assign, "it is full".into(), 1_000);
+    troubles.record_refusal(Cause::Quota, &assign, "it is full".into(), 1_000);
     assert_eq!(resting(&troubles, 2_999), [full]);
     assert_eq!(resting(&troubles, 3_000), []);
-    troubles.refused(Cause::Quota, &assign, "it is full".into(), 3_000);
+    troubles.record_refusal(Cause::Quota, &assign, "it is full".into(), 3_000);
     assert_eq!(resting(&troubles, 6_999), [full]);
     // A quota of ENIs is another matter.
-    troubles.refused(Cause::Quota, &job(Work::CreateEni, 3), "no".into(), 3_000);
+    troubles.record_refusal(Cause::Quota, &job(Work::CreateEni, 3), "no".into(), 3_000);
     assert_eq!(resting(&troubles, 3_001), [Scope::Enis(NODE), full]);
     troubles.forget(NODE);
     assert_eq!(resting(&troubles, 3_001), []);
@@ -65,17 +65,17 @@ fn a_rest_has_an_end() {
         node: NodeId(8),
         ..job(Work::Assign, 2)
     };
-    troubles.refused(Cause::Other, &elsewhere, "no".into(), 500);
+    troubles.record_refusal(Cause::Other, &elsewhere, "no".into(), 500);
     assert_eq!(troubles.next_end_ms(NODE, 1_000), None);
-    troubles.refused(Cause::VSwitchFull, &assign, "no".into(), 1_500);
+    troubles.record_refusal(Cause::VSwitchFull, &assign, "no".into(), 1_500);
     assert_eq!(troubles.next_end_ms(NODE, 1_500), Some(3_500));
-    troubles.refused(Cause::Quota, &assign, "no".into(), 1_000);
+    troubles.record_refusal(Cause::Quota, &assign, "no".into(), 1_000);
     assert_eq!(troubles.next_end_ms(NODE, 1_500), Some(3_000));
     assert_eq!(troubles.next_end_ms(NODE, 3_000), Some(3_500));
     assert_eq!(troubles.next_end_ms(NODE, 3_500), None);
     let both = [Scope::VSwitch(H), Scope::Eni(NODE, EniNumber(1))];
     assert!(both.iter().all(|what| troubles.was_refused(*what)));
-    troubles.brought(&assign);
+    troubles.record_added(&assign);
     assert!(!both.iter().any(|what| troubles.was_refused(*what)));
 }
 
@@ -85,11 +85,11 @@ fn a_rest_has_an_end() {
 fn a_full_eni_rests_until_there_is_room() {
     let (mut troubles, full) = (CloudErrors::default(), Scope::Eni(NODE, EniNumber(1)));
     let assign = job(Work::Assign, 1);
-    troubles.refused(Cause::Quota, &assign, "it is full".into(), 1_000);
+    troubles.record_refusal(Cause::Quota, &assign, "it is full".into(), 1_000);
     assert_eq!(troubles.why(NODE, H), Some("it is full"));
-    troubles.brought(&job(Work::Assign, 2));
+    troubles.record_added(&job(Work::Assign, 2));
     assert_eq!(resting(&troubles, 1_001), [full]);
     assert_eq!((troubles.why(NODE, H), troubles.all(1_001)), (None, vec![]));
-    troubles.took_off(&job(Work::Unassign, 1));
+    troubles.record_removed(&job(Work::Unassign, 1));
     assert_eq!(resting(&troubles, 1_001), []);
 }

@@ -34,7 +34,7 @@ impl SlotPromises {
             .insert(slot, (Arc::clone(key), until_ms));
     }
 
-    pub fn look(&self, slot: &ClaimName, key: &AttachmentKey, now_ms: u64) -> Promised {
+    pub fn reservation_of(&self, slot: &ClaimName, key: &AttachmentKey, now_ms: u64) -> Promised {
         match self.0.borrow().get(slot) {
             Some((of, _)) if **of == *key => Promised::Own,
             Some((_, until_ms)) if now_ms < *until_ms => Promised::Anothers,

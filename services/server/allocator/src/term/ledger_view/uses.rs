@@ -49,13 +49,13 @@ impl Uses {
     /// Updates the counts from an applied ledger change.
     pub fn observe(&mut self, change: &Change) {
         if let Change::Allocation { before, after, .. } = change {
-            before.iter().for_each(|row| self.go(row));
-            after.iter().for_each(|row| self.come(row));
+            before.iter().for_each(|row| self.remove(row));
+            after.iter().for_each(|row| self.add(row));
         }
     }
 
     /// Adds an allocation to the counts.
-    pub(crate) fn come(&mut self, row: &Allocation) {
+    pub(crate) fn add(&mut self, row: &Allocation) {
         match self.find(row) {
             Ok(place) => self.0[place].1[row.provenance() as usize] += 1,
             Err(place) => {
@@ -72,7 +72,7 @@ impl Uses {
     }
 
     /// Removes an allocation from the counts.
-    pub(crate) fn go(&mut self, row: &Allocation) {
+    pub(crate) fn remove(&mut self, row: &Allocation) {
         let Ok(place) = self.find(row) else { return };
         let count = &mut self.0[place].1[row.provenance() as usize];
         *count = count.saturating_sub(1);

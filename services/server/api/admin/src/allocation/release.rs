@@ -15,7 +15,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Selects the allocations to release, either by address or by pod.
-enum Wanted {
+enum Target {
     Address(IpAddr),
     Pod {
         cluster: Option<ClusterName>,
@@ -38,7 +38,7 @@ pub(crate) async fn release(
     caller: &Caller,
     request: v1::ReleaseAllocationsRequest,
 ) -> Result<v1::ReleaseAllocationsResponse, Failure> {
-    let wanted = Wanted::read(&request)?;
+    let wanted = Target::read(&request)?;
     let change = decode::change(request.change)?;
     let (ledger, _) = service.backend.reads.freeze().await?;
     let found = tokio::task::spawn_blocking(move || wanted.find(&ledger));
@@ -54,7 +54,7 @@ pub(crate) async fn release(
             let before = service
                 .backend
                 .admission
-                .answered_before(principal, id)
+                .earlier_outcome(principal, id)
                 .await?;
             let (_, revision) = before.ok_or(missing)?;
             return Ok(v1::ReleaseAllocationsResponse {
@@ -64,31 +64,35 @@ pub(crate) async fn release(
         }
     };
     if !request.force {
-        found.iter().try_for_each(|one| one.check(service))?;
+        found
+            .iter()
+            .try_for_each(|allocation| allocation.check(service))?;
     }
     let mut answer = v1::ReleaseAllocationsResponse::default();
-    for (number, one) in found.into_iter().enumerate() {
+    for (number, allocation) in found.into_iter().enumerate() {
         let change = decode::Change {
-            request_id: numbered(&change.request_id, number),
+            request_id: numbered_request_id(&change.request_id, number),
             reason: change.reason.clone(),
         };
-        let (revision, _) = service.propose(caller, change, one.release()).await?;
+        let (revision, _) = service
+            .propose(caller, change, allocation.release())
+            .await?;
         answer.revision = answer.revision.max(revision.0);
-        answer.allocations.push(one.shown);
+        answer.allocations.push(allocation.shown);
     }
     Ok(answer)
 }
 
 /// Derives a request ID for each of the commands that one request produces. The first keeps the
 /// request's ID, and later ones get `.1`, `.2` and so on appended.
-fn numbered(id: &RequestId, number: usize) -> RequestId {
+fn numbered_request_id(id: &RequestId, number: usize) -> RequestId {
     let own = (number > 0).then(|| RequestId::new(&format!("{id}.{number}")).ok());
     own.flatten().unwrap_or_else(|| id.clone())
 }
 
 // === impl Wanted ===
 
-impl Wanted {
+impl Target {
     fn read(request: &v1::ReleaseAllocationsRequest) -> Decoded<Self> {
         match (request.address.as_str(), request.pod.as_str()) {
             ("", "") => Err(decode::invalid(

@@ -32,7 +32,7 @@ pub(crate) async fn extend(
         for_ms: (request.for_ms > 0).then_some(request.for_ms),
     });
     service.propose(caller, change, command).await?;
-    after(service, claim).await
+    find_after_change(service, claim).await
 }
 
 pub(crate) async fn transfer(
@@ -57,7 +57,7 @@ pub(crate) async fn transfer(
         override_holder: request.override_holder,
     });
     service.propose(caller, change, command).await?;
-    after(service, to).await
+    find_after_change(service, to).await
 }
 
 /// Moves a claim to another vSwitch, where it gets a new address.
@@ -72,7 +72,7 @@ pub(crate) async fn relocate(
     let ranges = decode::ranges("addresses", &request.addresses)?;
     let id = id_of(service, &claim).await?;
     let named = service
-        .named_by(Requester::Claim(claim.clone()), ranges)
+        .requested_addresses(Requester::Claim(claim.clone()), ranges)
         .await?;
     let choose = move |ledger: &berth_domain::Ledger| {
         let row = ledger.vswitch_named(&vswitch);
@@ -87,19 +87,19 @@ pub(crate) async fn relocate(
         }))
     };
     service.propose_chosen(caller, change, choose).await?;
-    after(service, claim).await
+    find_after_change(service, claim).await
 }
 
 async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Failure> {
     let (missing, claim) = (missing(claim), claim.clone());
-    let look = service
+    let query = service
         .backend
         .reads
         .read(move |ledger| view::claim_id(ledger, &claim));
-    look.await?.ok_or(Failure::Refused(missing))
+    query.await?.ok_or(Failure::Refused(missing))
 }
 
-async fn after(service: &AdminService, claim: ClaimName) -> Result<v1::Claim, Failure> {
+async fn find_after_change(service: &AdminService, claim: ClaimName) -> Result<v1::Claim, Failure> {
     let changed = find(service, claim, false).await;
-    changed.map_err(Failure::after_it_was_done)
+    changed.map_err(Failure::into_unknown_outcome)
 }

@@ -26,7 +26,7 @@ const PODS_MAX: usize = 1_000;
 /// for that.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
 /// How often to check whether a deleted egress claim has been removed.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn set(
     service: &AdminService,
@@ -60,17 +60,17 @@ pub(crate) async fn set(
     });
     service.propose(caller, change, command).await?;
     let changed = find(service, name, false).await;
-    changed.map_err(Failure::after_it_was_done)
+    changed.map_err(Failure::into_unknown_outcome)
 }
 
-fn spec(said: &v1::EgressSpec) -> Decoded<EgressSpec> {
-    let selector = LabelSelector::parse(&said.pod_selector);
+fn spec(message: &v1::EgressSpec) -> Decoded<EgressSpec> {
+    let selector = LabelSelector::parse(&message.pod_selector);
     let destinations =
-        decode::items(&said.destinations).map(|text| destination("destinations", text));
+        decode::items(&message.destinations).map(|text| destination("destinations", text));
     let mut spec = EgressSpec {
         selector: selector.map_err(|why| invalid("pod_selector", why))?,
         destinations: destinations.collect::<Decoded<_>>()?,
-        ports_per_node: match said.ports_per_node {
+        ports_per_node: match message.ports_per_node {
             0 => PORTS_PER_NODE,
             ports => ports,
         },
@@ -121,13 +121,14 @@ fn creation(name: &ClaimName, request: v1::SetEgressClaimRequest) -> v1::CreateC
 pub(super) async fn wait_for_end(service: &AdminService, name: &ClaimName) -> Result<(), Failure> {
     let deadline = Instant::now() + ENDS_WITHIN;
     let nodes = loop {
-        if let Some(nodes) = service.backend.egress.ended(name).await {
+        if let Some(nodes) = service.backend.egress.wait_for_deletion(name).await {
             break nodes;
         }
         // Check the ledger too. The claim may be missing from the leader's last plan only because
         // that plan is older than the claim.
         let sought = name.clone();
-        let is_gone = service.look(true, move |ledger| ledger.claim_named(&sought).is_none());
+        let is_gone =
+            service.read_ledger(true, move |ledger| ledger.claim_named(&sought).is_none());
         if is_gone.await? {
             return Ok(());
         }
@@ -136,7 +137,7 @@ pub(super) async fn wait_for_end(service: &AdminService, name: &ClaimName) -> Re
                 reason: "the claim is deleted, but its address is not free yet",
             });
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     };
     let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ");
     Err(Failure::Refused(Refusal::InUse {
@@ -158,12 +159,12 @@ pub(super) async fn status(
     }
     let name = name.clone();
     let Some(row) = service
-        .look(true, move |ledger| ledger.claim_named(&name).cloned())
+        .read_ledger(true, move |ledger| ledger.claim_named(&name).cloned())
         .await?
     else {
         return Ok(None);
     };
-    Ok(service.backend.egress.settled(&row).await)
+    Ok(service.backend.egress.wait_for_status(&row).await)
 }
 
 pub(super) fn add_status(shown: &mut v1::EgressStatus, status: Option<ClaimStatus>) {

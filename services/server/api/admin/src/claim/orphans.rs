@@ -25,7 +25,7 @@ pub(super) async fn list(
     let clusters = facts.clusters_with_source();
     if clusters
         .iter()
-        .all(|one| facts.current_age_ms(one).is_none())
+        .all(|cluster| facts.current_age_ms(cluster).is_none())
     {
         let reason =
             "needs current facts about Kubernetes; check that berth-operator runs, and try again";
@@ -34,7 +34,7 @@ pub(super) async fn list(
     let page = tokio::task::spawn_blocking(move || {
         let workloads = Workloads::new(&ledger, &facts, now_wall_ms());
         let rows = ledger.claims_from(ClaimId(after.saturating_add(1)));
-        let rows = rows.filter(|row| namespace.iter().all(|one| *one == row.name.namespace));
+        let rows = rows.filter(|row| namespace.iter().all(|wanted| *wanted == row.name.namespace));
         let orphan = |row: &Claim| {
             Some(v1::Claim {
                 orphaned_by: workloads.orphaned_by(row)?,

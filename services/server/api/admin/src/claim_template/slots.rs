@@ -3,17 +3,17 @@
 //! are preferred. Further ones come from the template's address list.
 
 use super::super::AdminService;
-use super::super::chosen::{self, Named};
+use super::super::chosen::{self, RequestedAddresses};
 use super::stored_spelling;
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Family, merge};
-use berth_domain::apply::{SLOTS_MAX, is_adoptable, open_slots};
-use berth_domain::choose::listed;
+use berth_domain::apply::{SLOTS_MAX, is_adoptable, slots_needing_addresses};
+use berth_domain::choose::addresses_in_ranges;
 use berth_domain::command::{Command, SetClaimTemplate};
 use berth_domain::id::{Generation, VSwitchName};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, Allocation, ClaimTemplate};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use berthd_allocator::request::slots::ordinal_slot;
 use berthd_api::grpc::decode::invalid;
 use berthd_facts::NamedPod;
@@ -26,10 +26,10 @@ use std::sync::Arc;
 
 /// A requested claim template, together with the data from outside the ledger that is needed to
 /// choose its addresses.
-pub(super) struct Wanted {
+pub(super) struct TemplateRequest {
     template: ClaimTemplate,
     vswitch: VSwitchName,
-    named: Named,
+    named: RequestedAddresses,
     /// True if the request is a partial update, which changes only the fields in its update mask.
     is_masked: bool,
     /// The pods that the template selects. For a StatefulSet's pod, the second element is the slot
@@ -37,7 +37,7 @@ pub(super) struct Wanted {
     pods: Vec<(NamedPod, Option<u32>)>,
 }
 
-impl Wanted {
+impl TemplateRequest {
     pub(super) async fn new(
         service: &AdminService,
         template: ClaimTemplate,
@@ -47,24 +47,26 @@ impl Wanted {
         let facts = service.backend.reads.facts();
         let name = &template.name;
         if facts.is_awaited(&name.cluster) {
-            check_nobody_runs(service, template.clone()).await?;
+            check_no_pod_to_adopt(service, template.clone()).await?;
         }
-        let is_its = |pod: &NamedPod| {
+        let is_selected = |pod: &NamedPod| {
             pod.cluster == name.cluster
                 && pod.namespace == name.namespace
                 && pod.fact.is_selected_by(template.selection())
         };
-        let selected = facts.asking(|fact| fact.is_selected_by(template.selection()));
+        let selected = facts.pods_needing_address(|fact| fact.is_selected_by(template.selection()));
         let pods = selected
             .into_iter()
-            .filter(is_its)
+            .filter(is_selected)
             .map(|pod| {
                 let ordinal = ordinal_slot(facts, name, &pod.name, &pod.fact.owner);
                 (pod, ordinal)
             })
             .collect();
         let requester = Requester::Template(Arc::new(template.clone()));
-        let named = service.named_by(requester, template.ranges.clone()).await?;
+        let named = service
+            .requested_addresses(requester, template.ranges.clone())
+            .await?;
         Ok(Self {
             template,
             vswitch,
@@ -101,18 +103,18 @@ impl Wanted {
         };
         // Don't choose addresses if the template has too many slots or would move to another
         // vSwitch. The ledger refuses the command in both cases.
-        let stays = ledger
+        let keeps_vswitch = ledger
             .claim_template(&template.name)
             .is_none_or(|known| known.vswitch == vswitch.id);
-        let open = if template.slots <= SLOTS_MAX && stays {
-            open_slots(ledger, &template)?
+        let open = if template.slots <= SLOTS_MAX && keeps_vswitch {
+            slots_needing_addresses(ledger, &template)?
         } else {
             Vec::new()
         };
-        let adopted = self.adopted(ledger, &template, &open);
+        let adopted = self.assign_running_pods(ledger, &template, &open);
         let partial = open.iter().map(|number| match adopted.get(number) {
             Some(row) => row.addresses.clone(),
-            None => retained(ledger, &template, *number),
+            None => retained_addresses(ledger, &template, *number),
         });
         let addresses = chosen::sets(ledger, vswitch, "slots", &self.named, partial.collect())?;
         let adopted: Vec<Generation> = adopted.values().map(|row| row.generation).collect();
@@ -128,7 +130,7 @@ impl Wanted {
     /// A partial update that adds slots may list addresses for only the new slots. In that case the
     /// addresses of the existing slots are added to the list, so that those slots keep them.
     fn list(&self, ledger: &Ledger) -> Vec<AddressRange> {
-        if ledger.version() < OWNERS {
+        if ledger.version() < V9 {
             return Vec::new();
         }
         let ClaimTemplate {
@@ -154,7 +156,7 @@ impl Wanted {
                 .collect(),
         );
         list.retain(|kept| {
-            listed(ranges, Family::of(kept.first))
+            addresses_in_ranges(ranges, Family::of(kept.first))
                 .nth(*slots as usize - 1)
                 .is_none()
         });
@@ -167,14 +169,14 @@ impl Wanted {
     ///
     /// A StatefulSet's pod gets the slot with its ordinal. Any other pod gets the slot whose number
     /// is the position of its address in the template's list, or else the lowest free slot.
-    fn adopted(
+    fn assign_running_pods(
         &self,
         ledger: &Ledger,
         template: &ClaimTemplate,
         open: &[u32],
     ) -> BTreeMap<u32, Arc<Allocation>> {
         let mut adopted = BTreeMap::new();
-        if ledger.version() < OWNERS {
+        if ledger.version() < V9 {
             return adopted;
         }
         for (pod, ordinal) in &self.pods {
@@ -184,7 +186,7 @@ impl Wanted {
             let is_free = |number: &u32| open.contains(number) && !adopted.contains_key(number);
             let place = row.addresses.iter().find_map(|own| {
                 let mut places = (0..template.slots.min(SLOTS_MAX))
-                    .zip(listed(&template.ranges, Family::of(*own)));
+                    .zip(addresses_in_ranges(&template.ranges, Family::of(*own)));
                 places.find_map(|(number, at)| (at == *own).then_some(number))
             });
             // Ignore the ordinal if another pod already has that slot. This happens when the
@@ -216,7 +218,7 @@ fn adoptable(ledger: &Ledger, template: &ClaimTemplate, pod: &NamedPod) -> Optio
 
 /// Returns the current addresses of slot `number` that the template's new list still allows. For
 /// example, a dual-stack slot keeps its IPv4 address if only the IPv6 part of the list changes.
-fn retained(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAddr> {
+fn retained_addresses(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAddr> {
     let claim = ledger.claim_named(&template.name.slot(number));
     let mut addresses = claim.map_or_else(Vec::new, |claim| claim.addresses.clone());
     addresses.retain(|at| {
@@ -234,9 +236,12 @@ fn retained(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAdd
 /// Called when the operator has not reported the pods yet, for example after a server restart.
 /// Without that report we cannot tell which pods the template selects, so it could not take over
 /// their addresses.
-async fn check_nobody_runs(service: &AdminService, template: ClaimTemplate) -> Result<(), Failure> {
+async fn check_no_pod_to_adopt(
+    service: &AdminService,
+    template: ClaimTemplate,
+) -> Result<(), Failure> {
     let ledger = service.backend.reads.read(Ledger::clone).await?;
-    if ledger.version() < OWNERS || ledger.claim_template(&template.name).is_some() {
+    if ledger.version() < V9 || ledger.claim_template(&template.name).is_some() {
         return Ok(());
     }
     blocking(move || {

@@ -93,8 +93,10 @@ pub(super) fn pod_networking(row: &PodNetworking) -> String {
         ("namespaces", &selector.namespaces),
     ];
     for (what, selector) in by {
-        let some = selector.iter().filter(|one| !one.requirements.is_empty());
-        parts.extend(some.map(|one| format!("{what} with {one}")));
+        let some = selector
+            .iter()
+            .filter(|labels| !labels.requirements.is_empty());
+        parts.extend(some.map(|labels| format!("{what} with {labels}")));
     }
     if selector.match_all {
         parts.push("every pod".into());
@@ -191,23 +193,23 @@ pub(super) fn member(row: &Member) -> String {
 }
 
 pub(super) fn identity(row: &Identity) -> String {
-    let in_use = row.certificate.iter().map(|own| match own.serial.as_str() {
-        "" => "no specific client certificate is recorded for this node".to_owned(),
-        serial => format!("the node uses client certificate {serial}"),
+    let in_use = row
+        .certificate
+        .iter()
+        .map(|certificate| match certificate.serial.as_str() {
+            "" => "no specific client certificate is recorded for this node".to_owned(),
+            serial => format!("the node uses client certificate {serial}"),
+        });
+    let revoked = row.revocations.iter().map(|revocation| {
+        match (revocation.valid_before_ms, revocation.serial.as_str()) {
+            (Revocation::ALL, _) => "revoked".to_owned(),
+            (0, serial) => format!("certificate {serial} revoked"),
+            (_, "") => "all certificates issued before the node was removed are revoked".to_owned(),
+            (_, serial) => {
+                format!("certificate {serial} and all older ones of this identity are revoked")
+            }
+        }
     });
-    let revoked =
-        row.revocations
-            .iter()
-            .map(|one| match (one.valid_before_ms, one.serial.as_str()) {
-                (Revocation::ALL, _) => "revoked".to_owned(),
-                (0, serial) => format!("certificate {serial} revoked"),
-                (_, "") => {
-                    "all certificates issued before the node was removed are revoked".to_owned()
-                }
-                (_, serial) => {
-                    format!("certificate {serial} and all older ones of this identity are revoked")
-                }
-            });
     in_use.chain(revoked).collect::<Vec<_>>().join(", ")
 }
 

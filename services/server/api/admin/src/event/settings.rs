@@ -6,7 +6,7 @@ use berth_domain::address::Subnet;
 use berth_domain::row::{
     AllocationType, BgpPeer, Member, Node, NodePool, PodNetworking, Reservation, VSwitch,
 };
-use berthd_replica::definition::described;
+use berthd_replica::definition::describe_ranges;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ pub(super) fn vswitch(row: &VSwitch, _: &Names) -> Settings {
     let networks = row.networks().iter();
     settings.list(
         "network ranges",
-        networks.map(|one| format!("{} ({})", one.network, described(&one.ranges))),
+        networks
+            .map(|network| format!("{} ({})", network.network, describe_ranges(&network.ranges))),
     );
     settings.list("namespaces", row.namespaces());
     settings.list("reservations", row.reservations().iter().map(reservation));
@@ -41,8 +42,8 @@ pub(super) fn vswitch(row: &VSwitch, _: &Names) -> Settings {
         "description",
         Some(row.description()).filter(|text| !text.is_empty()),
     );
-    settings.one("cooling", duration(row.cooling_ms));
-    settings.one("fencing", row.fencing().name());
+    settings.single("cooling", duration(row.cooling_ms));
+    settings.single("fencing", row.fencing().name());
     settings.list("cloud id", &row.cloud);
     let outside = &row.outside;
     settings.list("masquerade setting", outside.masquerade);
@@ -59,7 +60,7 @@ pub(super) fn vswitch(row: &VSwitch, _: &Names) -> Settings {
 pub(super) fn bgp_peer(row: &BgpPeer, _: &Names) -> Settings {
     let seconds = |count: u16| (count > 0).then(|| duration(u64::from(count) * 1_000));
     let mut settings = Settings::default();
-    settings.one("port", row.peer_port);
+    settings.single("port", row.peer_port);
     settings.list("source address", row.source_address);
     settings.list("hold time", seconds(row.hold_time_s));
     settings.list("keepalive time", seconds(row.keepalive_time_s));
@@ -71,7 +72,7 @@ pub(super) fn bgp_peer(row: &BgpPeer, _: &Names) -> Settings {
     settings.flag("eBGP multihop", row.ebgp_multi_hop);
     match &row.nodes {
         Some(nodes) => settings.list("nodes", &nodes.names),
-        None => settings.one("nodes", "(all)"),
+        None => settings.single("nodes", "(all)"),
     }
     settings.list("communities", &row.communities);
     settings.list("limit to vSwitches", &row.vswitches);
@@ -99,7 +100,7 @@ pub(super) fn node(row: &Node, names: &Names) -> Settings {
     );
     settings.list(
         "subnets in VXLAN only",
-        fences.tunnelled.iter().map(|one| one.subnet),
+        fences.tunnelled.iter().map(|network| network.subnet),
     );
     settings.list("Node uid", row.uid.as_ref().map(ToString::to_string));
     settings.number("ENI slots", row.eni_slots);
@@ -113,14 +114,14 @@ pub(super) fn node(row: &Node, names: &Names) -> Settings {
 
 pub(super) fn member(row: &Member, _: &Names) -> Settings {
     let mut settings = Settings::default();
-    settings.one("client endpoint", &row.client_endpoint);
-    settings.one("store", uuid::Uuid::from_bytes(row.store));
+    settings.single("client endpoint", &row.client_endpoint);
+    settings.single("store", uuid::Uuid::from_bytes(row.store));
     let role = if row.stays_learner {
         "learner"
     } else {
         "voter"
     };
-    settings.one("requested role", role);
+    settings.single("requested role", role);
     settings
 }
 
@@ -132,12 +133,12 @@ pub(super) fn pool(row: &NodePool, names: &Names) -> Settings {
         row.vswitches.iter().map(|id| names.vswitch(*id)),
     );
     settings.list("draining", row.draining.iter().map(|id| names.vswitch(*id)));
-    settings.one("choice", row.choice.name());
+    settings.single("choice", row.choice.name());
     settings.list("security groups", &row.security_groups);
     settings.number("warm-up", idle.warm_up);
-    settings.one("reclaim after", duration(idle.reclaim_after_ms));
+    settings.single("reclaim after", duration(idle.reclaim_after_ms));
     settings.number("reclaim batch", idle.reclaim_batch);
-    settings.one("reclaim every", duration(idle.reclaim_every_ms));
+    settings.single("reclaim every", duration(idle.reclaim_every_ms));
     settings.list("blocked ENIs", &row.blocked);
     settings.list("ENI tags", tags);
     settings.flag("acceleration", row.acceleration);
@@ -155,11 +156,11 @@ pub(super) fn pod_networking(row: &PodNetworking, names: &Names) -> Settings {
         "vSwitches",
         spec.vswitches.iter().map(|id| names.vswitch(*id)),
     );
-    settings.one("choice", spec.choice.name());
+    settings.single("choice", spec.choice.name());
     settings.list("security groups", &spec.security_groups);
-    settings.one("ENI type", spec.eni_type.name());
+    settings.single("ENI type", spec.eni_type.name());
     if let AllocationType::Fixed(policy) = spec.allocation {
-        settings.one(
+        settings.single(
             "release policy",
             berthd_allocator::release_policy::text(policy),
         );
@@ -167,16 +168,16 @@ pub(super) fn pod_networking(row: &PodNetworking, names: &Names) -> Settings {
     settings
 }
 
-fn reservation(one: &Reservation) -> String {
-    let until = one
+fn reservation(reserved: &Reservation) -> String {
+    let until = reserved
         .until_wall_ms
         .map(|until| format!("until {}", berthd_leader::wall_clock::date(until)));
-    let comment = Some(one.comment.to_string()).filter(|comment| !comment.is_empty());
-    let parts: Vec<String> = [Some(one.owner.to_string()), comment, until]
+    let comment = Some(reserved.comment.to_string()).filter(|comment| !comment.is_empty());
+    let parts: Vec<String> = [Some(reserved.owner.to_string()), comment, until]
         .into_iter()
         .flatten()
         .collect();
-    format!("{} ({})", one.range, parts.join("; "))
+    format!("{} ({})", reserved.range, parts.join("; "))
 }
 
 /// The maximum number of values that are listed for one setting. An import can add thousands of
@@ -191,7 +192,7 @@ impl Settings {
         self.0.push((name, values.collect()));
     }
 
-    fn one(&mut self, name: &'static str, value: impl Display) {
+    fn single(&mut self, name: &'static str, value: impl Display) {
         self.list(name, [value]);
     }
 
@@ -201,45 +202,47 @@ impl Settings {
     }
 
     fn flag(&mut self, name: &'static str, is_on: bool) {
-        self.one(name, if is_on { "on" } else { "off" });
+        self.single(name, if is_on { "on" } else { "off" });
     }
 
     /// Formats the settings that differ from those in `other`. For each such setting, lists only
     /// the values that `other` does not have. If `other` is `None`, formats all settings that have
     /// a value.
-    pub(super) fn beside(&self, other: Option<&Self>) -> Vec<String> {
+    pub(super) fn differences_from(&self, other: Option<&Self>) -> Vec<String> {
         let values_of = |name: &str| {
             let mut all = other?.0.iter();
-            all.find(|(of, _)| *of == name).map(|(_, values)| values)
+            all.find(|(setting, _)| *setting == name)
+                .map(|(_, values)| values)
         };
-        let said = self.0.iter().filter_map(|(name, values)| {
-            let theirs = values_of(name);
-            if theirs == Some(values) || other.is_none() && values.is_empty() {
+        let texts = self.0.iter().filter_map(|(name, values)| {
+            let other_values = values_of(name);
+            if other_values == Some(values) || other.is_none() && values.is_empty() {
                 return None;
             }
-            let theirs: std::collections::BTreeSet<_> = theirs.into_iter().flatten().collect();
-            let is_theirs = |value: &&String| theirs.contains(*value);
-            let own: Vec<&str> = { values.iter() }
-                .filter(|value| !is_theirs(value))
+            let other_values: std::collections::BTreeSet<_> =
+                other_values.into_iter().flatten().collect();
+            let is_in_other = |value: &&String| other_values.contains(*value);
+            let added: Vec<&str> = { values.iter() }
+                .filter(|value| !is_in_other(value))
                 .map(String::as_str)
                 .collect();
-            match (values.is_empty(), own.is_empty()) {
+            match (values.is_empty(), added.is_empty()) {
                 (true, _) => Some(format!("no {name}")),
                 // `other` has all of these values and more. Print nothing here, because the text
                 // for `other` lists the additional ones.
                 (false, true) => None,
-                (false, false) if own.len() > VALUES_NAMED_MAX => {
-                    let (named, more) = own.split_at(VALUES_NAMED_MAX);
+                (false, false) if added.len() > VALUES_NAMED_MAX => {
+                    let (named, more) = added.split_at(VALUES_NAMED_MAX);
                     Some(format!(
                         "{name} {} and {} more",
                         named.join(" "),
                         more.len()
                     ))
                 }
-                (false, false) => Some(format!("{name} {}", own.join(" "))),
+                (false, false) => Some(format!("{name} {}", added.join(" "))),
             }
         });
-        said.collect()
+        texts.collect()
     }
 }
 

@@ -5,7 +5,7 @@ use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Subnet};
 use berth_domain::command::{Command, Header, SetVSwitch};
 use berth_domain::id::ClusterId;
-use berth_domain::version::CLOUD;
+use berth_domain::version::V3;
 
 use berthd_replica::samples::{create_vswitch, proposal};
 
@@ -20,7 +20,7 @@ fn header(at_ms: u64) -> Header {
 #[test]
 fn what_was_set_is_shown() {
     let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
-    let raise = Command::SetClusterVersion(berth_domain::command::SetClusterVersion { to: CLOUD });
+    let raise = Command::SetClusterVersion(berth_domain::command::SetClusterVersion { to: V3 });
     let made = create_vswitch("pods", "10.0.0.0/24", 0);
     let applied = ledger.apply(&header(1), vec![proposal(raise), made]);
     let text = |group: &EventGroup| {

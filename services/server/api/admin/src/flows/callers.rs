@@ -39,7 +39,7 @@ const CONCURRENT_NODES: usize = 16;
 ///
 /// The flow query sent to the node has one selector for each sighting (an address seen at some
 /// time). `selectors` maps a sighting's index in the request to its selector's index in that query.
-struct Asked {
+struct NodeResult {
     view: NodeView,
     selectors: HashMap<usize, usize>,
 }
@@ -73,7 +73,7 @@ pub(super) async fn list(
 ) -> Result<v1::ListCallersResponse, Failure> {
     let mut sightings = sightings(&request)?;
     let periods = Vec::from_iter(sightings.iter().map(|sighting| {
-        let [from_wall_ms, until_wall_ms] = sighting.near();
+        let [from_wall_ms, until_wall_ms] = sighting.period_with_margin();
         v1::AddressPeriod {
             address: sighting.address.to_string(),
             from_wall_ms,
@@ -88,7 +88,7 @@ pub(super) async fn list(
     }
     let nodes_of = |sighting: &Sighting| {
         let all = owners.of(sighting.address).iter();
-        Vec::from_iter(all.filter(|one| one.kind == "node" && sighting.is_near(one)))
+        Vec::from_iter(all.filter(|holding| holding.kind == "node" && sighting.is_near(holding)))
     };
     let mut by_node: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (place, sighting) in sightings.iter().enumerate() {
@@ -100,10 +100,10 @@ pub(super) async fn list(
     }
     let all = &sightings;
     let asking = stream::iter(by_node).map(|(node, places)| async move {
-        let asked = ask(service, caller, &node, all, places, request.stale).await?;
+        let asked = query_node(service, caller, &node, all, places, request.stale).await?;
         Ok::<_, Failure>((node, asked))
     });
-    let asked: HashMap<String, Asked> = asking
+    let asked: HashMap<String, NodeResult> = asking
         .buffer_unordered(CONCURRENT_NODES)
         .try_collect()
         .await?;
@@ -117,13 +117,13 @@ pub(super) async fn list(
     for (place, sighting) in sightings.iter().enumerate() {
         let mut suspects = Vec::new();
         for holding in nodes_of(sighting) {
-            let Asked { view, selectors } = &asked[&holding.node];
+            let NodeResult { view, selectors } = &asked[&holding.node];
             let (found, doubts) = view.suspects(sighting, holding, selectors.get(&place).copied());
             suspects.extend(found);
             gaps.extend(doubts);
         }
         let of_blocks = blocks.near(sighting).map(|block| {
-            let Asked { view, selectors } = &asked[&block.holding.node];
+            let NodeResult { view, selectors } = &asked[&block.holding.node];
             let (suspects, gaps) =
                 view.suspects(sighting, &block.holding, selectors.get(&place).copied());
             BlockSuspects {
@@ -140,7 +140,7 @@ pub(super) async fn list(
     }
     Ok(v1::ListCallersResponse {
         callers,
-        gaps: gaps::explained(gaps),
+        gaps: gaps::with_messages(gaps),
     })
 }
 
@@ -148,11 +148,13 @@ fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
     decode::number("sightings", request.sightings.len(), 1..=SIGHTINGS_MAX)?;
     let margin_ms = decode::number("margin_ms", request.margin_ms, 0..=MARGIN_MS_MAX)?;
     let now_ms = now_wall_ms();
-    let sighting = |one: &v1::Sighting| {
-        decode::number("peers", one.peers.len(), 0..=PEERS_MAX)?;
-        decode::number("ports", one.ports.len(), 0..=PEERS_MAX)?;
-        let from_wall_ms = decode::moment("from_wall_ms", one.from_wall_ms)?.unwrap_or(now_ms);
-        let until_wall_ms = decode::moment("until_wall_ms", one.until_wall_ms)?.unwrap_or(now_ms);
+    let sighting = |message: &v1::Sighting| {
+        decode::number("peers", message.peers.len(), 0..=PEERS_MAX)?;
+        decode::number("ports", message.ports.len(), 0..=PEERS_MAX)?;
+        let from_wall_ms =
+            decode::optional_time("from_wall_ms", message.from_wall_ms)?.unwrap_or(now_ms);
+        let until_wall_ms =
+            decode::optional_time("until_wall_ms", message.until_wall_ms)?.unwrap_or(now_ms);
         if until_wall_ms < from_wall_ms {
             return Err(invalid(
                 "until_wall_ms",
@@ -160,18 +162,18 @@ fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
             ));
         }
         Ok(Sighting {
-            address: decode::address("address", &one.address)?,
+            address: decode::address("address", &message.address)?,
             from_wall_ms,
             until_wall_ms,
             margin_ms,
-            peers: one
+            peers: message
                 .peers
                 .iter()
                 .map(|peer| decode::address("peers", peer))
                 .collect::<Decoded<_>>()?,
-            ports: one.ports.clone(),
-            is_start: one.is_start,
-            source_port: one.source_port,
+            ports: message.ports.clone(),
+            is_start: message.is_start,
+            source_port: message.source_port,
             is_egress: false,
         })
     };
@@ -181,15 +183,19 @@ fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
 /// Collects what is needed to tell which of a node's pods made some connections. Reads from the
 /// history which pods ran on the node, and asks its agent for the matching flows. `places` are the
 /// indexes of the `sightings` that concern this node.
-async fn ask(
+async fn query_node(
     service: &AdminService,
     caller: &Caller,
     node: &str,
     sightings: &[Sighting],
     mut places: Vec<usize>,
     stale: bool,
-) -> Result<Asked, Failure> {
-    let moments = || places.iter().flat_map(|place| sightings[*place].near());
+) -> Result<NodeResult, Failure> {
+    let moments = || {
+        places
+            .iter()
+            .flat_map(|place| sightings[*place].period_with_margin())
+    };
     let from_wall_ms = moments().min().unwrap_or(0);
     let listing = v1::ListHoldingsRequest {
         from_wall_ms: from_wall_ms.saturating_sub(RECORD_REACH_MS),
@@ -204,7 +210,7 @@ async fn ask(
         unmasqueraded: unmasqueraded(service, node, from_wall_ms).await?,
         flows: NodeFlows::default(),
     };
-    places.retain(|place| sightings[*place].names_a_call());
+    places.retain(|place| sightings[*place].can_use_flow_records());
     if !places.is_empty() {
         let query = v1::FlowQuery {
             selectors: places
@@ -218,9 +224,9 @@ async fn ask(
         if let [gap] = &mut view.flows.gaps[..]
             && gap.cause == gaps::NO_ANSWER
         {
-            let node = name("node", node, NodeName::said)?;
+            let node = name("node", node, NodeName::parse_lenient)?;
             if service
-                .look(true, move |ledger| ledger.node_named(&node).is_none())
+                .read_ledger(true, move |ledger| ledger.node_named(&node).is_none())
                 .await?
             {
                 gap.cause = gaps::REMOVED.into();
@@ -228,7 +234,7 @@ async fn ask(
         }
     }
     let selectors = places.into_iter().zip(0..).collect();
-    Ok(Asked { view, selectors })
+    Ok(NodeResult { view, selectors })
 }
 
 /// Returns the vSwitches whose pods this node does not masquerade now, and did not masquerade at
@@ -241,7 +247,7 @@ async fn unmasqueraded(
     node: &str,
     wall_ms: u64,
 ) -> Result<HashSet<String>, Failure> {
-    let node = name("node", node, NodeName::said)?;
+    let node = name("node", node, NodeName::parse_lenient)?;
     let read = move |ledger: &Ledger| {
         let rows = BTreeMap::from_iter(ledger.vswitches().map(|row| (row.id, Arc::clone(row))));
         let id = ledger.node_named(&node).map(|row| row.id);
@@ -254,7 +260,7 @@ async fn unmasqueraded(
             .map(|row| row.epoch);
         (rows, addresses, session, ledger.revision())
     };
-    let (rows, addresses, session, revision) = service.look(true, read).await?;
+    let (rows, addresses, session, revision) = service.read_ledger(true, read).await?;
     let status = session.and_then(|epoch| service.backend.sessions.sessions.outside(epoch));
     let report = status.as_ref().and_then(|status| status.report.as_ref());
     let by_conflist = |row: &VSwitch| match report.zip(addresses.get(&row.id)) {

@@ -29,13 +29,13 @@ pub(super) async fn list(
         });
     }
     let oldest_wall_ms = now_wall_ms().saturating_sub(AGE_MAX_MS);
-    let own = v1::ListFlowsRequest {
+    let node_request = v1::ListFlowsRequest {
         node: node.clone(),
         from_wall_ms: request.from_wall_ms.max(oldest_wall_ms),
         until_wall_ms: request.until_wall_ms.max(oldest_wall_ms),
         ..Default::default()
     };
-    let mut listing = listing::list(service, caller, own).await?;
+    let mut listing = listing::list(service, caller, node_request).await?;
     if request.from_wall_ms < oldest_wall_ms {
         listing.gaps.push(v1::FlowGap {
             message: format!(
@@ -48,7 +48,9 @@ pub(super) async fn list(
             missed: 0,
         });
     }
-    let nodes = service.look(true, |ledger| ledger.nodes().count()).await?;
+    let nodes = service
+        .read_ledger(true, |ledger| ledger.nodes().count())
+        .await?;
     Ok(v1::ExportFlowsResponse {
         listing: Some(listing),
         interval_ms: nodes as u64 * INTERVAL_PER_NODE_MS,

@@ -65,29 +65,41 @@ pub(super) async fn list(
     }
     let query = query(&request, &wanted, &nodes)?;
     let names = BTreeSet::from_iter(nodes.present.into_keys());
-    let (mut answers, mut known) = ask(service, caller, &names, &query).await?;
+    let (mut answers, mut known) = query_nodes(service, caller, &names, &query).await?;
     if let Some((nodes, query)) = across_nat(&answers, &known, &query) {
-        for more in ask(service, caller, &(&nodes & &names), &query).await?.0 {
-            if let Some(first) = answers.iter_mut().find(|one| one.node == more.node) {
-                first.complete(more);
+        for more in query_nodes(service, caller, &(&nodes & &names), &query)
+            .await?
+            .0
+        {
+            if let Some(first) = answers
+                .iter_mut()
+                .find(|answer_of_node| answer_of_node.node == more.node)
+            {
+                first.merge(more);
             }
         }
         known = holders_in(service, caller, &answers).await?;
     }
-    let gaps = Vec::from_iter(answers.iter().flat_map(|one| one.gaps.iter().cloned()));
-    let mut gaps = with_pods(service, caller, gaps).await?;
+    let gaps = Vec::from_iter(
+        answers
+            .iter()
+            .flat_map(|node_flows| node_flows.gaps.iter().cloned()),
+    );
+    let mut gaps = drop_gaps_without_pods(service, caller, gaps).await?;
     gaps.extend(nodes.removed);
-    let recording = answers.iter().filter(|one| one.oldest_wall_ms > 0);
-    answer.retention = Vec::from_iter(recording.map(|one| v1::FlowRetention {
-        node: one.node.clone(),
-        oldest_wall_ms: one.oldest_wall_ms,
+    let recording = answers
+        .iter()
+        .filter(|node_flows| node_flows.oldest_wall_ms > 0);
+    answer.retention = Vec::from_iter(recording.map(|node_flows| v1::FlowRetention {
+        node: node_flows.node.clone(),
+        oldest_wall_ms: node_flows.oldest_wall_ms,
     }));
     blocking(move || {
         let (flows, coarse) = summary::flows(&answers, &known, &wanted, &request);
         answer.flows = flows;
         gaps.extend(coarse);
-        gaps.extend(cut(&mut answer.flows));
-        answer.gaps = gaps::explained(gaps);
+        gaps.extend(truncate_flows(&mut answer.flows));
+        answer.gaps = gaps::with_messages(gaps);
         Ok(answer)
     })
     .await
@@ -95,9 +107,9 @@ pub(super) async fn list(
 
 fn with_period(request: v1::ListFlowsRequest) -> Decoded<v1::ListFlowsRequest> {
     let now_ms = now_wall_ms();
-    let until_wall_ms = decode::moment("until_wall_ms", request.until_wall_ms)?
+    let until_wall_ms = decode::optional_time("until_wall_ms", request.until_wall_ms)?
         .map_or(now_ms, |until| until.min(now_ms));
-    let from_wall_ms = decode::moment("from_wall_ms", request.from_wall_ms)?;
+    let from_wall_ms = decode::optional_time("from_wall_ms", request.from_wall_ms)?;
     let from_wall_ms = from_wall_ms.unwrap_or(until_wall_ms.saturating_sub(USUAL_PERIOD_MS));
     if from_wall_ms > until_wall_ms {
         let why = format!(
@@ -114,7 +126,7 @@ fn with_period(request: v1::ListFlowsRequest) -> Decoded<v1::ListFlowsRequest> {
 }
 
 async fn nodes(service: &AdminService, request: &v1::ListFlowsRequest) -> Result<Nodes, Failure> {
-    let only = optional_name("node", request.node.trim(), NodeName::said)?;
+    let only = optional_name("node", request.node.trim(), NodeName::parse_lenient)?;
     let named = only.clone();
     let read = move |ledger: &Ledger| {
         let rows = match &named {
@@ -122,12 +134,12 @@ async fn nodes(service: &AdminService, request: &v1::ListFlowsRequest) -> Result
             None => ledger.nodes().collect(),
         };
         let present = rows.into_iter().map(|row| {
-            let addresses = row.endpoint.iter().flat_map(|one| &one.addresses);
+            let addresses = row.endpoint.iter().flat_map(|endpoint| &endpoint.addresses);
             (row.name.to_string(), Vec::from_iter(addresses.copied()))
         });
         (BTreeMap::from_iter(present), ledger.revision())
     };
-    let (present, revision) = service.look(false, read).await?;
+    let (present, revision) = service.read_ledger(false, read).await?;
     let period = Period {
         from_wall_ms: request.from_wall_ms,
         until_wall_ms: request.until_wall_ms,
@@ -144,7 +156,7 @@ async fn nodes(service: &AdminService, request: &v1::ListFlowsRequest) -> Result
         !present.contains_key(name.as_str())
             && only
                 .as_ref()
-                .is_none_or(|only| only.small() == name.small())
+                .is_none_or(|only| only.to_lowercase() == name.to_lowercase())
     });
     if let Some(name) = only.filter(|_| present.is_empty() && former.is_empty()) {
         let name = name.to_string();
@@ -237,7 +249,7 @@ fn across_nat(
     let first = query
         .selectors
         .first()
-        .filter(|one| one.denied || !one.ends.is_empty())?;
+        .filter(|selector| selector.denied || !selector.ends.is_empty())?;
     let mut nodes = BTreeSet::new();
     let mut sources = BTreeSet::new();
     let mut destinations = BTreeSet::new();
@@ -247,7 +259,7 @@ fn across_nat(
                 Some(
                     &known
                         .during(address, record)
-                        .find(|one| one.kind == kind)?
+                        .find(|holding| holding.kind == kind)?
                         .node,
                 )
             };
@@ -267,10 +279,13 @@ fn across_nat(
     let selectors = vec![v1::FlowSelector {
         ends: Vec::new(),
         denied: false,
-        seen_as: sources.into_iter().map(|one| octets(one).into()).collect(),
+        seen_as: sources
+            .into_iter()
+            .map(|address| octets(address).into())
+            .collect(),
         destinations: destinations
             .into_iter()
-            .map(|one| octets(one).into())
+            .map(|address| octets(address).into())
             .collect(),
         ..first.clone()
     }];
@@ -290,7 +305,7 @@ fn across_nat(
 /// An agent merges similar connections into one record, and does not know the pods of other nodes.
 /// So a record may cover a time when an address passed from one pod to another. That agent is then
 /// queried again, with the times at which to split its records.
-async fn ask(
+async fn query_nodes(
     service: &AdminService,
     caller: &Caller,
     nodes: &BTreeSet<String>,
@@ -363,7 +378,7 @@ fn ends(answers: &[NodeFlows]) -> Vec<v1::AddressPeriod> {
 
 /// Filters the periods for which nodes have no flow records. Drops each period in which the node
 /// had no pods anyway, such as the time before it joined the cluster.
-async fn with_pods(
+async fn drop_gaps_without_pods(
     service: &AdminService,
     caller: &Caller,
     gaps: Vec<v1::FlowGap>,
@@ -397,7 +412,7 @@ async fn with_pods(
 
 /// Truncates `flows` to the most recent ones that fit into one reply. Returns a gap that describes
 /// the dropped flows, if there are any.
-fn cut(flows: &mut Vec<v1::Flow>) -> Option<v1::FlowGap> {
+fn truncate_flows(flows: &mut Vec<v1::Flow>) -> Option<v1::FlowGap> {
     let mut bytes = 0;
     let count = flows.iter().position(|flow| {
         bytes += flow.encoded_len();

@@ -60,7 +60,7 @@ impl PortBlocks {
             for claim in
                 BTreeMap::from_iter(claims.map(|holding| (&holding.claim, holding))).into_values()
             {
-                let moments = own.clone().flat_map(Sighting::near);
+                let moments = own.clone().flat_map(Sighting::period_with_margin);
                 let period = [
                     moments.clone().min().unwrap_or(0),
                     moments.max().unwrap_or(0),
@@ -115,7 +115,7 @@ async fn tenures(
         limit: Query::LIMIT_MAX,
         newest_first: false,
     };
-    let read = service.look(true, move |ledger| {
+    let read = service.read_ledger(true, move |ledger| {
         (ledger.claim_named(&name).cloned(), ledger.revision())
     });
     let (current, revision) = read.await?;
@@ -131,7 +131,7 @@ async fn tenures(
         for group in &page.groups {
             for change in &group.changes {
                 if let Change::Claim { before, .. } = change {
-                    follow(&mut all, before.as_deref(), address, since_ms);
+                    update_tenures(&mut all, before.as_deref(), address, since_ms);
                 }
             }
             since_ms = group.wall_time_ms;
@@ -144,14 +144,14 @@ async fn tenures(
             None => break,
         }
     }
-    follow(&mut all, current.as_deref(), address, since_ms);
+    update_tenures(&mut all, current.as_deref(), address, since_ms);
     Ok(all)
 }
 
 /// Updates the periods in `all`, given that the claim has been in the state `claim` since
 /// `since_ms`. Ends the period of each port block that is gone, and starts a period for each new
 /// one.
-fn follow(all: &mut Vec<Tenure>, claim: Option<&Claim>, address: IpAddr, since_ms: u64) {
+fn update_tenures(all: &mut Vec<Tenure>, claim: Option<&Claim>, address: IpAddr, since_ms: u64) {
     let claim = claim.filter(|claim| claim.addresses.contains(&address));
     let blocks = claim
         .iter()

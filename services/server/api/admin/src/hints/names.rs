@@ -100,7 +100,7 @@ impl Name {
             let is_admitted = parts
                 .iter()
                 .zip(known.rsplit('/'))
-                .all(|(part, name)| part.admits(name));
+                .all(|(part, name)| part.matches(name));
             if is_admitted && (!is_exact || known.ends_with(&self.text)) {
                 return None;
             }

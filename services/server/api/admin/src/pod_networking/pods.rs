@@ -6,10 +6,10 @@ use super::pod_networkings;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, PodNetworkingName};
 use berth_domain::outcome::Refusal;
-use berth_domain::pod_networking::{Resolution, Subject, of_whole_namespace, resolve};
+use berth_domain::pod_networking::{Resolution, Subject, resolve, rule_for_whole_namespace};
 use berth_domain::row::{AllocationType, PodNetworking};
 use berth_proto::v1;
-use berthd_allocator::request::{Pod, no_statics};
+use berthd_allocator::request::{Pod, static_forbidden_message};
 use berthd_api::grpc::decode;
 use berthd_api::grpc::principal::Caller;
 use berthd_diagnostics::mismatches;
@@ -89,12 +89,12 @@ pub(crate) async fn match_pod(
     let pod = decode::claim_name_of("pod", [cluster, namespace, pod])?;
     // Use a linearizable read, so that only the leader replies. It is the only replica that has the
     // operator's report of the pods.
-    let look = service
+    let query = service
         .backend
         .reads
         .read(|ledger| (pod_networkings(ledger), ledger.clone()));
-    let (all, ledger) = look.await?;
-    let fact = known(service, &pod)?;
+    let (all, ledger) = query.await?;
+    let fact = reported_pod(service, &pod)?;
     let name = pod
         .pod()
         .ok_or_else(|| decode::invalid("pod", "is not the name of a pod"))?;
@@ -127,7 +127,7 @@ pub(crate) async fn match_pod(
     })
 }
 
-fn known(service: &AdminService, pod: &ClaimName) -> Result<Arc<PodFact>, Failure> {
+fn reported_pod(service: &AdminService, pod: &ClaimName) -> Result<Arc<PodFact>, Failure> {
     let missing = |reason: String| Failure::FactsMissing {
         cluster: pod.cluster.clone(),
         reason,
@@ -136,7 +136,7 @@ fn known(service: &AdminService, pod: &ClaimName) -> Result<Arc<PodFact>, Failur
         .backend
         .reads
         .facts()
-        .of_claim(pod)
+        .pod_of_claim(pod)
         .unwrap_or(Lookup::NoSource)
     {
         Lookup::Known(fact, _) => Ok(fact),
@@ -158,13 +158,13 @@ pub(crate) async fn check_claim(service: &AdminService, claim: &ClaimName) -> Re
         return Ok(());
     }
     let facts = service.backend.reads.facts();
-    let rule = match facts.of_claim(claim) {
-        Some(Lookup::Known(fact, _)) => applying(service, &rules, claim, &fact),
+    let rule = match facts.pod_of_claim(claim) {
+        Some(Lookup::Known(fact, _)) => applicable_rule(service, &rules, claim, &fact),
         // The pod does not exist, or the claim is not tied to a single pod. Check only the rules
         // that apply to every pod in the namespace.
         None | Some(Lookup::Gone(_)) => {
             let (namespace, _) = facts.namespace(&claim.cluster, &claim.namespace);
-            of_whole_namespace(rules.iter().map(|rule| &**rule), &namespace).cloned()
+            rule_for_whole_namespace(rules.iter().map(|rule| &**rule), &namespace).cloned()
         }
         // No operator reports on this cluster, so no rule applies. An ADD is handled the same way.
         Some(Lookup::NoSource) => None,
@@ -175,7 +175,7 @@ pub(crate) async fn check_claim(service: &AdminService, claim: &ClaimName) -> Re
     };
     match rule.filter(forbids) {
         None => Ok(()),
-        Some(rule) => Err(decode::invalid("pod", no_statics(&rule)).into()),
+        Some(rule) => Err(decode::invalid("pod", static_forbidden_message(&rule)).into()),
     }
 }
 
@@ -185,7 +185,7 @@ pub(crate) fn rules(ledger: &Ledger) -> Vec<Arc<PodNetworking>> {
 }
 
 /// Returns the PodNetworking rule that applies to the pod, based on the labels and owner in `fact`.
-fn applying(
+fn applicable_rule(
     service: &AdminService,
     rules: &[Arc<PodNetworking>],
     pod: &ClaimName,

@@ -12,7 +12,7 @@ use berthd_replica::history::blocking;
 ///
 /// If `with_pods` is true, also checks the rule's pending pods. That only works on the leader, and
 /// only for rules that are already stored.
-pub(super) async fn judge(
+pub(super) async fn check_servable(
     service: &AdminService,
     ledger: Ledger,
     mut rules: Vec<v1::PodNetworking>,
@@ -38,8 +38,10 @@ pub(super) async fn judge(
                 .map(|why| format!("no node can serve the rule's pods: {why}"));
             let own = waiting
                 .iter()
-                .filter(|one| one.rule.as_ref() == Some(&row.name));
-            if let Some(why) = never.or_else(|| own.map(|one| &one.message).min().cloned()) {
+                .filter(|unserved| unserved.rule.as_ref() == Some(&row.name));
+            if let Some(why) =
+                never.or_else(|| own.map(|unserved| &unserved.message).min().cloned())
+            {
                 shown.warnings.push(why.clone());
                 shown.unservable = why;
             }

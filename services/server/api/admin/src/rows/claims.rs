@@ -6,7 +6,7 @@ use super::reservations::containing;
 use super::trial::{Action, Trial};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
-use berth_domain::apply::{settled_at_ms, taken_over};
+use berth_domain::apply::{find_adoptable_allocation, settled_at_ms};
 use berth_domain::command::{CreateClaim, DescribeClaim, ImportStep};
 use berth_domain::id::{VSwitchId, VSwitchName};
 use berth_domain::row::{Claim, VSwitch};
@@ -32,7 +32,7 @@ pub(super) async fn own_cooling(
         let mut cooling = decode::addresses("address", &row.addresses).unwrap_or_default();
         cooling.retain(|at| settled_at_ms(ledger, *at).is_some());
         if let Ok(name) = decode::claim_name("pod", &row.name) {
-            let named = service.named_by(Requester::Claim(name), singles(&cooling));
+            let named = service.requested_addresses(Requester::Claim(name), singles(&cooling));
             own.extend(named.await?.own_cooling);
         }
     }
@@ -50,7 +50,7 @@ pub(super) fn try_all(
     rows.sort_by_key(|row| Reverse(row.addresses.len()));
     for row in rows {
         match try_one(trial, row, own_cooling) {
-            Ok(action) => trial.note(row.row, action),
+            Ok(action) => trial.record(row.row, action),
             Err(why) => trial.refuse(row.row, why),
         }
     }
@@ -69,7 +69,7 @@ fn try_one(
         policy: decode::policy(&row.policy)?,
         security_groups: pool::groups(&row.security_groups)?,
     };
-    let description = description::decoded(&row.description)?;
+    let description = description::decode_description(&row.description)?;
     let known = trial.ledger.claim_named(&name).cloned();
     match &known {
         Some(known) => compare(&trial.ledger, known, row, &wanted)?,
@@ -93,7 +93,7 @@ fn create(
     own_cooling: &BTreeSet<IpAddr>,
 ) -> Decoded<()> {
     let vswitch = place(&trial.ledger, &wanted.addresses, named)?;
-    let running = taken_over(&trial.ledger, &wanted.name).filter(|running| {
+    let running = find_adoptable_allocation(&trial.ledger, &wanted.name).filter(|running| {
         running.vswitch == vswitch.id
             && wanted
                 .addresses
@@ -103,7 +103,7 @@ fn create(
     wanted.addresses = match running {
         Some(running) => running.addresses.clone(),
         None => {
-            let named = chosen::Named {
+            let named = chosen::RequestedAddresses {
                 ranges: singles(&wanted.addresses),
                 own_cooling: own_cooling.clone(),
             };
@@ -115,7 +115,7 @@ fn create(
                 wanted
                     .addresses
                     .iter()
-                    .find_map(|at| trial.ledger.in_use(*at))
+                    .find_map(|at| trial.ledger.in_use_error(*at))
             };
             set.map_err(|short| in_use().unwrap_or(short))?
         }

@@ -23,7 +23,11 @@ pub(super) fn remainder(
     row: &Reservation,
     free: Vec<AddressRange>,
 ) -> Decoded<Remainder> {
-    let ranges = |all: &[&Reservation]| all.iter().map(|one| one.range).collect::<Vec<_>>();
+    let ranges = |all: &[&Reservation]| {
+        all.iter()
+            .map(|reservation| reservation.range)
+            .collect::<Vec<_>>()
+    };
     let mut others: Vec<&Reservation> = overlapping(taken, row.range).collect();
     let parts = without(free, &ranges(&others));
     // Add the vSwitch's existing reservations that overlap the row, with two exceptions. A
@@ -39,27 +43,27 @@ pub(super) fn remainder(
     let parts = without(parts, &ranges(&others));
     Ok(match (parts.is_empty(), &others[..]) {
         (false, _) => Remainder::Ranges(parts),
-        (true, [one]) => Remainder::Covered(format!(
+        (true, [covering]) => Remainder::Covered(format!(
             "it lies in {}, which is already {}",
-            one.range,
-            one.purpose()
+            covering.range,
+            covering.purpose()
         )),
         (true, _) => Remainder::Covered("all its addresses are already reserved".into()),
     })
 }
 
 fn overlapping(sorted: &[Reservation], range: AddressRange) -> impl Iterator<Item = &Reservation> {
-    let from = sorted.partition_point(|one| one.range.last < range.first);
+    let from = sorted.partition_point(|reservation| reservation.range.last < range.first);
     sorted[from..]
         .iter()
-        .take_while(move |one| one.range.overlaps(&range))
+        .take_while(move |reservation| reservation.range.overlaps(&range))
 }
 
 fn check(row: &Reservation, other: &Reservation) -> Decoded<()> {
     let holds = |outer: AddressRange, inner: AddressRange| {
         outer.contains(inner.first) && outer.contains(inner.last)
     };
-    let end = |one: &Reservation| one.until_wall_ms.unwrap_or(u64::MAX);
+    let end = |reservation: &Reservation| reservation.until_wall_ms.unwrap_or(u64::MAX);
     let problem = if !holds(row.range, other.range) && !holds(other.range, row.range) {
         "only in part; correct one of the two ranges"
     } else if end(other) < end(row) {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// row is expensive, because the bisection takes about a dozen attempts.
 const REFUSED_MAX: usize = 100;
 
-struct Wanted {
+struct PlannedReservation {
     row: u32,
     reservation: Reservation,
     action: Action,
@@ -42,7 +42,7 @@ pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest) {
     let mut refused = 0;
     for (vswitch, rows) in by_vswitch.into_values() {
         let changes = changes(trial, &vswitch, rows, &request.default_owner);
-        expect_lent_back(trial, vswitch.id, &changes);
+        expect_lent_returned(trial, vswitch.id, &changes);
         bisect(trial, &vswitch, &changes, &mut refused);
     }
 }
@@ -54,12 +54,12 @@ fn changes(
     vswitch: &VSwitch,
     mut rows: Vec<(AddressRange, &v1::ImportReservationRequest)>,
     default_owner: &str,
-) -> Vec<Wanted> {
+) -> Vec<PlannedReservation> {
     rows.sort_by_key(|(range, _)| (range.size(), range.first));
     let (exclusions, mut changes) = (vswitch.exclusions(), Vec::new());
     let mut taken: Vec<Reservation> = Vec::new();
     for (range, row) in rows {
-        let wanted = |range| wanted(vswitch, range, row, default_owner);
+        let wanted = |range| plan_reservation(vswitch, range, row, default_owner);
         // Leave out addresses that the vSwitch already excludes, because other IPAM tools list the
         // gateway as a reserved address.
         let free = without(vec![range], &exclusions);
@@ -72,19 +72,20 @@ fn changes(
                 wanted(range).and_then(|whole| remainder(vswitch, &taken, &whole.reservation, free))
             }
         };
-        let parts: Decoded<Vec<Wanted>> = remainder.and_then(|remainder| match remainder {
-            Remainder::Ranges(parts) => parts.into_iter().map(wanted).collect(),
-            Remainder::Covered(cause) => {
-                trial.note(row.row, Action::Skip(cause));
-                Ok(Vec::new())
-            }
-        });
+        let parts: Decoded<Vec<PlannedReservation>> =
+            remainder.and_then(|remainder| match remainder {
+                Remainder::Ranges(parts) => parts.into_iter().map(wanted).collect(),
+                Remainder::Covered(cause) => {
+                    trial.record(row.row, Action::Skip(cause));
+                    Ok(Vec::new())
+                }
+            });
         let parts = parts.inspect_err(|why| trial.refuse(row.row, why));
         for part in parts.unwrap_or_default() {
-            let place = taken.partition_point(|one| one.range < part.reservation.range);
+            let place = taken.partition_point(|earlier| earlier.range < part.reservation.range);
             taken.insert(place, part.reservation.clone());
             match part.action {
-                Action::Keep => trial.note(row.row, Action::Keep),
+                Action::Keep => trial.record(row.row, Action::Keep),
                 _ => changes.push(part),
             }
         }
@@ -123,18 +124,18 @@ pub(super) fn containing(ledger: &Ledger, address: IpAddr, named: &str) -> Decod
     Err(invalid("address", reason))
 }
 
-fn wanted(
+fn plan_reservation(
     vswitch: &VSwitch,
     range: AddressRange,
     row: &v1::ImportReservationRequest,
     default_owner: &str,
-) -> Decoded<Wanted> {
+) -> Decoded<PlannedReservation> {
     let old = vswitch
         .reservation_of(range.first)
         .filter(|old| old.range == range);
-    let text = |field, said: &str, otherwise: &str| match said.trim() {
+    let text = |field, value: &str, otherwise: &str| match value.trim() {
         "" => name(field, otherwise, Reason::new),
-        said => name(field, said, Reason::new),
+        value => name(field, value, Reason::new),
     };
     let reservation = Reservation {
         range,
@@ -149,7 +150,7 @@ fn wanted(
             old.map_or("", |old| old.comment.as_str()),
         )?,
         until_wall_ms: match row.until_wall_ms {
-            Some(until) => decode::moment("until", until)?,
+            Some(until) => decode::optional_time("until", until)?,
             None => old.and_then(|old| old.until_wall_ms),
         },
     };
@@ -165,15 +166,19 @@ fn wanted(
             "is in the past; choose a later end date, or remove the row",
         ));
     }
-    Ok(Wanted {
+    Ok(PlannedReservation {
         row: row.row,
         action: old.map_or(Action::Create, |old| Action::of_change(*old != reservation)),
         reservation,
     })
 }
 
-fn expect_lent_back(trial: &mut Trial, vswitch: VSwitchId, wanted: &[Wanted]) {
-    let is_wanted = |at: IpAddr| wanted.iter().any(|one| one.reservation.range.contains(at));
+fn expect_lent_returned(trial: &mut Trial, vswitch: VSwitchId, wanted: &[PlannedReservation]) {
+    let is_wanted = |at: IpAddr| {
+        wanted
+            .iter()
+            .any(|change| change.reservation.range.contains(at))
+    };
     let lent = trial.ledger.addresses(vswitch);
     let lent =
         lent.filter(|(at, state)| matches!(state, AddressState::Lent { .. }) && is_wanted(*at));
@@ -184,24 +189,34 @@ fn expect_lent_back(trial: &mut Trial, vswitch: VSwitchId, wanted: &[Wanted]) {
 
 /// Tries to apply all reservations in one step. If the ledger refuses that, tries each half
 /// recursively to find the rows that cause the refusal.
-fn bisect(trial: &mut Trial, vswitch: &VSwitch, wanted: &[Wanted], refused: &mut usize) {
+fn bisect(
+    trial: &mut Trial,
+    vswitch: &VSwitch,
+    wanted: &[PlannedReservation],
+    refused: &mut usize,
+) {
     if wanted.is_empty() || *refused >= REFUSED_MAX {
         return wanted
             .iter()
-            .for_each(|one| trial.note(one.row, Action::Unchecked));
+            .for_each(|change| trial.record(change.row, Action::Unchecked));
     }
     let step = ImportStep::Note(NoteVSwitch {
         name: vswitch.name.clone(),
-        note: Note::ReserveAll(wanted.iter().map(|one| one.reservation.clone()).collect()),
+        note: Note::ReserveAll(
+            wanted
+                .iter()
+                .map(|change| change.reservation.clone())
+                .collect(),
+        ),
     });
     match (trial.step(step), wanted) {
         (Ok(_), _) => wanted
             .iter()
-            .for_each(|one| trial.note(one.row, one.action.clone())),
-        (Err(why), [one]) => {
+            .for_each(|change| trial.record(change.row, change.action.clone())),
+        (Err(why), [change]) => {
             *refused += 1;
-            let holder = holder(&trial.ledger, vswitch.id, one.reservation.range);
-            trial.refuse(one.row, holder.unwrap_or(why));
+            let holder = holder(&trial.ledger, vswitch.id, change.reservation.range);
+            trial.refuse(change.row, holder.unwrap_or(why));
         }
         (Err(_), _) => {
             let (first, second) = wanted.split_at(wanted.len() / 2);
@@ -220,5 +235,5 @@ fn holder(ledger: &Ledger, vswitch: VSwitchId, range: AddressRange) -> Option<Re
                 AddressState::Bound { .. } | AddressState::Held { .. }
             )
     })?;
-    ledger.in_use(address)
+    ledger.in_use_error(address)
 }

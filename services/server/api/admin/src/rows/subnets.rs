@@ -10,14 +10,14 @@ use berth_domain::address::{Subnet, parse, without};
 use berth_domain::command::{CreateVSwitch, ImportStep, Note, NoteVSwitch};
 use berth_domain::id::{Namespace, VSwitchName};
 use berth_domain::row::{Outside, Tag, VSwitch};
-use berth_domain::version::LOSSES;
+use berth_domain::version::V11;
 use berth_proto::v1;
 use berthd_api::grpc::decode::{Decoded, invalid};
 
 pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest, in_use: &InUse) {
     for subnet in &request.subnets {
         match try_one(trial, subnet, &request.default_zone, in_use) {
-            Ok(action) => trial.note(subnet.row, action),
+            Ok(action) => trial.record(subnet.row, action),
             Err(why) => trial.refuse(subnet.row, why),
         }
     }
@@ -29,10 +29,10 @@ fn try_one(
     default_zone: &str,
     in_use: &InUse,
 ) -> Decoded<Action> {
-    let said = row.settings.clone().unwrap_or_default();
-    let mut whole = said.clone();
+    let settings = row.settings.clone().unwrap_or_default();
+    let mut whole = settings.clone();
     if whole.name.is_empty() {
-        whole.name = name_by_cidr(&trial.ledger, &said);
+        whole.name = name_by_cidr(&trial.ledger, &settings);
     }
     if whole.zone.is_empty() {
         whole.zone = default_zone.into();
@@ -42,12 +42,12 @@ fn try_one(
     let known = trial.ledger.vswitch_named(&name).cloned();
     let namespaces = namespaces(row)?;
     match &known {
-        Some(known) => compare(&trial.ledger, known, &said, &command, &namespaces)?,
+        Some(known) => compare(&trial.ledger, known, &settings, &command, &namespaces)?,
         None => {
-            in_use.check_new(&trial.ledger, &command, names_gateway(&said))?;
+            in_use.check_new(&trial.ledger, &command, names_gateway(&settings))?;
             trial.step(ImportStep::CreateVSwitch(command))?;
             let note = Note::Namespaces(namespaces);
-            let auto_assign = auto_assign(&trial.ledger, &name, said.auto_assign);
+            let auto_assign = auto_assign(&trial.ledger, &name, settings.auto_assign);
             for note in [note].into_iter().chain(auto_assign) {
                 let name = name.clone();
                 trial.step(ImportStep::Note(NoteVSwitch { name, note }))?;
@@ -58,7 +58,7 @@ fn try_one(
         set: tags(row, known.as_deref())?,
         remove: Vec::new(),
     };
-    let description = description::decoded(&row.description)?;
+    let description = description::decode_description(&row.description)?;
     let description = description.map(|text| Note::Describe(Some(text)));
     let mut is_changed = false;
     for note in [tags].into_iter().chain(description) {
@@ -75,10 +75,11 @@ fn try_one(
 /// differs from the default. The exception is a vSwitch whose addresses are announced to the
 /// outside network. A later row could change that vSwitch's default, so its setting is always
 /// stored.
-fn auto_assign(ledger: &Ledger, name: &VSwitchName, said: Option<bool>) -> Option<Note> {
+fn auto_assign(ledger: &Ledger, name: &VSwitchName, requested: Option<bool>) -> Option<Note> {
     let row = ledger.vswitch_named(name)?;
-    let may_close = row.outside.is_announced() && ledger.version() >= LOSSES;
-    said.filter(|is_on| may_close || *is_on != view::is_auto_assigned(ledger, row))
+    let may_close = row.outside.is_announced() && ledger.version() >= V11;
+    requested
+        .filter(|is_on| may_close || *is_on != view::is_auto_assigned(ledger, row))
         .map(Note::AutoAssign)
 }
 
@@ -102,8 +103,8 @@ fn namespaces(row: &v1::ImportSubnetRequest) -> Decoded<Vec<Namespace>> {
 
 /// Returns a name for a row that has none. That is the name of the existing vSwitch with this CIDR,
 /// or else a generated name such as "net-10-0-3-0-24".
-fn name_by_cidr(ledger: &Ledger, said: &v1::CreateVSwitchRequest) -> String {
-    let mut cidrs = [&said.ipv4_cidr, &said.ipv6_cidr].into_iter();
+fn name_by_cidr(ledger: &Ledger, settings: &v1::CreateVSwitchRequest) -> String {
+    let mut cidrs = [&settings.ipv4_cidr, &settings.ipv6_cidr].into_iter();
     // If the row has no valid CIDR, return a valid name anyway, so that the error is about the CIDR
     // and not about the name.
     let Some(cidr) = cidrs.find_map(|text| parse::network(text).ok()) else {
@@ -145,20 +146,23 @@ fn tags(row: &v1::ImportSubnetRequest, known: Option<&VSwitch>) -> Decoded<Vec<T
 fn compare(
     ledger: &Ledger,
     known: &VSwitch,
-    said: &v1::CreateVSwitchRequest,
+    requested: &v1::CreateVSwitchRequest,
     new: &CreateVSwitch,
     namespaces: &[Namespace],
 ) -> Decoded<()> {
     let other_cidr = |new: Option<Subnet>, old: Option<Subnet>| {
         new.is_some_and(|new| old.is_none_or(|old| old.cidr != new.cidr))
     };
-    let other_gateway = |said: &str, new: Option<Subnet>, old: Option<Subnet>| {
+    let other_gateway = |requested: &str, new: Option<Subnet>, old: Option<Subnet>| {
         let gateway = |subnet: Option<Subnet>| subnet?.gateway(known.kind);
-        !said.is_empty() && gateway(new) != gateway(old)
+        !requested.is_empty() && gateway(new) != gateway(old)
     };
     let is_auto_assigned = view::is_auto_assigned(ledger, known);
     let differences = [
-        ("auto_assign", said.auto_assign == Some(!is_auto_assigned)),
+        (
+            "auto_assign",
+            requested.auto_assign == Some(!is_auto_assigned),
+        ),
         (
             "namespaces",
             !namespaces.is_empty() && namespaces != known.namespaces(),
@@ -167,14 +171,14 @@ fn compare(
             "cidr",
             other_cidr(new.ipv4, known.ipv4) || other_cidr(new.ipv6, known.ipv6),
         ),
-        ("zone", !said.zone.is_empty() && new.zone != known.zone),
+        ("zone", !requested.zone.is_empty() && new.zone != known.zone),
         (
             "gateway",
-            other_gateway(&said.ipv4_gateway, new.ipv4, known.ipv4),
+            other_gateway(&requested.ipv4_gateway, new.ipv4, known.ipv4),
         ),
         (
             "ipv6_gateway",
-            other_gateway(&said.ipv6_gateway, new.ipv6, known.ipv6),
+            other_gateway(&requested.ipv6_gateway, new.ipv6, known.ipv6),
         ),
         (
             "exclusions",
@@ -182,21 +186,21 @@ fn compare(
         ),
         (
             "cooling",
-            said.cooling_ms != 0 && new.cooling_ms != known.cooling_ms,
+            requested.cooling_ms != 0 && new.cooling_ms != known.cooling_ms,
         ),
         (
             "network",
-            !said.network_kind.is_empty() && new.kind != known.kind,
+            !requested.network_kind.is_empty() && new.kind != known.kind,
         ),
         ("cloud_id", new.cloud.is_some() && new.cloud != known.cloud),
         (
             "fencing",
-            !said.fencing.is_empty()
+            !requested.fencing.is_empty()
                 && (new.lease != known.lease.is_on || new.overlay_fencing != known.overlay_fencing),
         ),
     ];
     let name = &known.name;
-    let outside = outside_differences(said, &new.outside, &known.outside);
+    let outside = outside_differences(requested, &new.outside, &known.outside);
     match differences
         .into_iter()
         .chain(outside)
@@ -214,14 +218,14 @@ fn compare(
 }
 
 fn outside_differences(
-    said: &v1::CreateVSwitchRequest,
+    requested: &v1::CreateVSwitchRequest,
     new: &Outside,
     old: &Outside,
 ) -> [(&'static str, bool); 5] {
-    let says_announce = said
+    let sets_announce = requested
         .outside
         .as_ref()
-        .is_some_and(|said| !said.announce.is_empty());
+        .is_some_and(|requested| !requested.announce.is_empty());
     [
         (
             "masquerade",
@@ -231,7 +235,7 @@ fn outside_differences(
             "masquerade_exempt",
             !new.exempt.is_empty() && new.exempt != old.exempt,
         ),
-        ("announce", says_announce && new.announce != old.announce),
+        ("announce", sets_announce && new.announce != old.announce),
         (
             "interface",
             new.interface.is_some() && new.interface != old.interface,

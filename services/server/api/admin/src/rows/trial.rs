@@ -6,7 +6,7 @@ use berth_domain::command::{Command, Header, ImportStep, Proposal};
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_proto::v1;
 use berthd_api::grpc::decode::Decoded;
-use berthd_leader::{Clearance, return_of};
+use berthd_leader::{Clearance, return_command};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -92,7 +92,9 @@ impl Trial {
     /// If this address is lent to an agent that has an open session, simulates its return in the
     /// copy of the ledger. Also records that it must be recalled before the real import.
     pub(crate) fn expect_back(&mut self, vswitch: VSwitchId, address: IpAddr) {
-        if return_of(&self.ledger, address).is_some_and(|returned| self.apply(returned).is_ok()) {
+        if return_command(&self.ledger, address)
+            .is_some_and(|returned| self.apply(returned).is_ok())
+        {
             self.lent.entry(vswitch).or_default().insert(address);
         }
     }
@@ -107,7 +109,7 @@ impl Trial {
         self.steps.extend(reclaim.map(ImportStep::Reclaim));
     }
 
-    pub(super) fn note(&mut self, row: u32, action: Action) {
+    pub(super) fn record(&mut self, row: u32, action: Action) {
         // The same row number can get several results, because a row may be split into several
         // parts or the caller may reuse a number. A refusal is never overwritten, and "keep" never
         // overwrites another result.
@@ -120,7 +122,7 @@ impl Trial {
     }
 
     pub fn refuse(&mut self, row: u32, why: impl ToString) {
-        self.note(row, Action::Refuse(why.to_string()));
+        self.record(row, Action::Refuse(why.to_string()));
     }
 
     pub(crate) fn is_refused(&self) -> bool {

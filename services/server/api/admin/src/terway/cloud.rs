@@ -68,7 +68,12 @@ pub(super) async fn enis(
             .await?;
         }
     }
-    let named = Vec::from_iter(request.fixed.iter().filter_map(|one| EniId::new(&one.eni)));
+    let named = Vec::from_iter(
+        request
+            .fixed
+            .iter()
+            .filter_map(|fixed| EniId::new(&fixed.eni)),
+    );
     for enis in named.chunks(ENIS_PER_CALL).map(<[_]>::to_vec) {
         list(
             backend,
@@ -81,7 +86,7 @@ pub(super) async fn enis(
         .await?;
     }
     found.sort_by_key(|eni| (eni.kind, eni.id.clone()));
-    found.dedup_by(|one, other| one.id == other.id);
+    found.dedup_by(|eni, other| eni.id == other.id);
     Ok(found)
 }
 

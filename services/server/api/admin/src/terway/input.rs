@@ -39,7 +39,8 @@ impl<'a> Input<'a> {
         enis: &[Eni],
     ) -> Self {
         let node = request.node.clone().unwrap_or_default();
-        let mut groups: BTreeSet<String> = match target.and_then(|one| one.pool.as_ref()) {
+        let mut groups: BTreeSet<String> = match target.and_then(|imported| imported.pool.as_ref())
+        {
             Some(pool) => pool
                 .security_groups
                 .iter()
@@ -63,7 +64,7 @@ impl<'a> Input<'a> {
             }
         }
         let report = target
-            .and_then(|one| one.report.clone())
+            .and_then(|imported| imported.report.clone())
             .unwrap_or_default();
         Self {
             request,
@@ -78,14 +79,14 @@ impl<'a> Input<'a> {
         self.report
             .sandboxes
             .iter()
-            .filter(move |one| has(eni, &one.addresses))
+            .filter(move |sandbox| has_first_address(eni, &sandbox.addresses))
     }
 
     pub fn fixed(&self, eni: &Eni) -> impl Iterator<Item = &v1::FixedAddress> {
         self.request
             .fixed
             .iter()
-            .filter(move |one| has(eni, &one.addresses))
+            .filter(move |fixed| has_first_address(eni, &fixed.addresses))
     }
 
     /// Returns true if Terway created this ENI or uses it for pods. Terway also puts pods on ENIs
@@ -101,7 +102,7 @@ impl<'a> Input<'a> {
     }
 
     pub fn is_shared(&self, eni: &Eni) -> bool {
-        eni.kind != CloudKind::Member && self.target.is_some_and(|one| one.mode.shares())
+        eni.kind != CloudKind::Member && self.target.is_some_and(|target| target.mode.shares_enis())
     }
 
     pub fn obstacles(&self, eni: &Eni) -> Vec<String> {
@@ -117,12 +118,12 @@ impl<'a> Input<'a> {
         if !is_settled {
             found.push(format!("ENI {id} is {}, and not where Terway expects it; let Terway finish, and import again", eni.status.name()));
         }
-        let own = groups_of(eni);
-        if self.is_shared(eni) && !self.groups.is_empty() && own != self.groups {
-            let [own, wanted] =
-                [own, self.groups.clone()].map(|all| Vec::from_iter(all).join(", "));
+        let eni_groups = groups_of(eni);
+        if self.is_shared(eni) && !self.groups.is_empty() && eni_groups != self.groups {
+            let [eni_groups, wanted] =
+                [eni_groups, self.groups.clone()].map(|all| Vec::from_iter(all).join(", "));
             found.push(format!(
-                "ENI {id} has the security groups {own}, which Berth would replace by the pool's {wanted}; change them in the cloud's console, \
+                "ENI {id} has the security groups {eni_groups}, which Berth would replace by the pool's {wanted}; change them in the cloud's console, \
                  or label the node berth.io/pool with a pool that has them"
             ));
         }
@@ -151,7 +152,7 @@ impl<'a> Input<'a> {
                 && groups_of(eni) != self.groups,
             id: name("eni", eni.id.as_str(), EniId::new)?,
             mac: name("mac", &eni.mac, MacAddress::new)?,
-            node: self.target.map(|one| one.name.clone()),
+            node: self.target.map(|target| target.name.clone()),
             vswitch,
             kind,
             security_groups: groups(&Vec::from_iter(groups_of(eni)))?,
@@ -168,7 +169,7 @@ impl<'a> Input<'a> {
             .map(|key| v1::AttachmentKey { cluster, ..key });
         Ok(ImportStep::Adopt(Adopt {
             key: decode::attachment(key)?.into(),
-            node: name("node", &self.node.name, NodeName::said)?,
+            node: name("node", &self.node.name, NodeName::parse_lenient)?,
             pod: decode::pod(sandbox.pod.clone())?,
             addresses: decode::addresses("addresses", &sandbox.addresses)?,
             boot: Some(name("boot_id", &self.report.boot_id, BootId::new)?),
@@ -199,9 +200,9 @@ impl<'a> Input<'a> {
         } else {
             &of_rule
         };
-        let mut own = groups_of(eni);
-        if self.is_shared(eni) || own == *otherwise {
-            own.clear();
+        let mut claim_groups = groups_of(eni);
+        if self.is_shared(eni) || claim_groups == *otherwise {
+            claim_groups.clear();
         }
         Ok(ImportStep::CreateClaim(CreateClaim {
             name: decode::claim_name_of(
@@ -211,13 +212,13 @@ impl<'a> Input<'a> {
             vswitch,
             addresses: decode::addresses("addresses", &fixed.addresses)?,
             policy: decode::policy(&fixed.policy)?,
-            security_groups: groups(&Vec::from_iter(own))?,
+            security_groups: groups(&Vec::from_iter(claim_groups))?,
         }))
     }
 }
 
 /// Returns true if the first of `addresses` is on this ENI.
-pub(super) fn has(eni: &Eni, addresses: &[String]) -> bool {
+pub(super) fn has_first_address(eni: &Eni, addresses: &[String]) -> bool {
     let first = addresses.first().and_then(|text| text.parse().ok());
     eni.addresses().any(|at| Some(at) == first)
 }

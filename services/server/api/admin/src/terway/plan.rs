@@ -2,7 +2,7 @@
 //! Kubernetes into import steps, and lists the conflicts that prevent the import.
 
 use super::cloud::tags_against_terway;
-use super::input::{Input, has};
+use super::input::{Input, has_first_address};
 use crate::rows::Trial;
 use berth_cloud::conductor::{TAG_CLUSTER, tags_of_cluster};
 use berth_cloud::eni::{Eni, EniKind as CloudKind, Tags};
@@ -46,7 +46,7 @@ impl Plan {
         let mut tags = tags_of_cluster(&trial.ledger.cloud_owner());
         let of_pool = target
             .iter()
-            .flat_map(|one| &one.pool)
+            .flat_map(|imported| &imported.pool)
             .flat_map(|pool| &pool.eni_tags);
         tags.extend(of_pool.map(|tag| (tag.key.to_string(), tag.value.to_string())));
         let mut plan = Self {
@@ -60,7 +60,7 @@ impl Plan {
             return plan;
         }
         for eni in enis.iter().filter(|eni| eni.kind != CloudKind::Primary) {
-            plan.consider(&input, eni);
+            plan.plan_eni(&input, eni);
         }
         plan.find_missing(&input, enis);
         plan
@@ -69,7 +69,10 @@ impl Plan {
     fn register(&mut self, target: &Target, is_dry: bool) -> Decoded<()> {
         self.response.was_registered = target.register.is_none();
         self.response.has_report = target.report.is_some();
-        self.response.terway_runs = target.report.as_ref().is_some_and(|one| one.is_running);
+        self.response.terway_runs = target
+            .report
+            .as_ref()
+            .is_some_and(|report| report.is_running);
         let Some(register) = target.register.clone() else {
             return Ok(());
         };
@@ -82,13 +85,13 @@ impl Plan {
             .map(drop)
     }
 
-    fn consider(&mut self, input: &Input, eni: &Eni) {
+    fn plan_eni(&mut self, input: &Input, eni: &Eni) {
         let id = &eni.id;
         let keeps_veths =
             eni.kind != CloudKind::Member && input.target.is_some_and(Target::has_veths);
         let restarts = input
             .sandboxes(eni)
-            .filter(|one| !(one.has_veth && keeps_veths));
+            .filter(|sandbox| !(sandbox.has_veth && keeps_veths));
         self.response.restarts.extend(restarts.map(pod_name));
         let has_row = { self.trial.ledger.enis() }.any(|row| {
             row.id
@@ -140,7 +143,7 @@ impl Plan {
         let is_used = |fixed: &&v1::FixedAddress| {
             input
                 .sandboxes(eni)
-                .any(|one| one.addresses == fixed.addresses)
+                .any(|sandbox| sandbox.addresses == fixed.addresses)
         };
         let (used, unused): (Vec<_>, Vec<_>) = input.fixed(eni).partition(is_used);
         self.claim(input, eni, vswitch, &unused);
@@ -227,7 +230,7 @@ impl Plan {
             let user = match input.node.pods.get(&text) {
                 _ if input
                     .sandboxes(eni)
-                    .any(|one| one.addresses.contains(&text)) =>
+                    .any(|sandbox| sandbox.addresses.contains(&text)) =>
                 {
                     continue;
                 }
@@ -250,13 +253,13 @@ impl Plan {
         let is_missing = |addresses: &[String]| {
             !enis
                 .iter()
-                .any(|eni| eni.kind != CloudKind::Primary && has(eni, addresses))
+                .any(|eni| eni.kind != CloudKind::Primary && has_first_address(eni, addresses))
         };
         for sandbox in input
             .report
             .sandboxes
             .iter()
-            .filter(|one| is_missing(&one.addresses))
+            .filter(|sandbox| is_missing(&sandbox.addresses))
         {
             self.response.conflicts.push(format!(
                 "pod {} has {}, which is not assigned to a secondary ENI of its node; delete the pod",
@@ -268,7 +271,7 @@ impl Plan {
             .request
             .fixed
             .iter()
-            .filter(|one| !one.eni.is_empty() && is_missing(&one.addresses))
+            .filter(|fixed| !fixed.eni.is_empty() && is_missing(&fixed.addresses))
         {
             self.response.conflicts.push(format!(
                 "the cloud does not have the address of PodENI {}/{} on ENI {}; delete that object",

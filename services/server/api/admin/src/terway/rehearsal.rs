@@ -30,7 +30,7 @@ pub(super) async fn prepare(
                 ipv6_cidr: if context.dual_stack { "auto" } else { "" }.into(),
                 ..Default::default()
             };
-            let command = vswitch::cloud::completed(service, planned).await?;
+            let command = vswitch::cloud::complete_from_cloud(service, planned).await?;
             trial.apply(Command::CreateVSwitch(command))?;
         }
     }

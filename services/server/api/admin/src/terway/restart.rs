@@ -30,11 +30,13 @@ pub(super) fn needs(
         .iter()
         .find(|pod| pod.namespace == namespace && pod.name == name);
     let fact = fact.cloned().unwrap_or_default();
-    let own = context
+    let matching = context
         .namespaces
         .iter()
-        .filter(|one| one.name == namespace);
-    let mut labels: Labels = own.flat_map(|one| one.labels.clone()).collect();
+        .filter(|candidate| candidate.name == namespace);
+    let mut labels: Labels = matching
+        .flat_map(|matched| matched.labels.clone())
+        .collect();
     labels.insert(NAMESPACE_NAME.to_owned(), namespace.to_owned());
     let named = NamedPod {
         cluster: ClusterName::new(&request.cluster).ok()?,
@@ -43,7 +45,7 @@ pub(super) fn needs(
         namespace_labels: Arc::new(labels),
         fact: Arc::new(PodFact {
             labels: Arc::new(fact.labels.into_iter().collect()),
-            annotations: annotations::read(fact.annotations),
+            annotations: annotations::normalize(fact.annotations),
             owner: fact.owner,
             ..PodFact::default()
         }),
@@ -67,7 +69,12 @@ pub(super) fn check(
     let ledger = &plan.trial.ledger;
     let pods = request.context.iter().flat_map(|context| &context.pods);
     let mut names = BTreeSet::from_iter(pods.map(|pod| (&pod.namespace, &pod.name)));
-    names.extend(request.fixed.iter().map(|one| (&one.namespace, &one.pod)));
+    names.extend(
+        request
+            .fixed
+            .iter()
+            .map(|fixed| (&fixed.namespace, &fixed.pod)),
+    );
     let pods = names.into_iter().filter_map(|(namespace, name)| {
         Some((
             format!("{namespace}/{name}"),
@@ -91,7 +98,9 @@ pub(super) fn check(
     // other pods they cannot use an ENI's primary address.
     pods.sort_by_key(|(_, needs)| needs.requirements().address);
     for (pod, needs) in pods {
-        let need = needs.on(&node.spec, ledger).map_err(|why| why.to_string());
+        let need = needs
+            .need_on_node(&node.spec, ledger)
+            .map_err(|why| why.to_string());
         let served = need.and_then(|need| {
             node.admit(&need)
                 .map(|_| need)
@@ -102,14 +111,14 @@ pub(super) fn check(
                 "pod {pod} could not start again on this node: {why}"
             )),
             Ok(need) => {
-                let is_its = |eni: &&Eni| {
+                let has_pod = |eni: &&Eni| {
                     eni.addresses()
                         .any(|at| imported.pods.get(&at.to_string()) == Some(&pod))
                 };
                 let loss = enis
                     .iter()
-                    .find(is_its)
-                    .and_then(|eni| loss(ledger, &node.spec, &need, eni));
+                    .find(has_pod)
+                    .and_then(|eni| lost_settings(ledger, &node.spec, &need, eni));
                 plan.response.notes.extend(loss.map(|loss| {
                     format!("pod {pod} would start again without {loss}; to keep that, select it with a PodNetworking")
                 }));
@@ -124,7 +133,7 @@ fn empty_node(
     enis: &[Eni],
     types: &InstanceTypes,
 ) -> Option<NodeEnis> {
-    let node = ledger.node_named(&NodeName::said(name).ok()?)?;
+    let node = ledger.node_named(&NodeName::parse_lenient(name).ok()?)?;
     let mut spec = NodeSpec::of(node, ledger.pool_of(node)?, types);
     // If the pool names no security groups, use those of the primary ENI. The ledger only records
     // them after the first comparison with the cloud.
@@ -142,7 +151,7 @@ fn empty_node(
 
 /// Checks whether the pod would get the same vSwitch and security groups after a restart as it has
 /// on this ENI. Returns a description of what it would lose, or `None` if it keeps both.
-fn loss(ledger: &Ledger, node: &NodeSpec, need: &Need, eni: &Eni) -> Option<String> {
+fn lost_settings(ledger: &Ledger, node: &NodeSpec, need: &Need, eni: &Eni) -> Option<String> {
     let mut lost = Vec::new();
     let mut ids = need
         .vswitches

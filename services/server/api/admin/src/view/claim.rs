@@ -129,8 +129,8 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
             claim.holder_pod = pod.unwrap_or_default();
             claim.holder = format!("{}/{}/{}", key.network, key.container, key.interface);
             claim.node = node.unwrap_or_default();
-            claim.awaits = migrating(ledger, row)
-                .or_else(|| awaited(ledger, row))
+            claim.awaits = describe_migration(ledger, row)
+                .or_else(|| describe_wait(ledger, row))
                 .unwrap_or_default();
         }
     }
@@ -165,7 +165,7 @@ fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
     }
 }
 
-fn migrating(ledger: &Ledger, row: &Claim) -> Option<String> {
+fn describe_migration(ledger: &Ledger, row: &Claim) -> Option<String> {
     let standby = ledger.allocation(row.standby()?)?;
     let (pod, node) = (&standby.pod.name, &ledger.node(standby.node)?.name);
     Some(format!(
@@ -186,7 +186,7 @@ fn job_of(ledger: &Ledger, row: &Claim) -> Option<JobId> {
 /// Describes what a new sandbox would have to wait for to get the claim's address. Returns `None`
 /// if no sandbox has the address, or if that sandbox is already known to be cut off from the
 /// network.
-pub(super) fn awaited(ledger: &Ledger, row: &Claim) -> Option<String> {
+pub(super) fn describe_wait(ledger: &Ledger, row: &Claim) -> Option<String> {
     let ClaimState::Bound {
         generation, node, ..
     } = &row.state
@@ -195,7 +195,7 @@ pub(super) fn awaited(ledger: &Ledger, row: &Claim) -> Option<String> {
     };
     let vswitch = ledger.vswitch(row.vswitch)?;
     let session = ledger.session(*node).map(|session| &**session);
-    if session.is_some_and(|session| session.silences(*generation, row.id, vswitch)) {
+    if session.is_some_and(|session| session.proves_fenced(*generation, row.id, vswitch)) {
         return None;
     }
     let holder = hand_over::Holder {
@@ -203,7 +203,9 @@ pub(super) fn awaited(ledger: &Ledger, row: &Claim) -> Option<String> {
         session,
         left: None,
     };
-    Some(hand_over::awaited(&row.name, vswitch, holder))
+    Some(hand_over::describe_awaited_proofs(
+        &row.name, vswitch, holder,
+    ))
 }
 
 /// Returns the name of the claim that an address belonged to, given its state and allocation.

@@ -3,9 +3,9 @@
 use berth_domain::Ledger;
 use berth_domain::id::MemberId;
 use berth_domain::row::Member;
-use berth_domain::version::applies;
+use berth_domain::version::supported_versions;
 use berth_proto::v1;
-use berth_raft::status::{Standing, Status};
+use berth_raft::status::{RoleKind, Status};
 use berthd_api::peer::Vitals;
 use berthd_replica::codec::hex;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ pub(crate) fn cluster(ledger: &Ledger, status: &Status) -> v1::ClusterStatusResp
         chain_head: hex(&ledger.chain().0),
         ledger_time_ms: ledger.ledger_time_ms(),
         cluster_version: ledger.version().0,
-        lowest_version: applies().lowest.0,
-        highest_version: applies().highest.0,
+        lowest_version: supported_versions().lowest.0,
+        highest_version: supported_versions().highest.0,
         member_versions: Vec::new(),
         version_waits_for: String::new(),
         changing: !status.membership.voters_outgoing.is_empty(),
@@ -42,18 +42,18 @@ pub(crate) fn cluster(ledger: &Ledger, status: &Status) -> v1::ClusterStatusResp
 }
 
 fn role(status: &Status, learners: &[u64]) -> &'static str {
-    match status.role.standing {
-        Standing::Leader if status.role.ready => "leader",
-        Standing::Leader => "leader, not ready",
-        Standing::Candidate => "candidate",
-        Standing::Follower if learners.contains(&status.member) => "learner",
-        Standing::Follower => "follower",
+    match status.role.kind {
+        RoleKind::Leader if status.role.ready => "leader",
+        RoleKind::Leader => "leader, not ready",
+        RoleKind::Candidate => "candidate",
+        RoleKind::Follower if learners.contains(&status.member) => "learner",
+        RoleKind::Follower => "follower",
     }
 }
 
 fn member(ledger: &Ledger, status: &Status, id: u64) -> v1::Member {
     let row = ledger.member(MemberId(id)).map(|row| &**row);
-    shown(row, status, id, None)
+    encode_member(row, status, id, None)
 }
 
 /// Lists the raft voters and learners, followed by the members that are only registered in the
@@ -70,11 +70,16 @@ pub(crate) fn members(
     let row = |id| rows.iter().find(|row| row.id.0 == id).map(|row| &**row);
     voters
         .chain(rest)
-        .map(|id| shown(row(id), status, id, vitals(MemberId(id))))
+        .map(|id| encode_member(row(id), status, id, vitals(MemberId(id))))
         .collect()
 }
 
-fn shown(row: Option<&Member>, status: &Status, id: u64, vitals: Option<Vitals>) -> v1::Member {
+fn encode_member(
+    row: Option<&Member>,
+    status: &Status,
+    id: u64,
+    vitals: Option<Vitals>,
+) -> v1::Member {
     let seen = status.members.iter().find(|seen| seen.member == id);
     let role = match (
         status.membership.voters.contains(&id),
@@ -85,7 +90,7 @@ fn shown(row: Option<&Member>, status: &Status, id: u64, vitals: Option<Vitals>)
         _ => "registered",
     };
     let vitals = vitals.unwrap_or_default();
-    let text = |of: fn(&Member) -> &str| row.map(of).unwrap_or_default().to_owned();
+    let text = |field: fn(&Member) -> &str| row.map(field).unwrap_or_default().to_owned();
     v1::Member {
         id,
         name: text(|row| row.name.as_str()),

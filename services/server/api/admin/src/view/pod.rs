@@ -2,7 +2,7 @@
 //! waiting for.
 
 use super::allocation::allocation;
-use super::claim::{awaited, claim as of};
+use super::claim::{claim as of, describe_wait};
 use berth_domain::Ledger;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, Claim, ClaimState, EniKind};
@@ -17,12 +17,14 @@ pub(crate) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::ExplainPodResponse {
     });
     // Some claims, such as a claim template's, are not named after a pod. They can only be found
     // through the pod's current allocation.
-    let has = || rows.iter().find_map(|row| ledger.claim(row.claim?));
-    let own: Vec<&Arc<Claim>> = { ledger.claims_of(&pod.cluster, &pod.namespace) }
+    let current_claim = || rows.iter().find_map(|row| ledger.claim(row.claim?));
+    let pod_claims: Vec<&Arc<Claim>> = { ledger.claims_of(&pod.cluster, &pod.namespace) }
         .filter(|claim| pod.pod().is_some() && claim.name.pod() == pod.pod())
         .collect();
-    let named = ledger.claim_named(pod).or_else(|| own.first().copied());
-    let claim = named.or_else(has);
+    let named = ledger
+        .claim_named(pod)
+        .or_else(|| pod_claims.first().copied());
+    let claim = named.or_else(current_claim);
     let mut findings: Vec<String> = rows
         .iter()
         .map(|row| {
@@ -48,12 +50,13 @@ pub(crate) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::ExplainPodResponse {
                 "No claim keeps a static address for the pod, so its addresses are dynamic.".into()
             }
         },
-        |claim| kept(ledger, claim),
+        |claim| describe_claim(ledger, claim),
     ));
-    let others = own
+    let others = pod_claims
         .iter()
         .filter(|other| Some(other.id) != claim.map(|claim| claim.id));
-    findings.extend(others.map(|other| format!("{}: {}", other.name, kept(ledger, other))));
+    findings
+        .extend(others.map(|other| format!("{}: {}", other.name, describe_claim(ledger, other))));
     findings.extend(rows.iter().filter_map(|row| on_eni(ledger, row)));
     let enis = rows
         .iter()
@@ -79,7 +82,7 @@ fn on_eni(ledger: &Ledger, row: &Allocation) -> Option<String> {
     let eni = ledger.eni_named(row.node, id)?;
     let (kind, limit) = if eni.kind == EniKind::Member {
         ("trunk member", "")
-    } else if ledger.pool_of(ledger.node(row.node)?)?.mode.shares() {
+    } else if ledger.pool_of(ledger.node(row.node)?)?.mode.shares_enis() {
         (
             "shared",
             " Security groups do not judge traffic between shared pods of one node; use a NetworkPolicy for that.",
@@ -116,13 +119,13 @@ fn fencing(
     Some(ledger.vswitch(vswitch?)?.fencing().name())
 }
 
-fn kept(ledger: &Ledger, claim: &Claim) -> String {
+fn describe_claim(ledger: &Ledger, claim: &Claim) -> String {
     let now_ms = ledger.ledger_time_ms();
     match &claim.state {
         ClaimState::Bound { node, .. } => {
             let node = ledger.node(*node).map(|node| node.name.to_string());
             let node = node.unwrap_or_else(|| "a removed node".into());
-            match awaited(ledger, claim) {
+            match describe_wait(ledger, claim) {
                 Some(awaited) => format!(
                     "The pod's static address is in use on {node}. A replacement pod would wait for {awaited}."
                 ),

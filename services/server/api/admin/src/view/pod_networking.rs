@@ -48,14 +48,14 @@ fn vswitches<'a>(ledger: &'a Ledger, row: &'a PodNetworking) -> impl Iterator<It
 fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     let spec = &row.spec;
     let selector = &spec.selector;
-    let mut said = Vec::new();
+    let mut messages = Vec::new();
     if !selector.match_all && selector.pods.is_none() && selector.namespaces.is_none() {
-        said.push(
+        messages.push(
             "the rule has no selector, so it matches no pods; add a pod or namespace selector"
                 .into(),
         );
     } else if let Some(first) = shadowed_by(ledger, row) {
-        said.push(format!(
+        messages.push(format!(
             "the rule never applies, because rule {} comes first and selects all of its pods; raise this rule's priority, or delete one of the two",
             first.name
         ));
@@ -69,12 +69,12 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     };
     let empty: Vec<&str> = zones.into_iter().filter(is_empty).collect();
     if !empty.is_empty() {
-        said.push(format!(
+        messages.push(format!(
             "no node is in zone {}, so the rule's vSwitches there are not used; no action is needed if nodes will join there later",
             empty.join(", ")
         ));
     }
-    said
+    messages
 }
 
 /// Returns a rule that takes precedence over `row` for all of its pods, so that `row` never

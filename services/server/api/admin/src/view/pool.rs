@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// The recommended minimum number of zones for a pool's vSwitches. With fewer, a zone outage takes
 /// down too many nodes. Alibaba Cloud's Kubernetes service (ACK) gives the same advice.
-const ZONES_WISE: usize = 3;
+const RECOMMENDED_ZONES: usize = 3;
 
 pub(crate) fn pool_named(
     ledger: &Ledger,
@@ -66,7 +66,9 @@ pub(crate) fn jobs(
 fn pool(ledger: &Ledger, row: &NodePool, types: &InstanceTypes) -> v1::NodePool {
     let names = |ids: &[VSwitchId]| ids.iter().map(|id| vswitch_name(ledger, *id)).collect();
     let nodes: Vec<NodeId> = ledger.nodes_of(row.id).map(|node| node.id).collect();
-    let count = |of: &dyn Fn(NodeId) -> usize| nodes.iter().map(|id| of(*id)).sum::<usize>() as u32;
+    let count = |count_for_node: &dyn Fn(NodeId) -> usize| {
+        nodes.iter().map(|id| count_for_node(*id)).sum::<usize>() as u32
+    };
     v1::NodePool {
         id: row.id.0,
         name: row.name.to_string(),
@@ -104,37 +106,41 @@ fn warnings(ledger: &Ledger, row: &NodePool, types: &InstanceTypes) -> Vec<Strin
     let zones: BTreeSet<&Zone> = rows
         .filter_map(|id| Some(&ledger.vswitch(*id)?.zone))
         .collect();
-    let mut said = Vec::new();
-    if zones.len() < ZONES_WISE {
+    let mut messages = Vec::new();
+    if zones.len() < RECOMMENDED_ZONES {
         let names: Vec<&str> = zones.iter().map(|zone| zone.as_str()).collect();
-        said.push(format!(
-            "the pool's vSwitches cover only {} of the recommended {ZONES_WISE} zones ({}), so a zone outage would take down many of its nodes; \
+        messages.push(format!(
+            "the pool's vSwitches cover only {} of the recommended {RECOMMENDED_ZONES} zones ({}), so a zone outage would take down many of its nodes; \
              add vSwitches in other zones",
             names.len(),
             names.join(", ")
         ));
     }
-    let untold = untold_trunks(ledger, row, types);
+    let untold = types_with_unknown_trunk_support(ledger, row, types);
     if !untold.is_empty() {
-        said.push(format!(
+        messages.push(format!(
             "trunk ENI support is unknown for instance type {}, so the pool's nodes of that type have no trunk ENI; check with `berthctl \
              cloud status` that Berth can query the cloud",
             untold.join(", ")
         ));
     }
-    said
+    messages
 }
 
 /// Returns the instance types in a trunk pool for which it is unknown whether they support a trunk
 /// ENI. Nodes of these types get none.
-fn untold_trunks<'a>(ledger: &'a Ledger, row: &NodePool, known: &InstanceTypes) -> Vec<&'a str> {
+fn types_with_unknown_trunk_support<'a>(
+    ledger: &'a Ledger,
+    row: &NodePool,
+    known: &InstanceTypes,
+) -> Vec<&'a str> {
     if row.mode != NodeMode::SharedTrunk {
         return Vec::new();
     }
     let types = ledger.nodes_of(row.id);
     let types: BTreeSet<_> = types.map(|node| &node.instance_type).collect();
-    let untold = types.into_iter().filter(|name| known.lacks(name));
-    untold.map(|name| name.as_str()).collect()
+    let unknown_types = types.into_iter().filter(|name| known.lacks_limits(name));
+    unknown_types.map(|name| name.as_str()).collect()
 }
 
 pub(crate) fn eni(ledger: &Ledger, row: &Eni) -> v1::Eni {

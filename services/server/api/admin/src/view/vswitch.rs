@@ -36,12 +36,12 @@ fn strangers(ledger: &Ledger, row: &VSwitch) -> Vec<v1::Stranger> {
     let families = counts.iter().flat_map(|counts| counts.families());
     let foreign: u128 = families.map(|(_, counts)| counts.foreign).sum();
     let named = usize::try_from(foreign).map_or(STRANGERS_MAX, |count| count.min(STRANGERS_MAX));
-    let strangers = ledger.strangers(row.id).take(named);
-    let said = strangers.map(|(address, host)| v1::Stranger {
+    let strangers = ledger.answered_addresses(row.id).take(named);
+    let messages = strangers.map(|(address, host)| v1::Stranger {
         address: address.to_string(),
         host: host.to_string(),
     });
-    said.collect()
+    messages.collect()
 }
 
 pub(crate) fn vswitches(ledger: &Ledger, after: u64, size: usize) -> Page<v1::VSwitch> {
@@ -81,7 +81,7 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
         reservations: row
             .reservations()
             .iter()
-            .map(|one| reservation(row, one))
+            .map(|reserved| reservation(row, reserved))
             .collect(),
         cooling_ms: row.cooling_ms,
         network_kind: match row.kind {
@@ -113,7 +113,7 @@ pub(crate) fn is_auto_assigned(ledger: &Ledger, row: &VSwitch) -> bool {
 }
 
 fn gateways_taken(ledger: &Ledger, row: &VSwitch) -> Vec<v1::GatewayTaken> {
-    let taken = berthd_diagnostics::gateways::implied(row).filter_map(|address| {
+    let taken = berthd_diagnostics::gateways::implied_gateways(row).filter_map(|address| {
         Some(v1::GatewayTaken {
             allocation: Some(allocation(ledger, ledger.holder(address)?)),
             address: address.to_string(),
@@ -123,13 +123,13 @@ fn gateways_taken(ledger: &Ledger, row: &VSwitch) -> Vec<v1::GatewayTaken> {
     taken.collect()
 }
 
-pub(crate) fn reservation(row: &VSwitch, one: &Reservation) -> v1::Reservation {
+pub(crate) fn reservation(row: &VSwitch, reservation: &Reservation) -> v1::Reservation {
     v1::Reservation {
-        range: one.range.to_string(),
+        range: reservation.range.to_string(),
         vswitch: row.name.to_string(),
-        owner: one.owner.to_string(),
-        comment: one.comment.to_string(),
-        until_wall_ms: one.until_wall_ms.unwrap_or(0),
+        owner: reservation.owner.to_string(),
+        comment: reservation.comment.to_string(),
+        until_wall_ms: reservation.until_wall_ms.unwrap_or(0),
     }
 }
 

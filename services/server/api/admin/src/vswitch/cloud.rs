@@ -19,7 +19,7 @@ fn is_auto(ipv6_cidr: &str) -> bool {
     ipv6_cidr.trim().eq_ignore_ascii_case("auto")
 }
 
-pub(crate) async fn completed(
+pub(crate) async fn complete_from_cloud(
     service: &AdminService,
     mut request: CreateVSwitchRequest,
 ) -> Result<CreateVSwitch, Failure> {

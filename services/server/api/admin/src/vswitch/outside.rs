@@ -22,48 +22,52 @@ pub(super) const FIELDS: [&str; 6] = [
     ROUTERS,
 ];
 
-pub(super) fn decoded(said: &v1::Outside) -> Decoded<Outside> {
-    merged(said, &Outside::default(), |_| true)
+pub(super) fn decode_settings(message: &v1::Outside) -> Decoded<Outside> {
+    merged(message, &Outside::default(), |_| true)
 }
 
 /// Applies the settings that the update mask names to `old`, and returns the result. Returns `None`
 /// if the mask names none of them.
 pub(super) fn masked(
-    said: Option<&v1::Outside>,
+    message: Option<&v1::Outside>,
     mask: &Mask,
     old: &Outside,
 ) -> Decoded<Option<Outside>> {
-    let is_named = |field: &str| mask.names("outside") || mask.names(field);
-    let new = merged(&said.cloned().unwrap_or_default(), old, is_named)?;
+    let is_named = |field: &str| mask.contains("outside") || mask.contains(field);
+    let new = merged(&message.cloned().unwrap_or_default(), old, is_named)?;
     Ok(FIELDS.into_iter().any(is_named).then_some(new))
 }
 
-fn merged(said: &v1::Outside, old: &Outside, is_named: impl Fn(&str) -> bool) -> Decoded<Outside> {
+fn merged(
+    message: &v1::Outside,
+    old: &Outside,
+    is_named: impl Fn(&str) -> bool,
+) -> Decoded<Outside> {
     let mut new = old.clone();
     if is_named("outside.masquerade") {
-        new.masquerade = said.masquerade;
+        new.masquerade = message.masquerade;
     }
     if is_named(EXEMPT) {
-        new.exempt = decode::items(&said.masquerade_exempt)
+        new.exempt = decode::items(&message.masquerade_exempt)
             .map(|text| destination(EXEMPT, text))
             .collect::<Decoded<_>>()?;
         new.exempt.sort();
         new.exempt.dedup();
     }
     if is_named("outside.announce") {
-        new.announce = announce(&said.announce)?;
+        new.announce = announce(&message.announce)?;
     }
     if is_named("outside.interface") {
         new.interface = optional_name(
             "outside.interface",
-            said.interface.trim(),
+            message.interface.trim(),
             InterfaceName::new,
         )?;
     } else if new.announce != Announce::Link {
         new.interface = None;
     }
     if is_named(ROUTERS) {
-        new.routers = decode::items(&said.routers)
+        new.routers = decode::items(&message.routers)
             .map(|text| decode::address(ROUTERS, text))
             .collect::<Decoded<_>>()?;
         new.routers.sort();

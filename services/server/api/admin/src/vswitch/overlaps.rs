@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 /// enough that a failed operator does not block administrators.
 const FACTS_WITHIN: Duration = Duration::from_secs(2);
 /// How often to check whether the operator's report has arrived.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The address ranges that are already in use in each Kubernetes cluster.
 pub(crate) struct InUse(Vec<Surroundings>);
@@ -33,13 +33,13 @@ impl InUse {
         let facts = service.backend.reads.facts();
         let end = Instant::now() + FACTS_WITHIN;
         while facts.is_loading() && Instant::now() < end {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Self(
             facts
                 .pod_networks()
                 .iter()
-                .map(|one| Surroundings::new(ledger, one))
+                .map(|network| Surroundings::new(ledger, network))
                 .collect(),
         )
     }
@@ -80,8 +80,11 @@ impl InUse {
         let by_rule = row
             .subnets()
             .filter(|_| row.kind == NetworkKind::Routed)
-            .flat_map(|one| one.excluded_by_rule(row.kind));
-        let reserved = row.reservations().iter().map(|one| one.range);
+            .flat_map(|subnet| subnet.excluded_by_rule(row.kind));
+        let reserved = row
+            .reservations()
+            .iter()
+            .map(|reservation| reservation.range);
         row.excluded = merge(
             by_rule
                 .chain(reserved)
@@ -94,7 +97,9 @@ impl InUse {
                 cluster.overlaps(ledger, stored, names_gateway)
             });
             let mut found = cluster.overlaps(ledger, &row, names_gateway).into_iter();
-            if let Some(new) = found.find(|one| known.iter().all(|old| old.with != one.with)) {
+            if let Some(new) =
+                found.find(|overlap| known.iter().all(|old| old.with != overlap.with))
+            {
                 let field = if new.subnet.addr().is_ipv4() {
                     "ipv4_cidr"
                 } else {
@@ -121,8 +126,8 @@ pub(super) async fn check_change(
     };
     if after
         .subnets()
-        .map(|one| one.cidr)
-        .eq(before.subnets().map(|one| one.cidr))
+        .map(|subnet| subnet.cidr)
+        .eq(before.subnets().map(|subnet| subnet.cidr))
     {
         return Ok(());
     }

@@ -15,10 +15,10 @@ use ipnet::IpNet;
 use std::net::IpAddr;
 
 pub(super) fn at_create(request: &mut v1::CreateVSwitchRequest) {
-    let Some(said) = request.outside.as_mut().filter(|it| it.routers.is_empty()) else {
+    let Some(settings) = request.outside.as_mut().filter(|it| it.routers.is_empty()) else {
         return;
     };
-    let announce = outside::announce(&said.announce).unwrap_or_default();
+    let announce = outside::announce(&settings.announce).unwrap_or_default();
     for (cidr, gateway) in [
         (&request.ipv4_cidr, &mut request.ipv4_gateway),
         (&request.ipv6_cidr, &mut request.ipv6_gateway),
@@ -27,7 +27,7 @@ pub(super) fn at_create(request: &mut v1::CreateVSwitchRequest) {
             && let Ok(router) = parse::address(gateway)
             && is_router(router, cidr, announce)
         {
-            said.routers.push(router.to_string());
+            settings.routers.push(router.to_string());
             if !cidr.contains(&router) {
                 gateway.clear();
             }
@@ -46,9 +46,9 @@ pub(super) fn at_set(request: &mut v1::SetVSwitchRequest, row: &VSwitch) {
     if names("outside") || names(ROUTERS) {
         return;
     }
-    let said = request.outside.get_or_insert_default();
+    let settings = request.outside.get_or_insert_default();
     let announce = if names("outside.announce") {
-        outside::announce(&said.announce).unwrap_or_default()
+        outside::announce(&settings.announce).unwrap_or_default()
     } else {
         row.outside.announce
     };
@@ -85,7 +85,7 @@ pub(super) fn at_set(request: &mut v1::SetVSwitchRequest, row: &VSwitch) {
         }
     }
     if routers != row.outside.routers {
-        said.routers = routers.iter().map(IpAddr::to_string).collect();
+        settings.routers = routers.iter().map(IpAddr::to_string).collect();
         mask.paths.push(ROUTERS.into());
     }
 }

@@ -34,13 +34,13 @@ pub(super) fn masked(
     let mask = Mask::new(paths, &[&FIELDS[..], &outside::FIELDS].concat())?;
     let ipv4 = family(&mask, request, row, Family::V4, has_pods)?;
     let ipv6 = family(&mask, request, row, Family::V6, has_pods)?;
-    let mut exclusions = match mask.names("exclusions") {
+    let mut exclusions = match mask.contains("exclusions") {
         true => decode::ranges("exclusions", &request.exclusions)?,
         false => own_exclusions(row, [ipv4, ipv6]),
     };
     exclusions.extend(decode::ranges("add_exclusions", &request.add_exclusions)?);
     let removed = decode::ranges("remove_exclusions", &request.remove_exclusions)?;
-    let fencing = if mask.names("fencing") {
+    let fencing = if mask.contains("fencing") {
         decode::fencing(&request.fencing)?
     } else {
         row.fencing()
@@ -50,10 +50,10 @@ pub(super) fn masked(
         ipv4,
         ipv6,
         exclusions: without(merge(exclusions), &merge(removed)),
-        cooling_ms: match (mask.names("cooling_ms"), request.cooling_ms) {
+        cooling_ms: match (mask.contains("cooling_ms"), request.cooling_ms) {
             (false, _) => row.cooling_ms,
             (true, 0) => limits::COOLING_MS,
-            (true, said) => number("cooling_ms", said, 1..=limits::COOLING_MS_MAX)?,
+            (true, requested_ms) => number("cooling_ms", requested_ms, 1..=limits::COOLING_MS_MAX)?,
         },
         lease: fencing == Fencing::Lease,
         overlay_fencing: fencing == Fencing::Overlay,
@@ -73,7 +73,7 @@ fn family(
     family: Family,
     has_pods: bool,
 ) -> Decoded<Option<Subnet>> {
-    let (fields, said) = match family {
+    let (fields, requested) = match family {
         Family::V4 => (
             ["ipv4_cidr", "ipv4_gateway"],
             [&request.ipv4_cidr, &request.ipv4_gateway],
@@ -84,10 +84,10 @@ fn family(
         ),
     };
     let before = row.subnet(family);
-    let own = |value: Option<String>| value.unwrap_or_default();
-    let cidr = match mask.names(fields[0]) && !said[0].is_empty() {
-        true => said[0].clone(),
-        false => own(before.map(|subnet| subnet.cidr.to_string())),
+    let or_empty = |value: Option<String>| value.unwrap_or_default();
+    let cidr = match mask.contains(fields[0]) && !requested[0].is_empty() {
+        true => requested[0].clone(),
+        false => or_empty(before.map(|subnet| subnet.cidr.to_string())),
     };
     let is_left_behind = |gateway: IpAddr| {
         parse::network(&cidr).is_ok_and(|new| {
@@ -95,8 +95,11 @@ fn family(
             !new.contains(&gateway) && !keeps_pods
         })
     };
-    let gateway = match (mask.names(fields[1]), before.map(|subnet| subnet.gateway)) {
-        (true, _) => said[1].clone(),
+    let gateway = match (
+        mask.contains(fields[1]),
+        before.map(|subnet| subnet.gateway),
+    ) {
+        (true, _) => requested[1].clone(),
         (false, None) => String::new(),
         (false, Some(Some(gateway))) if is_left_behind(gateway) => String::new(),
         (false, Some(Some(gateway))) => gateway.to_string(),
@@ -115,14 +118,19 @@ fn own_exclusions(row: &VSwitch, after: [Option<Subnet>; 2]) -> Vec<AddressRange
     let by_rule = row.subnets();
     let by_rule = merge(
         by_rule
-            .flat_map(|one| one.excluded_by_rule(row.kind))
+            .flat_map(|subnet| subnet.excluded_by_rule(row.kind))
             .collect(),
     );
-    let mut own = row.exclusions();
-    own.retain(|range| !by_rule.contains(range));
+    let mut exclusions = row.exclusions();
+    exclusions.retain(|range| !by_rule.contains(range));
     let gateways = row.subnets().filter_map(|subnet| subnet.gateway);
-    let is_left = |at: &IpAddr| !after.iter().flatten().any(|one| one.gateway == Some(*at));
-    own.extend(gateways.filter(is_left).map(|at| AddressRange {
+    let is_left = |at: &IpAddr| {
+        !after
+            .iter()
+            .flatten()
+            .any(|new_subnet| new_subnet.gateway == Some(*at))
+    };
+    exclusions.extend(gateways.filter(is_left).map(|at| AddressRange {
         first: at,
         last: at,
     }));
@@ -130,9 +138,9 @@ fn own_exclusions(row: &VSwitch, after: [Option<Subnet>; 2]) -> Vec<AddressRange
         let same = |subnet: &&Subnet| subnet.family() == Family::of(range.first);
         let (first, last) = after.iter().flatten().find(same)?.span();
         let (first, last) = (place(range.first).max(first), place(range.last).min(last));
-        (first <= last).then(|| AddressRange::of(first, last))
+        (first <= last).then(|| AddressRange::from_numbers(first, last))
     };
-    own.into_iter().filter_map(inside).collect()
+    exclusions.into_iter().filter_map(inside).collect()
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Handles the CNI commands CHECK and STATUS, which only read the leader's ledger. Also checks that
 //! the caller of a DEL is allowed to release the attachment.
 
-use super::encode::held;
-use super::own_node;
+use super::encode::allocation_addresses;
+use super::require_own_node;
 use crate::grpc::authorisation::Role;
 use crate::grpc::decode::{self, name, optional_name};
-use crate::grpc::encode::told;
+use crate::grpc::encode::real_addresses;
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, NodeName, VSwitchName, Zone};
@@ -29,7 +29,7 @@ pub(super) async fn check(
 ) -> Result<CheckResponse, Failure> {
     let key = decode::attachment_or_default(request.attachment)?;
     let expected = listed(&request.addresses)?;
-    let look = backend.reads.read(move |ledger| {
+    let query = backend.reads.read(move |ledger| {
         let row = ledger
             .allocation(&key)
             .ok_or_else(|| missing("attachment", &key))?;
@@ -38,10 +38,10 @@ pub(super) async fn check(
     });
     // Check the caller before returning the result, so that another node cannot even learn whether
     // the addresses match.
-    let (response, node) = look.await??;
+    let (response, node) = query.await??;
     match node {
-        Some(node) => own_node(caller, &node)?,
-        None => decline(caller)?,
+        Some(node) => require_own_node(caller, &node)?,
+        None => deny_if_node(caller)?,
     }
     Ok(response?)
 }
@@ -69,7 +69,7 @@ fn compare(
     }
     let vswitch = ledger.vswitch(row.vswitch);
     let vswitch = vswitch.ok_or_else(|| missing("vSwitch", &row.key))?;
-    let has_all = told(&row.addresses).all(|held| expected.contains(held));
+    let has_all = real_addresses(&row.addresses).all(|held| expected.contains(held));
     let is_anothers = |address: &IpAddr| {
         let holder = ledger.holder(*address);
         holder.is_some_and(|holder| holder.key != row.key)
@@ -80,13 +80,13 @@ fn compare(
     }
     Ok(CheckResponse {
         revision: ledger.revision().0,
-        addresses: held(row, vswitch),
+        addresses: allocation_addresses(row, vswitch),
     })
 }
 
 /// Checks that the caller may send this DEL. A node may only release its own attachments, even if
 /// it knows the key of another node's attachment.
-pub(super) async fn own_attachment(
+pub(super) async fn require_own_attachment(
     backend: &Backend,
     caller: &Caller,
     request: &Release,
@@ -101,7 +101,7 @@ pub(super) async fn own_attachment(
         return Ok(());
     }
     if let Some(node) = &request.node {
-        own_node(caller, node)?;
+        require_own_node(caller, node)?;
     }
     let Some(key) = request.named.key() else {
         // The DEL has an incomplete key, so its attachment is only searched for on the caller's own
@@ -114,8 +114,8 @@ pub(super) async fn own_attachment(
     });
     match node.await? {
         None => Ok(()),
-        Some(Some(node)) => own_node(caller, &node),
-        Some(None) => decline(caller),
+        Some(Some(node)) => require_own_node(caller, &node),
+        Some(None) => deny_if_node(caller),
     }
 }
 
@@ -126,7 +126,7 @@ fn is_of_load_test(request: &Release) -> bool {
 
 /// Refuses a call about an attachment whose node has been removed, if the caller is a node. Only
 /// other roles, such as administrators, may act for a removed node.
-fn decline(caller: &Caller) -> Result<(), Failure> {
+fn deny_if_node(caller: &Caller) -> Result<(), Failure> {
     if caller.role != Role::Node {
         return Ok(());
     }
@@ -142,9 +142,9 @@ pub(super) async fn status(
     caller: &Caller,
     request: StatusRequest,
 ) -> Result<StatusResponse, Failure> {
-    let node = name("node", &request.node, NodeName::said)?;
+    let node = name("node", &request.node, NodeName::parse_lenient)?;
     let vswitch = optional_name("vswitch", &request.vswitch, VSwitchName::new)?;
-    own_node(caller, &node)?;
+    require_own_node(caller, &node)?;
     let zone = zone_of(backend, &node).await?;
     let sessions = backend.sessions.sessions.clone();
     let displaces = request.displacement.is_some();
@@ -194,7 +194,12 @@ async fn zone_of(backend: &Backend, node: &NodeName) -> Result<Result<Zone, Obst
     if let Some(zone) = registered.await? {
         return Ok(Ok(zone));
     }
-    if backend.reads.facts().place(node).is_none() {
+    if backend
+        .reads
+        .facts()
+        .node_registration_details(node)
+        .is_none()
+    {
         return Ok(Err(Obstacle::Missing(format!(
             "node {node} is not registered; run `berthctl node register {node} --zone ZONE`"
         ))));

@@ -16,10 +16,10 @@ const SENTENCES_MAX: usize = 8;
 /// size of the leader's cache.
 const TEXT_CHARS_MAX: usize = 400;
 
-pub(super) fn decode(said: &v1::NetworkDefinition) -> Decoded<Arc<Definition>> {
+pub(super) fn decode(message: &v1::NetworkDefinition) -> Decoded<Arc<Definition>> {
     let (mut subnets, mut ranges) = (Vec::<DefinedSubnet>::new(), Vec::new());
-    for one in &said.subnets {
-        let (subnet, own) = subnet(one)?;
+    for entry in &message.subnets {
+        let (subnet, subnet_ranges) = subnet(entry)?;
         let family = subnet.subnet.family();
         if subnets
             .last()
@@ -29,46 +29,47 @@ pub(super) fn decode(said: &v1::NetworkDefinition) -> Decoded<Arc<Definition>> {
             return Err(decode::invalid(SUBNETS, reason));
         }
         subnets.push(subnet);
-        ranges.extend(own);
+        ranges.extend(subnet_ranges);
     }
     let sentences = |all: &[String]| {
         let first = all.iter().take(SENTENCES_MAX);
-        first.map(|text| short(text)).collect()
+        first.map(|text| truncate(text)).collect()
     };
     Ok(Arc::new(Definition {
         subnets,
         ranges: merge(ranges).into(),
-        refused: sentences(&said.refused_keys),
-        unknown: sentences(&said.unknown_keys),
-        network_name: short(&said.network_name),
-        peer_annotations: said.peer_annotations,
-        is_minimal: said.is_minimal,
+        refused: sentences(&message.refused_keys),
+        unknown: sentences(&message.unknown_keys),
+        network_name: truncate(&message.network_name),
+        peer_annotations: message.peer_annotations,
+        is_minimal: message.is_minimal,
     }))
 }
 
-fn subnet(said: &v1::DefinedSubnet) -> Decoded<(DefinedSubnet, Vec<AddressRange>)> {
+fn subnet(message: &v1::DefinedSubnet) -> Decoded<(DefinedSubnet, Vec<AddressRange>)> {
     let subnet = decode::subnet(&SubnetFields {
-        ipv4: !said.cidr.contains(':'),
+        ipv4: !message.cidr.contains(':'),
         cidr_field: "definition.subnets.cidr",
-        cidr: &said.cidr,
+        cidr: &message.cidr,
         gateway_field: "definition.subnets.gateway",
-        gateway: &said.gateway,
+        gateway: &message.gateway,
     })?;
     let subnet = subnet.ok_or_else(|| decode::invalid(SUBNETS, "has an entry without a cidr"))?;
-    let ranges = decode::ranges(RANGES, &said.ranges)?;
-    let is_inside = |one: &AddressRange| subnet.contains(one.first) && subnet.contains(one.last);
+    let ranges = decode::ranges(RANGES, &message.ranges)?;
+    let is_inside =
+        |range: &AddressRange| subnet.contains(range.first) && subnet.contains(range.last);
     if ranges.is_empty() || !ranges.iter().all(is_inside) {
         let reason = format_args!("must be one or more ranges in {}", subnet.cidr);
         return Err(decode::invalid(RANGES, reason));
     }
     let defined = DefinedSubnet {
-        key: short(&said.key),
+        key: truncate(&message.key),
         subnet,
-        may_create: said.may_create,
+        may_create: message.may_create,
     };
     Ok((defined, ranges))
 }
 
-fn short(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }

@@ -1,6 +1,6 @@
 //! Encodes an attachment's addresses for a reply, each with its prefix length and gateway.
 
-use crate::grpc::encode::told;
+use crate::grpc::encode::real_addresses;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::id::{ClaimId, EniId, MacAddress};
 use berth_domain::row::{Allocation, Fencing, VSwitch};
@@ -14,7 +14,7 @@ use std::net::IpAddr;
 pub(super) fn allocated(allocated: &Allocated, facts: &Facts) -> AllocateResponse {
     let claim = allocated.claim.as_ref();
     let (row, carrier) = (&allocated.allocation, allocated.carrier.as_ref());
-    let fact = carrier.and_then(|_| facts.last_of(&row.key.cluster, &row.pod));
+    let fact = carrier.and_then(|_| facts.last_known_pod(&row.key.cluster, &row.pod));
     AllocateResponse {
         addresses: assigned(
             &row.addresses,
@@ -57,7 +57,10 @@ pub(in crate::grpc) fn fencing_of(claim: Option<ClaimId>, vswitch: &VSwitch) -> 
 }
 
 /// Encodes all addresses of an allocation, IPv4 first.
-pub(super) fn held(allocation: &Allocation, vswitch: &VSwitch) -> Vec<AssignedAddress> {
+pub(super) fn allocation_addresses(
+    allocation: &Allocation,
+    vswitch: &VSwitch,
+) -> Vec<AssignedAddress> {
     assigned(
         &allocation.addresses,
         allocation.eni.as_ref(),
@@ -75,7 +78,7 @@ pub(in crate::grpc) fn assigned(
     vswitch: &VSwitch,
 ) -> Vec<AssignedAddress> {
     let eni = eni.map(ToString::to_string);
-    let one = |address: &IpAddr| {
+    let encode_address = |address: &IpAddr| {
         let subnet = if address.is_ipv4() {
             vswitch.ipv4
         } else {
@@ -89,13 +92,13 @@ pub(in crate::grpc) fn assigned(
                 .unwrap_or_default(),
             vswitch: vswitch.name.to_string(),
             eni: eni.clone().unwrap_or_default(),
-            carrier: carrier.map(on_the_wire),
+            carrier: carrier.map(encode_carrier),
         }
     };
-    told(addresses).map(one).collect()
+    real_addresses(addresses).map(encode_address).collect()
 }
 
-fn on_the_wire(carrier: &Carrier) -> v1::Carrier {
+fn encode_carrier(carrier: &Carrier) -> v1::Carrier {
     let text = |mac: &Option<MacAddress>| mac.as_ref().map(ToString::to_string).unwrap_or_default();
     v1::Carrier {
         mode: carrier.mode.into(),

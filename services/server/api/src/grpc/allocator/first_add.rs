@@ -30,7 +30,10 @@ pub(super) async fn allocate_all(
     certificate: Option<Arc<Certificate>>,
 ) -> Result<Vec<Allocated>, Failure> {
     let mut requests = requests.to_vec();
-    if let Some(shortest) = requests.iter_mut().min_by_key(|one| one.deadline_ms) {
+    if let Some(shortest) = requests
+        .iter_mut()
+        .min_by_key(|request| request.deadline_ms)
+    {
         shortest.deadline_ms = join(backend, shortest, certificate).await?;
     }
     backend.admission.allocate_all(requests).await
@@ -43,7 +46,11 @@ pub(super) async fn collect(backend: &Backend, request: Collect) -> Result<Colle
     let node = request.node.clone();
     match backend.admission.collect(request).await {
         Err(Failure::Missing { what: "node", .. })
-            if backend.reads.facts().place(&node).is_some() =>
+            if backend
+                .reads
+                .facts()
+                .node_registration_details(&node)
+                .is_some() =>
         {
             Ok(Collected {
                 revision: backend.reads.read(Ledger::revision).await?,

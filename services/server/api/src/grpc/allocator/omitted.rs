@@ -68,9 +68,9 @@ pub(super) fn check_interfaces(requests: &[Allocate]) -> Decoded<()> {
         )),
         false => Ok(()),
     };
-    check("boot_id", |one| one.boot.as_bytes().is_empty())?;
-    check("invoked_at_ms", |one| one.invoked_at_ms == 0)?;
-    check("pod", |one| one.pod.name.as_bytes().is_empty())
+    check("boot_id", |request| request.boot.as_bytes().is_empty())?;
+    check("invoked_at_ms", |request| request.invoked_at_ms == 0)?;
+    check("pod", |request| request.pod.name.as_bytes().is_empty())
 }
 
 /// Refuses an `AllocateAll` in which one interface omits the cluster while another names a cluster
@@ -211,7 +211,7 @@ pub(super) fn targets(ledger: &Ledger, request: &Release) -> Rows {
     let Some(mut rows) = request.node.as_ref().and_then(|name| on_node(ledger, name)) else {
         return exact.into_iter().collect();
     };
-    rows.retain(|row| request.named.may_be(&row.key));
+    rows.retain(|row| request.named.matches_sandbox(&row.key));
     let exact = exact.filter(|row| rows.contains(row));
     exact.map_or(rows, |row| vec![row])
 }
@@ -224,17 +224,17 @@ async fn targets_by_boot(backend: &Backend, request: &Release) -> Result<Rows, F
     let search = tokio::task::spawn_blocking(move || {
         let nodes = ledger.nodes();
         let rows = nodes.flat_map(|node| ledger.node_allocations(node.id));
-        Rows::from_iter(rows.filter(|row| named.may_be(&row.key)).cloned())
+        Rows::from_iter(rows.filter(|row| named.matches_sandbox(&row.key)).cloned())
     });
     let found = search.await.map_err(|_| Failure::Unavailable {
         reason: "the search for the container was interrupted; try again".into(),
     })?;
-    let (own, others): (Rows, Rows) = found
+    let (same_boot, others): (Rows, Rows) = found
         .into_iter()
         .partition(|row| row.boot == request.boot && !row.boot.as_bytes().is_empty());
-    if own.is_empty() && !others.is_empty() {
+    if same_boot.is_empty() && !others.is_empty() {
         let reason = "is missing, and neither attachment nor boot_id says on which node the container is; send the node's name";
         return Err(invalid("node", reason).into());
     }
-    Ok(own)
+    Ok(same_boot)
 }

@@ -22,7 +22,7 @@ pub(in crate::grpc) fn allocate(
         trace_id: caller.trace_id,
         key: decode::attachment_or_default(request.attachment)?,
         pod: decode::pod(request.pod)?,
-        node: name("node", &request.node, NodeName::said)?,
+        node: name("node", &request.node, NodeName::parse_lenient)?,
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         invoked_at_ms: request.invoked_at_ms,
         vswitch: optional_name("vswitch", &request.vswitch, VSwitchName::new)?,
@@ -30,7 +30,7 @@ pub(in crate::grpc) fn allocate(
         deadline_ms: deadline(request.deadline_ms, limits::ALLOCATE_DEADLINE_MS)?,
         session: session(request.session_epoch),
         offered: decode::addresses("offered_addresses", &request.offered_addresses)?,
-        annotations: { request.annotations }.map(|said| annotations::read(said.own)),
+        annotations: { request.annotations }.map(|sent| annotations::normalize(sent.own)),
         plugin: request.main_plugin.map(plugin),
         definition: request
             .definition
@@ -41,20 +41,20 @@ pub(in crate::grpc) fn allocate(
     })
 }
 
-fn deadline(said_ms: u64, default_ms: u64) -> Decoded<u64> {
-    match said_ms {
+fn deadline(requested_ms: u64, default_ms: u64) -> Decoded<u64> {
+    match requested_ms {
         0 => Ok(default_ms),
-        _ => number("deadline_ms", said_ms, limits::DEADLINE_MS),
+        _ => number("deadline_ms", requested_ms, limits::DEADLINE_MS),
     }
 }
 
 /// Decodes the description of the node's main CNI plugin. Addresses that do not parse are ignored,
 /// because they are only a hint for choosing a vSwitch.
-fn plugin(said: MainPlugin) -> request::MainPlugin {
-    let addresses = said.addresses.iter().take(limits::LINK_ADDRESSES_MAX);
+fn plugin(message: MainPlugin) -> request::MainPlugin {
+    let addresses = message.addresses.iter().take(limits::LINK_ADDRESSES_MAX);
     request::MainPlugin {
-        routes_subnets: said.routes_subnets,
-        is_gateway: said.is_gateway,
+        routes_subnets: message.routes_subnets,
+        is_gateway: message.is_gateway,
         addresses: addresses.filter_map(|text| text.parse().ok()).collect(),
     }
 }
@@ -77,7 +77,10 @@ pub(super) fn allocate_all(
         .map(|request| allocate(caller, request))
         .collect::<Decoded<_>>()?;
     omitted::check_interfaces(&requests)?;
-    if requests.iter().any(|one| one.node != requests[0].node) {
+    if requests
+        .iter()
+        .any(|interface| interface.node != requests[0].node)
+    {
         return Err(decode::invalid(FIELD, "must all be on the same node"));
     }
     Ok(requests)
@@ -94,8 +97,8 @@ pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<reque
     Ok(request::Release {
         principal: caller.principal.clone(),
         trace_id: caller.trace_id,
-        named: decode::named(request.attachment)?,
-        node: optional_name("node", node, NodeName::said)?,
+        named: decode::partial_attachment(request.attachment)?,
+        node: optional_name("node", node, NodeName::parse_lenient)?,
         anywhere: caller.role == Role::Local,
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         invoked_at_ms: request.invoked_at_ms,
@@ -145,7 +148,7 @@ pub(super) fn collect(caller: &Caller, request: CollectRequest) -> Decoded<reque
         trace_id: caller.trace_id,
         cluster: name("cluster", cluster, ClusterName::new)?,
         network: name("network", &request.network, NetworkName::new)?,
-        node: name("node", &request.node, NodeName::said)?,
+        node: name("node", &request.node, NodeName::parse_lenient)?,
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         invoked_at_ms: request.invoked_at_ms,
         valid,

@@ -87,9 +87,11 @@ fn the_table_keeps_roles_apart() {
 #[test]
 fn a_node_speaks_for_itself() {
     let mut caller = Caller::local();
-    assert!(caller.speaks_for("worker-2"));
+    assert!(caller.may_act_for("worker-2"));
     (caller.role, caller.name) = (Node, "worker-1".into());
     assert!(
-        caller.speaks_for("worker-1") && !caller.speaks_for("worker-2") && !caller.speaks_for("")
+        caller.may_act_for("worker-1")
+            && !caller.may_act_for("worker-2")
+            && !caller.may_act_for("")
     );
 }

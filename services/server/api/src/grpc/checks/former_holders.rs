@@ -44,7 +44,7 @@ pub(super) async fn list(
 
 fn former_holder(ledger: &Ledger, pod: &NamedPod) -> Option<FormerHolder> {
     let mut shown = pod.fact.addresses.iter();
-    let address = shown.find(|address| has_left(ledger, pod, **address))?;
+    let address = shown.find(|address| has_lost_address(ledger, pod, **address))?;
     Some(FormerHolder {
         namespace: pod.namespace.to_string(),
         name: pod.name.to_string(),
@@ -58,9 +58,12 @@ fn former_holder(ledger: &Ledger, pod: &NamedPod) -> Option<FormerHolder> {
 /// It is not enough that the pod has no allocation for the address, because it may have got the
 /// address from another plugin. In that case the pod keeps the address, and the audit keeps Berth
 /// from assigning it.
-fn has_left(ledger: &Ledger, pod: &NamedPod, address: IpAddr) -> bool {
-    let own = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
-    if own.iter().any(|row| row.addresses.contains(&address)) {
+fn has_lost_address(ledger: &Ledger, pod: &NamedPod, address: IpAddr) -> bool {
+    let pod_allocations = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
+    if pod_allocations
+        .iter()
+        .any(|row| row.addresses.contains(&address))
+    {
         return false;
     }
     if let Some(holder) = ledger.holder(address) {
@@ -68,7 +71,7 @@ fn has_left(ledger: &Ledger, pod: &NamedPod, address: IpAddr) -> bool {
         // on the pod's own node may be this same pod, recorded without its name. It may also be an
         // old pod whose DEL the agent has not delivered yet.
         let node = ledger.node(holder.node);
-        return node.is_some_and(|node| !node.name.is_said(&pod.fact.node));
+        return node.is_some_and(|node| !node.name.matches_lenient(&pod.fact.node));
     }
     pod.fact.is_terminating
         && ledger.claim_with(address).is_some_and(|claim| {

@@ -15,7 +15,7 @@ pub(super) async fn hash_at(
     let through = history.through();
     let revision = match request.revision {
         0 => through,
-        said => Revision(said),
+        requested => Revision(requested),
     };
     let member_id = backend.reads.read_stale(|_, status| status.member).await?;
     let chain = match revision {

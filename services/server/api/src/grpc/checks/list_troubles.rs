@@ -54,7 +54,7 @@ pub(super) async fn list(
     let mut found = all.of_objects;
     let mut pending = None;
     if let Some(cluster) = cluster {
-        found.retain(|one| ["", cluster.as_str()].contains(&one.subject.cluster.as_str()));
+        found.retain(|finding| ["", cluster.as_str()].contains(&finding.subject.cluster.as_str()));
     } else {
         pending = all.reports_pending;
         if is_old_client {

@@ -22,13 +22,13 @@ pub(super) async fn plan(
 ) -> Result<v1::PlanRepairResponse, Failure> {
     let limit = match request.limit {
         0 => FINDINGS,
-        said => number("limit", said, 1..=FINDINGS_MAX)?,
+        requested => number("limit", requested, 1..=FINDINGS_MAX)?,
     };
     let (ledger, _) = backend.reads.freeze().await?;
     let facts = backend.reads.facts().clone();
     let planned = tokio::task::spawn_blocking(move || {
         let is_gone = |claim: &ClaimName| {
-            let fact = facts.of_claim(claim);
+            let fact = facts.pod_of_claim(claim);
             matches!(fact, Some(Lookup::Gone(_)))
         };
         let findings = repair::plan(&ledger, &is_gone, limit as usize);

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 /// The maximum number of progress messages that are buffered before the client reads them.
-const AHEAD: usize = 4;
+const BUFFERED_MAX: usize = 4;
 
 type Sender = mpsc::Sender<Result<VerifyHistoryResponse, Failure>>;
 
@@ -23,7 +23,7 @@ pub(super) async fn verify(
 ) -> Result<BoxStream<'static, Result<VerifyHistoryResponse, Status>>, Failure> {
     let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
     let history = backend.reads.history().clone();
-    let (sender, receiver) = mpsc::channel(AHEAD);
+    let (sender, receiver) = mpsc::channel(BUFFERED_MAX);
     tokio::spawn(async move {
         let verdict = walk(&ledger, &history, replay, &sender).await;
         if sender.send(verdict).await.is_err() {
@@ -44,8 +44,8 @@ async fn walk(
     sender: &Sender,
 ) -> Result<VerifyHistoryResponse, Failure> {
     let until = ledger.revision();
-    let _whole = history.keep_whole();
-    let first = history.whole_from(until).await?;
+    let _whole = history.suspend_retention();
+    let first = history.wait_for_whole_history(until).await?;
     let mut walk = Walk::new(first, replay.then(|| ledger.cluster().clone()));
     let mut after = Revision(first.0.saturating_sub(1));
     while after < until {
@@ -56,8 +56,8 @@ async fn walk(
         // thread that serves the API.
         let walked = tokio::task::spawn_blocking(move || {
             let followed = groups.iter().try_for_each(|(revision, body)| {
-                let group = Reader::decoded(*revision, body)?;
-                Ok(walk.follow(&group)?)
+                let group = Reader::decode_group_body(*revision, body)?;
+                Ok(walk.verify_next(&group)?)
             });
             followed.map(|()| walk)
         });
@@ -65,10 +65,10 @@ async fn walk(
             reason: format!("cannot finish verifying the history: {error}; try again, and report a bug if it recurs"),
         })? {
             Ok(walk) => walk,
-            Err(Wrong::Violation(violation)) => return Ok(verdict(until, violation)),
-            Err(Wrong::Failure(failure)) => return Err(failure),
+            Err(WalkError::Violation(violation)) => return Ok(verdict(until, violation)),
+            Err(WalkError::Failure(failure)) => return Err(failure),
         };
-        after = walk.reached().0;
+        after = walk.last_checked().0;
         let progress = VerifyHistoryResponse {
             revision: after.0,
             until_revision: until.0,
@@ -80,15 +80,15 @@ async fn walk(
             break;
         }
     }
-    if walk.reached() != (until, ledger.chain()) {
-        let (revision, _) = walk.reached();
+    if walk.last_checked() != (until, ledger.chain()) {
+        let (revision, _) = walk.last_checked();
         let what = format!(
             "this server's history is inconsistent: its hash at its last revision, {revision}, does not match the ledger's"
         );
         return Ok(verdict(until, Violation { id: "H3", what }));
     }
     let ledger = ledger.clone();
-    let given = tokio::task::spawn_blocking(move || (walk.gives(&ledger), walk.groups()));
+    let given = tokio::task::spawn_blocking(move || (walk.reproduces(&ledger), walk.groups()));
     let (given, groups) = given.await.map_err(|error| Failure::Unavailable {
         reason: format!("cannot compare the replayed history with the ledger: {error}; try again, and report a bug if it recurs"),
     })?;
@@ -107,18 +107,18 @@ async fn walk(
 
 /// The reason why the verification of the history stopped early: either it found an inconsistency,
 /// or it could not read the history.
-enum Wrong {
+enum WalkError {
     Violation(Violation),
     Failure(Failure),
 }
 
-impl From<Violation> for Wrong {
+impl From<Violation> for WalkError {
     fn from(violation: Violation) -> Self {
         Self::Violation(violation)
     }
 }
 
-impl From<Failure> for Wrong {
+impl From<Failure> for WalkError {
     fn from(failure: Failure) -> Self {
         Self::Failure(failure)
     }

@@ -164,7 +164,7 @@ fn numbers_name_their_bounds() {
     assert_eq!(page_size(0).expect("default"), limits::PAGE_SIZE);
     assert!(refused(page_size(501)).contains("1 to 500"));
     assert!(refused(page_number("web-0")).contains("restart the listing without it"));
-    assert!(refused(moment("at_wall_ms", u64::MAX)).contains("milliseconds since 1970"));
+    assert!(refused(optional_time("at_wall_ms", u64::MAX)).contains("milliseconds since 1970"));
     assert!(refused(claim_name("name", "web-0")).contains("cluster/namespace/pod"));
     assert!(refused(network_kind("vlan")).contains("routed"));
     assert!(refused(policy("forever")).starts_with("policy"));

@@ -1,7 +1,7 @@
 //! Handles the call with which an administrator tells a recovery to stop waiting for a node. This
 //! is needed for nodes that cannot report their pods themselves.
 
-use super::{RecoveryService, confirmed};
+use super::{RecoveryService, confirm_response};
 use crate::grpc::decode::{self, invalid, name};
 use crate::grpc::principal::Caller;
 use berth_domain::command::{Command, ConfirmNode, Word};
@@ -18,7 +18,7 @@ pub(super) async fn confirm(
 ) -> Result<v1::ConfirmNodeResponse, Failure> {
     let change = decode::change(request.change.clone())?;
     let command = ConfirmNode {
-        node: meant(service, &request).await?,
+        node: requested_node(service, &request).await?,
         word: Word::Admin,
         live: Vec::new(),
     };
@@ -26,10 +26,10 @@ pub(super) async fn confirm(
         .backend
         .admission
         .propose(change.proposal(caller, Command::ConfirmNode(command)));
-    confirmed(&answer.await?)
+    confirm_response(&answer.await?)
 }
 
-async fn meant(
+async fn requested_node(
     service: &RecoveryService,
     request: &v1::ConfirmNodeRequest,
 ) -> Result<NodeId, Failure> {
@@ -44,7 +44,7 @@ async fn meant(
         )
         .into()),
         (node, false) => {
-            let node = name("node", node, NodeName::said)?;
+            let node = name("node", node, NodeName::parse_lenient)?;
             let missing = Refusal::NotFound {
                 what: "node",
                 name: node.to_string(),

@@ -78,7 +78,7 @@ fn shared_with(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> Option<St
 fn nodes(ledger: &Ledger) -> Vec<CopiedNode> {
     let real = ledger.nodes().filter(|node| !node.zone.is_load_test());
     real.map(|node| CopiedNode {
-        name: node.name.small().to_string(),
+        name: node.name.to_lowercase().to_string(),
         addresses: node
             .endpoint
             .iter()

@@ -1,7 +1,7 @@
 //! Handles the call with which a node reports all its running sandboxes after a recovery.
 
-use super::{RecoveryService, confirmed};
-use crate::grpc::allocator::own_node;
+use super::{RecoveryService, confirm_response};
+use crate::grpc::allocator::require_own_node;
 use crate::grpc::decode::{self, Decoded, name, optional_name};
 use crate::grpc::principal::Caller;
 use crate::grpc::sessions::network::endpoint;
@@ -20,7 +20,7 @@ pub(super) async fn report(
 ) -> Result<v1::ConfirmNodeResponse, Failure> {
     let egress = request.egress.take().unwrap_or_default();
     let mut report = decode_report(caller.principal.clone(), request)?;
-    own_node(caller, &report.node)?;
+    require_own_node(caller, &report.node)?;
     report.trace_id = caller.trace_id;
     report.is_ahead = caller.is_ahead;
     service
@@ -28,7 +28,7 @@ pub(super) async fn report(
         .egress
         .adopt(report.node.clone(), egress)
         .await?;
-    confirmed(&service.backend.sessions.report_node(report).await?)
+    confirm_response(&service.backend.sessions.report_node(report).await?)
 }
 
 /// Decodes a node's report of its running sandboxes. This is public for the simulator, whose agents
@@ -37,14 +37,16 @@ pub fn decode_report(principal: Principal, request: v1::NodeReportRequest) -> De
     let mut report = Report {
         principal,
         trace_id: None,
-        node: name("node", &request.node, NodeName::said)?,
+        node: name("node", &request.node, NodeName::parse_lenient)?,
         identity: optional_name("identity", &request.identity, NodeIdentity::new)?,
         live: Vec::new(),
         is_ahead: false,
         unrecorded: Unrecorded::default(),
         // Ignore an invalid endpoint here. The reply to the agent's first session renewal tells it
         // what is wrong.
-        endpoint: request.endpoint.and_then(|said| endpoint(&said).ok()),
+        endpoint: request
+            .endpoint
+            .and_then(|reported| endpoint(&reported).ok()),
     };
     let boot = name("boot_id", &request.boot_id, BootId::new)?;
     let unrecorded = &mut report.unrecorded;

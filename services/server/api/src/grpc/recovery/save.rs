@@ -4,7 +4,7 @@ use crate::grpc::principal::Caller;
 use berth_domain::invariant;
 use berth_proto::v1::SaveSnapshotResponse;
 use berthd_leader::Backend;
-use berthd_replica::backup::{self, Frames, Source};
+use berthd_replica::backup::{self, BackupPiece, Source};
 use berthd_replica::failure::Failure;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -49,7 +49,7 @@ pub(super) async fn save(
     Ok(responses.boxed())
 }
 
-fn response(frames: Frames) -> SaveSnapshotResponse {
+fn response(frames: BackupPiece) -> SaveSnapshotResponse {
     SaveSnapshotResponse {
         violations: Vec::new(),
         frames: frames.bytes,

@@ -20,10 +20,10 @@ const TUNNELLED_MAX: usize = 64;
 pub(super) fn report(report: Option<v1::FenceReport>) -> FenceReport {
     let is_too_old = report.is_none();
     let report = report.unwrap_or_default();
-    let tunnelled = report.tunnelled.iter().filter_map(|one| {
+    let tunnelled = report.tunnelled.iter().filter_map(|entry| {
         Some(TunnelledNetwork {
-            network: NetworkName::new(&one.network).ok()?,
-            subnet: parse::network(&one.subnet).ok()?.trunc(),
+            network: NetworkName::new(&entry.network).ok()?,
+            subnet: parse::network(&entry.subnet).ok()?.trunc(),
         })
     });
     FenceReport {

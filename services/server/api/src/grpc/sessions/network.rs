@@ -57,7 +57,7 @@ fn macs(texts: &[String]) -> Vec<MacAddress> {
 }
 
 pub(super) fn problems(reported: &[v1::NetworkProblem]) -> Vec<NetworkProblem> {
-    let one = |problem: &v1::NetworkProblem| {
+    let decode_one = |problem: &v1::NetworkProblem| {
         let reason = problem.reason.chars().filter(char::is_ascii_alphanumeric);
         let reason: String = reason.take(REASON_BYTES_MAX).collect();
         Some(NetworkProblem {
@@ -69,19 +69,23 @@ pub(super) fn problems(reported: &[v1::NetworkProblem]) -> Vec<NetworkProblem> {
             message: plain(&problem.message, MESSAGE_BYTES_MAX),
             // Drop a problem whose peer is not a valid node name. Such a peer has no running agent,
             // so the problem would never be shown.
-            peer: decode::optional_name("peer", &problem.peer, NodeName::said).ok()?,
+            peer: decode::optional_name("peer", &problem.peer, NodeName::parse_lenient).ok()?,
         })
     };
-    reported.iter().take(PROBLEMS_MAX).filter_map(one).collect()
+    reported
+        .iter()
+        .take(PROBLEMS_MAX)
+        .filter_map(decode_one)
+        .collect()
 }
 
 pub(super) fn outside(reported: &v1::OutsideReport) -> OutsideReport {
-    let session = |one: &v1::BgpSession| v1::BgpSession {
+    let session = |message: &v1::BgpSession| v1::BgpSession {
         node: String::new(),
-        peer: plain(&one.peer, NAME_BYTES_MAX),
-        state: plain(&one.state, REASON_BYTES_MAX),
-        error: plain(&one.error, MESSAGE_BYTES_MAX),
-        ..*one
+        peer: plain(&message.peer, NAME_BYTES_MAX),
+        state: plain(&message.state, REASON_BYTES_MAX),
+        error: plain(&message.error, MESSAGE_BYTES_MAX),
+        ..*message
     };
     let on_link = reported.on_link.iter().take(PREFIXES_MAX);
     OutsideReport {

@@ -24,7 +24,7 @@ pub(super) fn encode(node: &Node) -> Option<NodeRegistration> {
 pub(super) fn decode(request: &OpenSessionRequest) -> Option<RegisterNode> {
     let remembered = request.registration.as_ref()?;
     Some(RegisterNode {
-        name: NodeName::said(&request.node).ok()?,
+        name: NodeName::parse_lenient(&request.node).ok()?,
         identity: NodeIdentity::new(&remembered.identity).ok()?,
         zone: Zone::new(&remembered.zone).ok()?,
         instance_type: InstanceType::new("").ok()?,

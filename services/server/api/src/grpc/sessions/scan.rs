@@ -38,6 +38,6 @@ fn sighting(seen: SeenAddress) -> Option<Sighting> {
 /// terminals and in events.
 fn printable(mut text: String, bytes_max: usize) -> String {
     text.truncate(text.floor_char_boundary(bytes_max));
-    text.retain(|one| !one.is_control());
+    text.retain(|character| !character.is_control());
     text
 }

@@ -4,7 +4,7 @@
 //! reason. If the leader fails between these steps, the change is recorded when the request is
 //! retried.
 
-use super::{Membership, takes_part};
+use super::{Membership, is_raft_member};
 use berth_domain::command::{Command, Proposal, RegisterMember, RemoveMember, Vote};
 use berth_domain::id::{MemberId, Principal, Reason, RequestId, Revision};
 use berth_domain::outcome::{Outcome, Refusal};
@@ -43,7 +43,7 @@ type Turn<'a> = (MutexGuard<'a, ()>, MutexGuard<'a, ()>);
 /// How long an administrator's change waits for a running join or automatic promotion. Those need
 /// only one commit. With a quorum, that takes milliseconds. Without a quorum, it fails as soon as
 /// the leader steps down.
-const HOUSEKEEPING_PATIENCE: Duration = Duration::from_secs(3);
+const HOUSEKEEPING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The cluster's members at one ledger revision.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub struct MemberList {
 
 impl Membership {
     /// Returns the current members, using a linearizable read. Fails on a follower.
-    pub async fn roll(&self) -> Result<MemberList, Failure> {
+    pub async fn list_members(&self) -> Result<MemberList, Failure> {
         let read = self
             .backend
             .reads
@@ -79,7 +79,7 @@ impl Membership {
     }
 
     /// Returns the members according to this replica's own state, which may be stale.
-    pub async fn roll_stale(&self) -> Result<MemberList, Failure> {
+    pub async fn list_members_stale(&self) -> Result<MemberList, Failure> {
         let read = self.backend.reads.read_stale(|ledger, status| MemberList {
             rows: ledger.members().cloned().collect(),
             status: status.clone(),
@@ -99,16 +99,17 @@ impl Membership {
         let _turn = self
             .begin(format!("the promotion of {member}"), &audit)
             .await?;
-        let roll = self.roll().await?;
+        let roll = self.list_members().await?;
         let row = roll.find(member)?;
         let old = match replaces.map(|name| roll.find(name)) {
             Some(Ok(row)) => Some(row.id.0),
-            Some(Err(missing)) => return self.repeated(&audit, missing).await,
+            Some(Err(missing)) => return self.succeed_if_retry(&audit, missing).await,
             None => None,
         };
         let membership = &roll.status.membership;
         let voters = &membership.voters;
-        let done = voters.contains(&row.id.0) && old.is_none_or(|old| !takes_part(membership, old));
+        let done =
+            voters.contains(&row.id.0) && old.is_none_or(|old| !is_raft_member(membership, old));
         if !done {
             // Check the history only if the member is a learner. A voter may be this leader itself,
             // which gets no reports about its own history and so would fail the check.
@@ -125,7 +126,7 @@ impl Membership {
             let is_in_one_step = !voters.contains(&row.id.0) && voters != old.as_slice();
             if !voters.contains(&row.id.0) {
                 let replaces = old.filter(|_| is_in_one_step);
-                self.made(Change::Promote {
+                self.change_in_raft(Change::Promote {
                     member: row.id.0,
                     replaces,
                 })
@@ -136,7 +137,7 @@ impl Membership {
                     let reason = ChangeRefused::AlreadyVoter(row.id.0).to_string();
                     return Err(Failure::Membership { reason });
                 }
-                self.made(Change::Remove {
+                self.change_in_raft(Change::Remove {
                     member,
                     forced: false,
                 })
@@ -160,27 +161,27 @@ impl Membership {
         });
         let old = old.map(|id| Command::RemoveMember(RemoveMember { id: MemberId(id) }));
         match old {
-            None => self.noted(vote, &audit).await,
+            None => self.record_in_ledger(vote, &audit).await,
             Some(old) => {
                 let unnamed = Audit {
                     request_id: RequestId::new("").expect("allowed"), // the empty text is one of those allowed
                     ..audit.clone()
                 };
-                self.noted(vote, &unnamed).await?;
+                self.record_in_ledger(vote, &unnamed).await?;
                 // Only the last step uses the request's ID, so a retry that finds this ID in the
                 // ledger knows that all steps are done.
-                self.noted(old, &audit).await
+                self.record_in_ledger(old, &audit).await
             }
         }
     }
 
     /// Handles a request that names a member which does not exist. Succeeds if this is a retry of
     /// the request that removed it, and fails with `missing` otherwise.
-    async fn repeated(&self, audit: &Audit, missing: Refusal) -> Result<Revision, Failure> {
+    async fn succeed_if_retry(&self, audit: &Audit, missing: Refusal) -> Result<Revision, Failure> {
         let before = self
             .backend
             .admission
-            .answered_before(&audit.principal, &audit.request_id);
+            .earlier_outcome(&audit.principal, &audit.request_id);
         match before.await? {
             Some((Outcome::Done, revision)) => Ok(revision),
             _ => Err(missing.into()),
@@ -198,25 +199,25 @@ impl Membership {
         let _turn = self
             .begin(format!("the removal of {member}"), &audit)
             .await?;
-        let roll = self.roll().await?;
+        let roll = self.list_members().await?;
         let id = match roll.find(member) {
             Ok(row) => row.id,
             Err(missing) => match member.parse() {
                 // Also accept the ID of an initial member that never started. It is a raft voter,
                 // but has no row in the ledger.
-                Ok(id) if takes_part(&roll.status.membership, id) => MemberId(id),
-                _ => return self.repeated(&audit, missing).await,
+                Ok(id) if is_raft_member(&roll.status.membership, id) => MemberId(id),
+                _ => return self.succeed_if_retry(&audit, missing).await,
             },
         };
-        if takes_part(&roll.status.membership, id.0) {
+        if is_raft_member(&roll.status.membership, id.0) {
             let change = Change::Remove {
                 member: id.0,
                 forced,
             };
-            self.made(change).await?;
+            self.change_in_raft(change).await?;
             info!(%member, principal = %audit.principal, reason = %audit.reason, "a member was removed on request");
         }
-        self.noted(Command::RemoveMember(RemoveMember { id }), &audit)
+        self.record_in_ledger(Command::RemoveMember(RemoveMember { id }), &audit)
             .await
     }
 
@@ -237,7 +238,7 @@ impl Membership {
             what,
             request_id: Some(audit.request_id.clone()),
         };
-        let joining = timeout(HOUSEKEEPING_PATIENCE, self.changing.lock()).await;
+        let joining = timeout(HOUSEKEEPING_TIMEOUT, self.changing.lock()).await;
         match joining {
             Ok(changing) => Ok((asked, changing)),
             Err(_) => Err(under_way("the joining or promotion of a member")),
@@ -250,7 +251,7 @@ impl Membership {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn made(&self, change: Change) -> Result<(), Failure> {
+    async fn change_in_raft(&self, change: Change) -> Result<(), Failure> {
         let refused = match self.change(change).await {
             Ok(_) => return Ok(()),
             Err(refused) => refused,
@@ -269,7 +270,7 @@ impl Membership {
         })
     }
 
-    async fn noted(&self, command: Command, audit: &Audit) -> Result<Revision, Failure> {
+    async fn record_in_ledger(&self, command: Command, audit: &Audit) -> Result<Revision, Failure> {
         let proposal = Proposal {
             principal: audit.principal.clone(),
             request_id: audit.request_id.clone(),
@@ -281,7 +282,7 @@ impl Membership {
         // The change has already been made in raft, so an error here must tell the caller that it
         // took effect.
         let answer = self.backend.admission.propose(proposal).await;
-        let answer = answer.map_err(Failure::after_it_was_done)?;
+        let answer = answer.map_err(Failure::into_unknown_outcome)?;
         match answer.result {
             // `NotFound` also counts as success. A retry of this request, or the leader's own
             // cleanup, has already removed the member.
@@ -316,7 +317,7 @@ impl MemberList {
     /// Finds a member by its name or its ID.
     pub fn find(&self, member: &str) -> Result<&Arc<Member>, Refusal> {
         let id = member.parse().ok().map(MemberId);
-        let takes_part = |row: &&Arc<Member>| takes_part(&self.status.membership, row.id.0);
+        let takes_part = |row: &&Arc<Member>| is_raft_member(&self.status.membership, row.id.0);
         let named = || {
             self.rows
                 .iter()

@@ -1,7 +1,7 @@
 //! Automatically promotes learners that have caught up, and removes the members that they replace.
 //! This runs on the leader.
 
-use super::{Membership, Taking, takes_part};
+use super::{Membership, Taking, is_raft_member};
 use crate::peer::Vitals;
 use berth_domain::command::{Command, RemoveMember};
 use berth_domain::id::{MemberId, Revision};
@@ -16,16 +16,16 @@ use std::time::Duration;
 use tracing::{info, warn};
 
 /// How often the leader checks whether a learner can be promoted.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Membership {
     /// Periodically promotes the learners that have caught up, and removes the members that they
     /// have replaced. Never returns.
     pub async fn supervise(&self, min_voters: u64) {
-        let mut look = ticker::every(LOOK_EVERY);
+        let mut ticks = ticker::every(CHECK_INTERVAL);
         let mut was_withholding = false;
         loop {
-            look.tick().await;
+            ticks.tick().await;
             // Take the lock before reading the raft status, so that the status includes any join
             // that was in progress.
             let _changing = self.changing.lock().await;
@@ -37,9 +37,9 @@ impl Membership {
                 continue;
             };
             self.registry
-                .forget_replaced(|id| takes_part(&status.membership, id.0));
+                .forget_replaced(|id| is_raft_member(&status.membership, id.0));
             if status.role.leads() && status.role.ready {
-                let is_withholding = self.give_votes(&status, min_voters).await;
+                let is_withholding = self.promote_learners(&status, min_voters).await;
                 if is_withholding && !was_withholding {
                     info!(
                         min_voters,
@@ -47,22 +47,23 @@ impl Membership {
                     );
                 }
                 was_withholding = is_withholding;
-                self.forget(&status.membership).await;
+                self.remove_replaced_members(&status.membership).await;
             }
-            self.seen.store(revision.0, Ordering::Release);
+            self.last_checked_revision
+                .store(revision.0, Ordering::Release);
         }
     }
 
     /// Promotes the learners that have caught up. Returns true if one of them has to wait, because
     /// the cluster would still have fewer than `min_voters` voters.
-    async fn give_votes(&self, status: &Status, min_voters: u64) -> bool {
+    async fn promote_learners(&self, status: &Status, min_voters: u64) -> bool {
         let voters = &status.membership.voters;
         let active = status
             .members
             .iter()
-            .filter(|one| one.learner && one.recent_active);
+            .filter(|progress| progress.learner && progress.recent_active);
         let candidates: BTreeMap<u64, Option<u64>> = active
-            .map(|one| MemberId(one.member))
+            .map(|progress| MemberId(progress.member))
             .filter(|id| !self.registry.stays_learner(*id) && self.has_history(*id))
             .map(|id| (id.0, self.replaced_by(id.0, voters)))
             .collect();
@@ -97,14 +98,14 @@ impl Membership {
     /// The learner's history only has to reach the leader's revision at the previous periodic
     /// check, because newer events may still be in transit.
     pub(super) fn has_history(&self, learner: MemberId) -> bool {
-        let at_least = Revision(self.seen.load(Ordering::Acquire));
-        is_whole(self.vitals_table.of(learner), at_least)
+        let at_least = Revision(self.last_checked_revision.load(Ordering::Acquire));
+        has_complete_history(self.vitals_table.of(learner), at_least)
     }
 
     /// Returns the voter that this learner replaces: the one it named when it joined, or else the
     /// voter with the same name.
     fn replaced_by(&self, learner: u64, voters: &[u64]) -> Option<u64> {
-        let said = self
+        let requested = self
             .replaces
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -123,22 +124,24 @@ impl Membership {
                 .copied()
                 .find(|voter| name(*voter) == name(learner))
         };
-        said.filter(|id| voters.contains(id)).or_else(same_name)
+        requested
+            .filter(|id| voters.contains(id))
+            .or_else(same_name)
     }
 
     /// Removes from the ledger the members that are no longer in raft because another member has
     /// replaced them.
-    async fn forget(&self, membership: &Taking) {
+    async fn remove_replaced_members(&self, membership: &Taking) {
         let addresses = self.registry.addresses();
         for gone in addresses
             .iter()
-            .filter(|address| !takes_part(membership, address.member.0))
+            .filter(|address| !is_raft_member(membership, address.member.0))
         {
             // Only remove a member if raft has another member with the same name. This avoids
             // removing a new member that is registered in the ledger but not yet added to raft.
             let replaced = addresses
                 .iter()
-                .any(|other| other.name == gone.name && takes_part(membership, other.member.0));
+                .any(|other| other.name == gone.name && is_raft_member(membership, other.member.0));
             if replaced {
                 let command = Command::RemoveMember(RemoveMember { id: gone.member });
                 match self.propose(command).await {
@@ -154,8 +157,8 @@ impl Membership {
     }
 }
 
-fn is_whole(said: Option<Vitals>, at_least: Revision) -> bool {
-    said.is_some_and(|said| said.history.0 > 0 && said.history >= at_least)
+fn has_complete_history(vitals: Option<Vitals>, at_least: Revision) -> bool {
+    vitals.is_some_and(|vitals| vitals.history.0 > 0 && vitals.history >= at_least)
 }
 
 #[cfg(test)]
@@ -172,9 +175,15 @@ mod tests {
                 ..Vitals::default()
             })
         };
-        assert!(!is_whole(None, Revision(0)));
-        assert!(!is_whole(said(0), Revision(0)), "a part is missing");
-        assert!(!is_whole(said(6), Revision(7)), "it is behind");
-        assert!(is_whole(said(7), Revision(7)) && is_whole(said(9), Revision(7)));
+        assert!(!has_complete_history(None, Revision(0)));
+        assert!(
+            !has_complete_history(said(0), Revision(0)),
+            "a part is missing"
+        );
+        assert!(!has_complete_history(said(6), Revision(7)), "it is behind");
+        assert!(
+            has_complete_history(said(7), Revision(7))
+                && has_complete_history(said(9), Revision(7))
+        );
     }
 }

@@ -25,7 +25,7 @@ impl LeaderList {
     /// Parses the members in a `Join` reply, and skips those with incomplete data. A reply without
     /// a revision has no data directory UUIDs, so it gives an empty list.
     pub fn read(revision: u64, members: &[PeerMember]) -> Self {
-        let one = |member: &PeerMember| {
+        let parse_member = |member: &PeerMember| {
             let id = MemberId(member.id);
             let address = Address {
                 member: id,
@@ -36,7 +36,7 @@ impl LeaderList {
         };
         Self {
             revision: Revision(revision),
-            members: members.iter().filter_map(one).collect(),
+            members: members.iter().filter_map(parse_member).collect(),
         }
     }
 

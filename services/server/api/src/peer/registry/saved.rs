@@ -17,7 +17,7 @@ pub struct SavedMembers {
     /// The members from the cluster's initial member list that were not registered yet.
     pub listed: Vec<Address>,
     /// The members that were registered in the ledger when the file was saved.
-    pub told: LeaderList,
+    pub registered: LeaderList,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -40,7 +40,7 @@ struct Line {
 
 impl Registry {
     /// Serialises the known members as JSON, in the format that [`SavedMembers::read`] parses.
-    pub fn noted(&self, cluster: &str) -> String {
+    pub fn to_saved_json(&self, cluster: &str) -> String {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let line = |address: &Address, store| Line {
             id: address.member.0,
@@ -78,7 +78,7 @@ impl SavedMembers {
         if text.cluster != cluster {
             return remembered;
         }
-        remembered.told.revision = Revision(text.revision);
+        remembered.registered.revision = Revision(text.revision);
         for line in text.members {
             let Ok(endpoint) = Endpoint::new(&line.peer_endpoint) else {
                 continue;
@@ -92,7 +92,7 @@ impl SavedMembers {
                 None => remembered.listed.push(address),
                 Some(Ok(store)) => {
                     let row = (address, store.into_bytes());
-                    remembered.told.members.insert(row.0.member, row);
+                    remembered.registered.members.insert(row.0.member, row);
                 }
                 Some(Err(_)) => {}
             }
@@ -112,11 +112,11 @@ mod tests {
     fn a_note_is_read_as_it_was_written() {
         let registry = Registry::new(&[listed(1), listed(2), listed(3)]);
         registry.update(&by_ledger(7, &[registered(1, 1), registered(2, 2)]));
-        let note = registry.noted("one");
+        let note = registry.to_saved_json("one");
         let again = SavedMembers::read(&note, "one");
         assert_eq!(again.listed, [listed(3)]);
-        assert_eq!(again.told.revision, Revision(7));
-        let stores = again.told.members.iter();
+        assert_eq!(again.registered.revision, Revision(7));
+        let stores = again.registered.members.iter();
         let stores: Vec<_> = stores.map(|(id, row)| (id.0, row.1[0])).collect();
         assert_eq!(stores, [(1, 1), (2, 2)]);
         assert_eq!(SavedMembers::read(&note, "other"), SavedMembers::default());

@@ -107,7 +107,7 @@ async fn fetched(flaky: Flaky, first: u32) -> (Vec<Bytes>, Result<(), Error>) {
         crate::peer::Dialer::default(),
         Links::default(),
     )
-    .all(&holder, &meta, first, &mut |chunk| {
+    .download(&holder, &meta, first, &mut |chunk| {
         chunks.push(chunk);
         Ok(())
     })

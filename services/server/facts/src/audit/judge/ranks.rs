@@ -2,17 +2,17 @@
 //! against the scans of the agent on the pod's node.
 
 use super::{Case, NODE_LAG_MS};
-use crate::audit::index::{Credit, Pod, Use};
+use crate::audit::index::{Credibility, Pod, Use};
 use crate::audit::limits;
 use crate::audit::reports::Kind;
 
 impl Case<'_> {
-    pub(super) fn credit(&self, one: &Use, all: &[Use]) -> Credit {
-        let Some((pod, since_ms)) = one.source.pod().zip(one.differs_since_ms) else {
-            return Credit::Believed;
+    pub(super) fn credibility_of(&self, usage: &Use, all: &[Use]) -> Credibility {
+        let Some((pod, since_ms)) = usage.source.pod().zip(usage.differs_since_ms) else {
+            return Credibility::Believed;
         };
         let node = &pod.report.node;
-        let is_annotation = one.source.is_annotation();
+        let is_annotation = usage.source.is_annotation();
         let has_agent = self
             .ledger
             .node_named(node)
@@ -20,17 +20,17 @@ impl Case<'_> {
         let is_unseen = has_agent && !all.iter().any(|other| self.confirms(other, pod));
         let should_be_seen = is_unseen
             && self.witnesses.is_scanned(node, self.now_ms)
-            && !self.may_be_hidden(one, pod);
+            && !self.may_be_hidden(usage, pod);
         // A scan that did not find the address disproves the report only if it ran late enough. An
         // earlier scan may have run before the sandbox was created.
         if should_be_seen && self.witnesses.node_scanned_ms(node) >= since_ms + NODE_LAG_MS {
-            Credit::Refuted
+            Credibility::Refuted
         } else if is_annotation && limits::allowance(self.ledger, &pod.key, self.address).is_err() {
-            Credit::Barred
+            Credibility::Barred
         } else if should_be_seen || is_unseen && is_annotation {
-            Credit::Doubted
+            Credibility::Doubted
         } else {
-            Credit::Believed
+            Credibility::Believed
         }
     }
 
@@ -49,15 +49,15 @@ impl Case<'_> {
 
     /// Returns true if the pod might use the address in a place that a scan of the node cannot see.
     /// Such a place is a virtual machine, or a secondary interface that is driven through DPDK.
-    fn may_be_hidden(&self, one: &Use, pod: &Pod) -> bool {
+    fn may_be_hidden(&self, usage: &Use, pod: &Pod) -> bool {
         let report = &pod.report;
-        if !one.source.is_annotation() {
+        if !usage.source.is_annotation() {
             return report.has_own_kernel;
         }
         let mut status = report.status.iter();
         let has_sandbox = status.any(|at| self.scans.has_sandbox_with(&report.node, *at));
         // If the annotation already named the address while another pod held it, the annotation was
         // wrong then. Do not assume that this pod uses the address now.
-        one.is_last_holder != Some(false) && (report.has_own_kernel || has_sandbox)
+        usage.is_last_holder != Some(false) && (report.has_own_kernel || has_sandbox)
     }
 }

@@ -42,7 +42,7 @@ pub struct Log {
     last: u64,
     /// The position of the newest removal entry that has been discarded. A reader before this
     /// position needs a snapshot.
-    forgotten: u64,
+    last_discarded: u64,
     snapshot: OnceLock<Batch>,
 }
 
@@ -93,7 +93,7 @@ impl Log {
         }
         let entry = object.unwrap_or_else(|| key.removal());
         self.entries.insert(self.last, (key, entry));
-        self.forget();
+        self.discard_old_entries();
         true
     }
 
@@ -136,7 +136,7 @@ impl Log {
     /// the memory that a slow reader holds. Returns `None` if the reader is too far behind and
     /// needs a snapshot.
     pub fn since(&self, position: u64) -> Option<Batch> {
-        if position < self.forgotten {
+        if position < self.last_discarded {
             return None;
         }
         let newer = self.entries.range(position + 1..);
@@ -153,20 +153,20 @@ impl Log {
         (!self.removals.contains(position)).then_some(entry)
     }
 
-    fn forget(&mut self) {
+    fn discard_old_entries(&mut self) {
         while self.removals.len() > self.count() + SPARE_REMOVALS
             && let Some(oldest) = self.removals.pop_first()
         {
             if let Some((key, _)) = self.entries.remove(&oldest) {
                 self.positions.remove(&key);
             }
-            self.forgotten = oldest;
+            self.last_discarded = oldest;
         }
         // Discard the cached snapshot once about a tenth of the objects have changed. Each new
         // reader must read the snapshot and then all later changes, so by then it is cheaper to
         // build a new one.
         let oldest_useful = self.last.saturating_sub(self.count() as u64 / 10);
-        let is_old = |snapshot: &Batch| snapshot.position < self.forgotten.max(oldest_useful);
+        let is_old = |snapshot: &Batch| snapshot.position < self.last_discarded.max(oldest_useful);
         if self.snapshot.get().is_some_and(is_old) {
             self.snapshot.take();
         }

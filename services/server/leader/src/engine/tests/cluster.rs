@@ -3,7 +3,7 @@
 use crate::backend::Backend;
 use crate::engine::{Engine, EngineOptions};
 use berth_domain::id::{Endpoint, MemberId};
-use berth_domain::version::{BASE, ClusterVersion, applies};
+use berth_domain::version::{ClusterVersion, V1, supported_versions};
 use berth_raft::driver::source::{FetchError, SnapshotSource};
 use berth_raft::log_store::SnapshotMeta;
 use berth_raft::start::Start;
@@ -92,7 +92,8 @@ impl Cluster {
     /// With everything that this program applies, and sessions that live so long.
     pub async fn begin_with_sessions(size: u64, session_times: Times) -> Self {
         let mut cluster = Self::new(size, (20_000, 5_000));
-        (cluster.first_version, cluster.session_times) = (applies().highest, session_times);
+        (cluster.first_version, cluster.session_times) =
+            (supported_versions().highest, session_times);
         cluster.bootstrap();
         cluster
     }
@@ -112,7 +113,7 @@ impl Cluster {
                 .map(|id| (id, TempDir::new().expect("a directory")))
                 .collect(),
             thresholds,
-            first_version: BASE,
+            first_version: V1,
             session_times: Times::default(),
             client_endpoints: (1..=size).map(listed).collect(),
         }

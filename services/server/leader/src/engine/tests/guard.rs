@@ -4,7 +4,7 @@ use super::cluster::{Cluster, run};
 use super::samples::*;
 use super::sessions::open;
 use crate::backend::Backend;
-use crate::guard::Standing;
+use crate::guard::PositionStatus;
 use crate::sessions::Report;
 use berth_domain::id::NodeName;
 use berth_proto::v1::LedgerPosition;
@@ -20,7 +20,7 @@ async fn lie(backend: &Backend, node: &str) -> bool {
         revision: u64::MAX,
         ..backend
             .guard
-            .answer(&LedgerPosition::default(), Standing::Current)
+            .answer(&LedgerPosition::default(), PositionStatus::Current)
     };
     recovers(backend, node, seen).await
 }
@@ -28,7 +28,7 @@ async fn lie(backend: &Backend, node: &str) -> bool {
 /// Whether the cluster is recovering after this node's word.
 async fn recovers(backend: &Backend, node: &str, seen: LedgerPosition) -> bool {
     let standing = backend.guard.admit(name(node), seen, async { false }).await;
-    assert_eq!(standing.expect("it leads"), Ok(Standing::Ahead));
+    assert_eq!(standing.expect("it leads"), Ok(PositionStatus::Ahead));
     backend
         .reads
         .read(|ledger| ledger.is_recovering())
@@ -52,7 +52,7 @@ fn a_lying_node_is_outvoted() {
         open(&backend, "n2", boot().as_str()).await;
         backend
             .guard
-            .answer(&LedgerPosition::default(), Standing::Current);
+            .answer(&LedgerPosition::default(), PositionStatus::Current);
         tokio::time::sleep(Duration::from_millis(times.ttl_ms)).await;
         assert!(!lie(&backend, "n1").await);
         assert!(lie(&backend, "n2").await);
@@ -95,7 +95,7 @@ fn a_stranger_is_outvoted_at_once() {
                 founded_wall_ms: 1,
                 ..backend
                     .guard
-                    .answer(&LedgerPosition::default(), Standing::Current)
+                    .answer(&LedgerPosition::default(), PositionStatus::Current)
             };
             assert_eq!(recovers(&backend, "n1", seen).await, !has_pods);
         });
@@ -105,7 +105,7 @@ fn a_stranger_is_outvoted_at_once() {
 fn position(backend: &Backend) -> LedgerPosition {
     backend
         .guard
-        .answer(&LedgerPosition::default(), Standing::Current)
+        .answer(&LedgerPosition::default(), PositionStatus::Current)
 }
 
 /// Promise: empty machines of another installation begin no recovery. One with pods does if they found the ledger empty, however late.

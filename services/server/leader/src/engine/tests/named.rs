@@ -114,7 +114,7 @@ fn an_ended_slot_returns_to_its_list() {
         }
         let end = async |container| {
             release(&backend, del(container, "n1")).await;
-            let is_used = move |ledger: &Ledger| ledger.in_use(listed).is_some();
+            let is_used = move |ledger: &Ledger| ledger.in_use_error(listed).is_some();
             while backend.reads.read(is_used).await.expect("read") {
                 done(&backend, proposal(Command::Expire(Expire { limit: 8 }))).await;
             }

@@ -31,7 +31,7 @@ pub(super) fn opening(node: &str, boot: &str) -> Opening {
         secondary_only: false,
         can_report: false,
         is_ahead: false,
-        remembered: None,
+        saved_registration: None,
         long_lease: false,
     }
 }

@@ -198,7 +198,7 @@ fn a_follower_refuses_and_leadership_can_be_handed_over() {
             .expect("handed over");
         assert_ne!(next, MemberId(leader));
         assert!(matches!(
-            backend.reads.deposed().await,
+            backend.reads.wait_until_not_leader().await,
             Failure::NotLeader { .. }
         ));
         insist(&cluster, "c1", "n0").await;

@@ -4,7 +4,7 @@ use super::cluster::{Cluster, run};
 use super::samples::*;
 use berth_domain::command::{Command, Header, Repair, SetClusterVersion};
 use berth_domain::outcome::Refusal;
-use berth_domain::version::{BASE, CARE, ClusterVersion, applies};
+use berth_domain::version::{ClusterVersion, V1, V2, supported_versions};
 use berthd_replica::codec::{Entry, encode_entry};
 use berthd_replica::failure::Failure;
 use bytes::Bytes;
@@ -18,7 +18,7 @@ fn entry() -> Entry {
         leader_boot: [7; 16],
         batch: 1,
         proposals: vec![create_vswitch("z", "10.9.0.0/24", 0)],
-        version: BASE,
+        version: V1,
     }
 }
 
@@ -84,12 +84,12 @@ fn an_unknown_field_stops_the_node() {
 #[test]
 fn a_later_version_stops_the_node() {
     run(async {
-        let version = ClusterVersion(applies().highest.0 + 1);
+        let version = ClusterVersion(supported_versions().highest.0 + 1);
         let later = Entry { version, ..entry() };
         let (stopped, took_effect) = ended_by(encode_entry(&later)).await;
         let expected = format!(
             "written at cluster version {version}, but this release supports {}",
-            applies()
+            supported_versions()
         );
         assert!(stopped.contains(&expected), "{stopped}");
         assert!(!took_effect);
@@ -126,16 +126,16 @@ fn the_version_opens_its_commands() {
         assert!(
             matches!(
                 refused,
-                Failure::Refused(Refusal::VersionTooLow { needed: CARE, .. })
+                Failure::Refused(Refusal::VersionTooLow { needed: V2, .. })
             ),
             "{refused}"
         );
         done(
             &backend,
-            proposal(Command::SetClusterVersion(SetClusterVersion { to: CARE })),
+            proposal(Command::SetClusterVersion(SetClusterVersion { to: V2 })),
         )
         .await;
-        assert_eq!(backend.reads.versions().current(), CARE);
+        assert_eq!(backend.reads.versions().current(), V2);
         let decided = backend.admission.propose(repair()).await.expect("proposed");
         assert!(
             matches!(decided.result, Err(Refusal::NotBroken { .. })),
@@ -145,7 +145,7 @@ fn the_version_opens_its_commands() {
         cluster.end(1).await;
         cluster.restart(1).await;
         let (_, backend) = cluster.leader().await;
-        assert_eq!(backend.reads.versions().current(), CARE);
+        assert_eq!(backend.reads.versions().current(), V2);
         let decided = backend.admission.propose(repair()).await.expect("proposed");
         assert!(
             matches!(decided.result, Err(Refusal::NotBroken { .. })),
@@ -161,7 +161,7 @@ fn the_version_opens_its_commands() {
 #[test]
 fn a_new_cluster_begins_at_its_programs_version() {
     run(async {
-        let mut cluster = Cluster::begin_at(3, CARE).await;
+        let mut cluster = Cluster::begin_at(3, V2).await;
         cluster.end(3).await;
         let (_, backend) = cluster.leader().await;
         let first = done(&backend, create_vswitch("z", "10.9.0.0/24", 0)).await;
@@ -185,7 +185,7 @@ fn an_old_cluster_stays_where_it_is() {
         done(&backend, create_vswitch("z", "10.9.0.0/24", 0)).await;
         drop(backend);
         cluster.end(1).await;
-        cluster.upgrade(CARE);
+        cluster.upgrade(V2);
         cluster.restart(1).await;
         let (_, backend) = cluster.leader().await;
         let refused = failure(backend.admission.propose(repair()).await);
@@ -208,9 +208,12 @@ fn repair() -> berth_domain::command::Proposal {
 #[test]
 fn a_new_cluster_serves_at_its_first_version() {
     run(async {
-        let cluster = Cluster::begin_at(3, applies().highest).await;
+        let cluster = Cluster::begin_at(3, supported_versions().highest).await;
         let (_, backend) = cluster.leader().await;
-        assert_eq!(backend.reads.versions().current(), applies().highest);
+        assert_eq!(
+            backend.reads.versions().current(),
+            supported_versions().highest
+        );
         drop(backend);
         cluster.shutdown().await;
     });

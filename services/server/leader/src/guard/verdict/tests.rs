@@ -2,7 +2,7 @@ use super::*;
 use crate::guard::encode;
 use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersion};
 use berth_domain::id::{ClusterId, Principal};
-use berth_domain::version::LIFE_CYCLE;
+use berth_domain::version::V8;
 use berthd_replica::samples::register_node;
 use berthd_replica::versions::server_proposal;
 
@@ -23,7 +23,7 @@ fn after_proposal(ledger: &Ledger, proposal: Proposal, wall_time_ms: u64) -> Led
 
 fn installed(id: &str, minute: u64) -> Ledger {
     let empty = Ledger::new(ClusterId::new(id).expect("an id"));
-    let begin = Command::SetClusterVersion(SetClusterVersion { to: LIFE_CYCLE });
+    let begin = Command::SetClusterVersion(SetClusterVersion { to: V8 });
     after(&empty, begin, minute * 60_000)
 }
 

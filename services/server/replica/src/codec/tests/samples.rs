@@ -22,7 +22,7 @@ use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::*;
-use berth_domain::version::{ClusterVersion, applies};
+use berth_domain::version::{ClusterVersion, supported_versions};
 use proptest::option;
 use proptest::prelude::*;
 use std::net::IpAddr;
@@ -248,7 +248,7 @@ pub fn command() -> impl Strategy<Value = Command> {
             })
         }),
         any::<u64>().prop_map(|id| Command::RemoveMember(RemoveMember { id: MemberId(id) })),
-        (1..=applies().highest.0).prop_map(|to| {
+        (1..=supported_versions().highest.0).prop_map(|to| {
             Command::SetClusterVersion(SetClusterVersion {
                 to: ClusterVersion(to),
             })

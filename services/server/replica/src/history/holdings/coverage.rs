@@ -69,8 +69,8 @@ pub(super) fn gaps(reader: &Reader, period: Period) -> Result<Vec<Gap>, Failure>
     });
     let corrections = reader.read_corrections()?;
     gaps.extend(corrections.during(period).map(|correction| Gap {
-        from_wall_ms: correction.doubt.from_wall_ms,
-        until_wall_ms: correction.doubt.until_wall_ms,
+        from_wall_ms: correction.uncertain_period.from_wall_ms,
+        until_wall_ms: correction.uncertain_period.until_wall_ms,
         cause: GapCause::Clock {
             first: correction.revisions.start,
             last: correction.revisions.end - 1,

@@ -20,7 +20,7 @@ pub(super) enum Stage {
     Timeline(usize),
     /// Listing the pods and claims that still hold their addresses, starting at the address with
     /// this numeric value.
-    Standing(u128),
+    Current(u128),
     Ended {
         first_revision: u64,
         /// A bitmap with one bit per queried address. Each address is queried for a period of time,
@@ -34,7 +34,7 @@ impl Cursor {
         let revision = self.revision.0;
         match &self.stage {
             Stage::Timeline(count) => format!("{revision}.t.{count}"),
-            Stage::Standing(number) => format!("{revision}.s.{number}"),
+            Stage::Current(number) => format!("{revision}.s.{number}"),
             Stage::Ended {
                 first_revision,
                 passed,
@@ -48,7 +48,7 @@ impl Cursor {
         let parts: Vec<&str> = token.splitn(4, '.').collect();
         let stage = match parts[..] {
             [_, "t", count] => Stage::Timeline(count.parse().ok()?),
-            [_, "s", number] => Stage::Standing(number.parse().ok()?),
+            [_, "s", number] => Stage::Current(number.parse().ok()?),
             [_, "e", first, digits] => Stage::Ended {
                 first_revision: first.parse().ok()?,
                 passed: (0..digits.len())

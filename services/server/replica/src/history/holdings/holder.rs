@@ -24,7 +24,7 @@ pub struct Holding {
     pub from_wall_ms: u64,
     /// True if it is unknown since when the address was held. `from_wall_ms` is then the time of
     /// the oldest event in the history.
-    pub began_earlier: bool,
+    pub is_start_unknown: bool,
     pub end: Option<Arc<End>>,
     /// The period during which the address may have been held, from the earliest possible start to
     /// the latest possible end. It differs from the recorded start and end only if a clock was
@@ -64,7 +64,7 @@ pub(super) struct Handover {
 }
 
 impl End {
-    pub(super) fn of(group: &EventGroup) -> Arc<Self> {
+    pub(super) fn from_group(group: &EventGroup) -> Arc<Self> {
         Arc::new(Self {
             revision: group.revision,
             wall_ms: group.wall_time_ms,
@@ -83,7 +83,7 @@ impl Holding {
         Self {
             range: single(address),
             from_wall_ms: holder.bound_wall_ms().unwrap_or(oldest_wall_ms),
-            began_earlier: holder.bound_wall_ms().is_none(),
+            is_start_unknown: holder.bound_wall_ms().is_none(),
             from_revision: holder.bound_revision(),
             holder,
             end: None,
@@ -102,7 +102,7 @@ impl Holding {
     }
 
     pub(super) fn begin_at(&mut self, wall_ms: u64) {
-        self.began_earlier = false;
+        self.is_start_unknown = false;
         self.from_wall_ms = wall_ms;
     }
 
@@ -135,7 +135,7 @@ pub(super) fn single(address: IpAddr) -> AddressRange {
 
 impl Holder {
     /// Returns the pod or claim that currently holds `address` in the ledger.
-    pub(super) fn of(ledger: &Ledger, address: IpAddr) -> Option<Self> {
+    pub(super) fn current(ledger: &Ledger, address: IpAddr) -> Option<Self> {
         let Some(row) = ledger.holder(address) else {
             return Self::held(ledger.claim_with(address)?);
         };
@@ -226,13 +226,15 @@ impl Holder {
     /// address.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Pod(one, _), Self::Pod(other, _)) => {
-                one.key.container == other.key.container
-                    && one.bound_wall_ms == other.bound_wall_ms
-                    && one.pod == other.pod
-                    && one.node == other.node
+            (Self::Pod(this, _), Self::Pod(other, _)) => {
+                this.key.container == other.key.container
+                    && this.bound_wall_ms == other.bound_wall_ms
+                    && this.pod == other.pod
+                    && this.node == other.node
             }
-            (Self::Claim(one), Self::Claim(other)) => one.id == other.id && one.name == other.name,
+            (Self::Claim(this), Self::Claim(other)) => {
+                this.id == other.id && this.name == other.name
+            }
             _ => self == other,
         }
     }
@@ -244,7 +246,7 @@ impl Holder {
     /// - The holder is a claim that no pod uses.
     /// - The holder is a pod whose claim is not tied to one pod name. Such a pod may have started
     ///   as the standby in a migration, and received the address later.
-    pub(super) fn dated_by(&self) -> Option<&ClaimName> {
+    pub(super) fn claim_with_start_event(&self) -> Option<&ClaimName> {
         self.claim()
             .filter(|name| self.allocation().is_none() || name.pod().is_none())
     }
@@ -252,13 +254,13 @@ impl Holder {
     /// Finds the event that gave `address` to this holder, searching back from `last_revision`.
     /// Returns `None` if the holder's row already has the start time, or if the event is no longer
     /// stored.
-    pub(super) fn beginning(
+    pub(super) fn find_start_event(
         &self,
         store: &HistoryReader,
         address: IpAddr,
         last_revision: u64,
     ) -> Result<Option<EventGroup>, Failure> {
-        let Some(claim) = self.dated_by() else {
+        let Some(claim) = self.claim_with_start_event() else {
             return Ok(None);
         };
         let bounds = Query {
@@ -266,7 +268,9 @@ impl Holder {
             ..Query::default()
         };
         find_first(store, &Subject::Claim(claim.clone()), bounds, |group| {
-            let after = handovers(group).remove(&address).and_then(|one| one.after);
+            let after = handovers(group)
+                .remove(&address)
+                .and_then(|handover| handover.after);
             after.is_some_and(|after| after.is_same(self))
         })
     }
@@ -298,21 +302,25 @@ pub(super) fn handovers(group: &EventGroup) -> BTreeMap<IpAddr, Handover> {
         };
         if let Some(holder) = before {
             for address in holder.addresses() {
-                let one = all.entry(address.to_canonical()).or_default();
+                let handover = all.entry(address.to_canonical()).or_default();
                 // One revision may change the same row twice. If an earlier change in this revision
                 // set this holder, it was only an intermediate state. Do not record it as the old
                 // holder.
-                if one.after.take_if(|after| after.is_same(&holder)).is_none() {
-                    one.before.get_or_insert_with(|| holder.clone());
+                if handover
+                    .after
+                    .take_if(|after| after.is_same(&holder))
+                    .is_none()
+                {
+                    handover.before.get_or_insert_with(|| holder.clone());
                 }
             }
         }
         for address in after.iter().flat_map(Holder::addresses) {
-            let one = all.entry(address.to_canonical()).or_default();
-            one.after.clone_from(&after);
+            let handover = all.entry(address.to_canonical()).or_default();
+            handover.after.clone_from(&after);
         }
     }
-    all.retain(|_, one| one.is_change());
+    all.retain(|_, handover| handover.is_change());
     all
 }
 

@@ -63,7 +63,7 @@ impl<'a> Listing<'a> {
     fn fill(&mut self) -> Result<Option<Stage>, Failure> {
         let store = &self.reader.store;
         let until_wall_ms = self
-            .stored(self.query.addresses.whole_period())
+            .stored_time_range(self.query.addresses.whole_period())
             .until_wall_ms;
         if store.floor() <= 1
             && until_wall_ms < self.oldest_wall_ms
@@ -78,21 +78,21 @@ impl<'a> Listing<'a> {
         if let Stage::Timeline(count) = stage {
             stage = self.timeline(count)?;
         }
-        if let Stage::Standing(first) = stage {
-            stage = self.standing(first)?;
+        if let Stage::Current(first) = stage {
+            stage = self.list_current(first)?;
         }
         match stage {
             Stage::Ended {
                 first_revision,
                 passed,
-            } => self.ended(first_revision, passed),
+            } => self.list_ended(first_revision, passed),
             stage => Ok(Some(stage)),
         }
     }
 
     /// Returns the range of stored timestamps that must be scanned to find all events in `period`,
     /// allowing for known clock errors.
-    fn stored(&self, period: Period) -> Period {
+    fn stored_time_range(&self, period: Period) -> Period {
         self.query.corrections.widen(period)
     }
 
@@ -100,7 +100,7 @@ impl<'a> Listing<'a> {
         self.holdings.len() >= self.query.page_size.max(1) || self.bytes >= PAGE_BYTES_MAX
     }
 
-    fn is_late(&self) -> bool {
+    fn is_past_deadline(&self) -> bool {
         Instant::now() >= self.deadline
     }
 
@@ -118,14 +118,16 @@ impl<'a> Listing<'a> {
         // Filter before counting, because the cursor stores that count. Otherwise a node added
         // between two pages would shift the position, even in a query that excludes nodes.
         let query = self.query;
-        let all = all.into_iter().filter(|one| query.admits(&one.holder));
+        let all = all
+            .into_iter()
+            .filter(|holding| query.matches(&holding.holder));
         for (count, holding) in all.enumerate().skip(count) {
             if self.is_full() {
                 return Ok(Stage::Timeline(count));
             }
             self.push(holding);
         }
-        Ok(Stage::Standing(0))
+        Ok(Stage::Current(0))
     }
 
     /// Returns results for the node addresses that Kubernetes reports but the ledger does not
@@ -151,18 +153,18 @@ impl<'a> Listing<'a> {
         Ok(holdings)
     }
 
-    fn standing(&mut self, first: u128) -> Result<Stage, Failure> {
+    fn list_current(&mut self, first: u128) -> Result<Stage, Failure> {
         let present = self.present;
         let mut holders = self.changed_since_first_page(first)?;
-        for (at, holder) in &present.standing {
+        for (at, holder) in &present.current_holders {
             let unchanged = || (Some(holder.clone()), present.revision.0);
             holders.entry(*at).or_insert_with(unchanged);
         }
         for (at, (holder, revision)) in holders {
             let Some(holder) = holder else { continue };
-            let reads_disk = holder.dated_by().is_some();
-            if self.is_full() || reads_disk && at > first && self.is_late() {
-                return Ok(Stage::Standing(at));
+            let reads_disk = holder.claim_with_start_event().is_some();
+            if self.is_full() || reads_disk && at > first && self.is_past_deadline() {
+                return Ok(Stage::Current(at));
             }
             self.add(address(at), holder, revision, None)?;
         }
@@ -170,7 +172,7 @@ impl<'a> Listing<'a> {
             first_revision: 1,
             passed: Vec::new(),
         };
-        Ok(present.rest.map_or(ended, Stage::Standing))
+        Ok(present.first_unexamined.map_or(ended, Stage::Current))
     }
 
     /// Finds the addresses on this page whose holder has changed since the first page was read. All
@@ -188,9 +190,11 @@ impl<'a> Listing<'a> {
         let mut scan = self.scan(present.cursor.revision.0 + 1..=present.revision.0, 0)?;
         while scan.position().is_some() {
             for record in scan.step().map_err(unreadable)? {
-                for (at, handover) in handovers(&Reader::decoded(record.revision, &record.body)?) {
+                for (at, handover) in
+                    handovers(&Reader::decode_group_body(record.revision, &record.body)?)
+                {
                     let at = number(at);
-                    if at >= first && present.rest.is_none_or(|rest| at < rest) {
+                    if at >= first && present.first_unexamined.is_none_or(|rest| at < rest) {
                         holders
                             .entry(at)
                             .or_insert((handover.before, record.revision - 1));
@@ -201,7 +205,7 @@ impl<'a> Listing<'a> {
         Ok(holders)
     }
 
-    fn ended(&mut self, first: u64, mut passed: Vec<u8>) -> Result<Option<Stage>, Failure> {
+    fn list_ended(&mut self, first: u64, mut passed: Vec<u8>) -> Result<Option<Stage>, Failure> {
         let addresses = &self.query.addresses;
         let end = self.present.cursor.revision.0;
         // Scan the events stored by earlier releases separately, because they have fewer index
@@ -217,7 +221,7 @@ impl<'a> Listing<'a> {
             passed.resize(addresses.spans.len().div_ceil(8), 0);
             for (place, span) in addresses.spans.iter().enumerate() {
                 if passed[place / 8] & 1 << (place % 8) != 0 {
-                    scan.set_last_wall_ms(place, self.stored(span.period).until_wall_ms);
+                    scan.set_last_wall_ms(place, self.stored_time_range(span.period).until_wall_ms);
                 }
             }
         }
@@ -228,19 +232,19 @@ impl<'a> Listing<'a> {
             }))
         };
         while let Some(position) = scan.position() {
-            if position > first && self.is_late() {
+            if position > first && self.is_past_deadline() {
                 return resume(position, passed);
             }
             for record in scan.step().map_err(unreadable)? {
                 if self.is_full() {
                     return resume(record.revision, passed);
                 }
-                let group = Reader::decoded(record.revision, &record.body)?;
+                let group = Reader::decode_group_body(record.revision, &record.body)?;
                 for (at, handover) in handovers(&group) {
                     let Some(place) = addresses.position(at) else {
                         continue;
                     };
-                    let period = self.stored(addresses.spans[place].period);
+                    let period = self.stored_time_range(addresses.spans[place].period);
                     if addresses.is_indexed {
                         if !changes_address(&group, at) {
                             // This event transferred a claim without changing the address's own
@@ -266,13 +270,18 @@ impl<'a> Listing<'a> {
                     if let Some(holder) = handover.before
                         && group.wall_time_ms > period.from_wall_ms
                     {
-                        self.add(at, holder, group.revision.0 - 1, Some(End::of(&group)))?;
+                        self.add(
+                            at,
+                            holder,
+                            group.revision.0 - 1,
+                            Some(End::from_group(&group)),
+                        )?;
                     }
                 }
             }
         }
         if last < end {
-            return self.ended(last + 1, passed);
+            return self.list_ended(last + 1, passed);
         }
         Ok(None)
     }
@@ -289,14 +298,14 @@ impl<'a> Listing<'a> {
         mut end: Option<Arc<End>>,
     ) -> Result<(), Failure> {
         while self.present.is_relevant(self.query, &holder) {
-            let began = holder.beginning(&self.reader.store, at, revision)?;
+            let began = holder.find_start_event(&self.reader.store, at, revision)?;
             let first_page = self.present.cursor.revision;
             let is_listed = began
                 .as_ref()
                 .is_none_or(|group| group.revision <= first_page);
             if is_listed {
                 let mut holding = Holding::new(at, holder, self.oldest_wall_ms);
-                holding.set_events(began.as_ref().map(End::of).as_deref(), end);
+                holding.set_events(began.as_ref().map(End::from_group).as_deref(), end);
                 self.push(holding);
             }
             // Transferring a claim that has no pod does not change the address's row, so a scan by
@@ -307,12 +316,15 @@ impl<'a> Listing<'a> {
             let Some(transfer) = began.filter(is_missed) else {
                 break;
             };
-            let Some(former) = handovers(&transfer).remove(&at).and_then(|one| one.before) else {
+            let Some(former) = handovers(&transfer)
+                .remove(&at)
+                .and_then(|handover| handover.before)
+            else {
                 break;
             };
             holder = former;
             revision = transfer.revision.0 - 1;
-            end = is_listed.then(|| End::of(&transfer));
+            end = is_listed.then(|| End::from_group(&transfer));
         }
         Ok(())
     }
@@ -321,7 +333,7 @@ impl<'a> Listing<'a> {
         holding.correct(&self.query.corrections);
         let mut periods = self.query.addresses.periods_in(holding.range);
         if periods.any(|period| period.overlaps(&holding))
-            && self.present.admits(self.query, &holding.holder)
+            && self.present.matches(self.query, &holding.holder)
         {
             self.bytes += estimated_bytes(&holding);
             self.holdings.push(holding);
@@ -355,11 +367,12 @@ impl<'a> Listing<'a> {
                 } else {
                     Vec::new()
                 },
-                wall_ms: from_wall_ms.min(self.stored(span.period).from_wall_ms)..=u64::MAX,
+                wall_ms: from_wall_ms.min(self.stored_time_range(span.period).from_wall_ms)
+                    ..=u64::MAX,
             });
             return Ok(Box::new(store.index_scan(revisions, terms.collect())));
         }
-        let period = self.stored(query.addresses.whole_period());
+        let period = self.stored_time_range(query.addresses.whole_period());
         let from_wall_ms = from_wall_ms.min(period.from_wall_ms);
         let wall_ms = from_wall_ms..=u64::MAX;
         let mut keys = self.keys()?;
@@ -392,7 +405,10 @@ impl<'a> Listing<'a> {
     /// otherwise.
     fn keys(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
         let query = self.query;
-        let namespace = query.namespaces.iter().find_map(|one| one.literal());
+        let namespace = query
+            .namespaces
+            .iter()
+            .find_map(|pattern| pattern.literal());
         if let Some((namespace, pod)) = namespace.zip(query.pod.literal()) {
             let key = |namespace: &str, pod: &str| {
                 Some(posting::pod(
@@ -400,8 +416,10 @@ impl<'a> Listing<'a> {
                     &PodName::new(pod).ok()?,
                 ))
             };
-            let small = key(&namespace.to_lowercase(), &pod.to_lowercase());
-            return Ok(Some(key(namespace, pod).into_iter().chain(small).collect()));
+            let lowercase = key(&namespace.to_lowercase(), &pod.to_lowercase());
+            return Ok(Some(
+                key(namespace, pod).into_iter().chain(lowercase).collect(),
+            ));
         }
         let Some(name) = query
             .node
@@ -414,7 +432,7 @@ impl<'a> Listing<'a> {
         let nodes = self.present.nodes.values();
         ids.extend(
             nodes
-                .filter(|row| query.node.admits(row.name.as_str()))
+                .filter(|row| query.node.matches(row.name.as_str()))
                 .map(|row| row.id),
         );
         Ok(Some(ids.into_iter().map(posting::node).collect()))

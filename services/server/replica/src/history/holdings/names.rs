@@ -6,7 +6,7 @@ use berth_domain::workload::{cron_job_of, split};
 
 /// The characters that Kubernetes uses for generated name suffixes and template hashes. There are
 /// no vowels, so that they never spell words.
-const GENERATED: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+const GENERATED_NAME_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// The length of the random suffix that Kubernetes appends to a generated name.
 const SUFFIX_BYTES: usize = 5;
 /// The maximum length of a generated name. Kubernetes truncates the base name so that it fits
@@ -35,29 +35,29 @@ impl Pattern {
 
     /// Returns true if `name` matches the pattern. An empty name matches only the empty pattern,
     /// and not `*`.
-    pub fn admits(&self, name: &str) -> bool {
+    pub fn matches(&self, name: &str) -> bool {
         self.is_empty() || !name.is_empty() && glob(self.0.as_bytes(), name.as_bytes())
     }
 
     /// Returns true if the pattern matches one of the pod's owners. If no owners were recorded,
     /// they are guessed from the pod's name.
-    pub(super) fn admits_owners(&self, pod: &str, owners: Option<&Owners>) -> bool {
+    pub(super) fn matches_owners(&self, pod: &str, owners: Option<&Owners>) -> bool {
         match owners {
             Some(owners) if !self.is_empty() => {
-                owner_names(pod, owners).any(|name| self.admits(name))
+                owner_names(pod, owners).any(|name| self.matches(name))
             }
-            _ => self.admits_workload_of(pod),
+            _ => self.matches_workload_of(pod),
         }
     }
 
     /// Guesses the pod's workload and its direct owner from the pod's name, and returns true if the
     /// pattern matches either. For example, the workload may be a Deployment, and the direct owner
     /// its ReplicaSet.
-    pub(super) fn admits_workload_of(&self, pod: &str) -> bool {
+    pub(super) fn matches_workload_of(&self, pod: &str) -> bool {
         if self.is_empty() {
             return true;
         }
-        guessed_names(pod).any(|name| self.admits(name))
+        guessed_names(pod).any(|name| self.matches(name))
     }
 }
 
@@ -144,7 +144,10 @@ pub fn workload_of<'a>(pod: &'a str, owners: Option<&'a Owners>) -> &'a str {
 /// Guesses a pod's workload by removing the suffixes that Kubernetes controllers add to pod names.
 /// Returns an empty string if the name has no such suffix.
 fn workload(pod: &str) -> &str {
-    let is_generated = |text: &str| text.bytes().all(|byte| GENERATED.contains(&byte));
+    let is_generated = |text: &str| {
+        text.bytes()
+            .all(|byte| GENERATED_NAME_ALPHABET.contains(&byte))
+    };
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let Some((base, suffix)) = pod.rsplit_once('-') else {
         return "";
@@ -182,8 +185,8 @@ mod tests {
         ] {
             assert_eq!(workload(pod), expected);
         }
-        assert!(!Pattern::new("web").admits_workload_of("web-api-0"));
-        assert!(Pattern::new("backup-29123410").admits_workload_of("backup-29123410-x2x9z"));
+        assert!(!Pattern::new("web").matches_workload_of("web-api-0"));
+        assert!(Pattern::new("backup-29123410").matches_workload_of("backup-29123410-x2x9z"));
     }
 
     /// Promise: recorded owners replace the guess, and ordinary pods need no index key for them.
@@ -197,8 +200,8 @@ mod tests {
         ] {
             let owners = Owners::new(owners).expect("owners");
             assert_eq!(workload_of(pod, Some(&owners)), own);
-            assert!(Pattern::new(own).admits_owners(pod, Some(&owners)));
-            assert!(!Pattern::new(other).admits_owners(pod, Some(&owners)));
+            assert!(Pattern::new(own).matches_owners(pod, Some(&owners)));
+            assert!(!Pattern::new(other).matches_owners(pod, Some(&owners)));
             assert_eq!(is_misleading(pod, &owners), misleads, "{pod}");
         }
     }
@@ -207,10 +210,10 @@ mod tests {
     #[test]
     fn patterns() {
         for text in ["", "*", " WEB-1-1 ", "web-*", "*-1", "w*?-1**"] {
-            assert!(Pattern::new(text).admits("web-1-1"), "{text}");
+            assert!(Pattern::new(text).matches("web-1-1"), "{text}");
         }
         for text in ["web", "eb*", "*-", "web-1-1?"] {
-            assert!(!Pattern::new(text).admits("web-1-1"), "{text}");
+            assert!(!Pattern::new(text).matches("web-1-1"), "{text}");
         }
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// How many addresses are examined between two checks of the time limit.
-const CLOCK_EVERY: usize = 1_024;
+const DEADLINE_CHECK_EVERY: usize = 1_024;
 
 /// The current ledger data that is needed to build one page of holdings (who held which address,
 /// and when).
@@ -29,14 +29,18 @@ pub struct Present {
     /// node.
     pub(super) reported_addresses: BTreeSet<(IpAddr, NodeId)>,
     /// The current holders that may match the query, keyed by the numeric value of their address.
-    pub(super) standing: BTreeMap<u128, Holder>,
+    pub(super) current_holders: BTreeMap<u128, Holder>,
     /// The numeric value of the first address that was not examined because a page limit was
     /// reached, or `None` if all were.
-    pub(super) rest: Option<u128>,
+    pub(super) first_unexamined: Option<u128>,
 }
 
 impl Present {
-    pub fn of(ledger: &Ledger, query: &Query, cursor: Option<Cursor>) -> Result<Self, Refusal> {
+    pub fn from_ledger(
+        ledger: &Ledger,
+        query: &Query,
+        cursor: Option<Cursor>,
+    ) -> Result<Self, Refusal> {
         let revision = ledger.revision();
         let stage = Stage::Timeline(0);
         let cursor = cursor.unwrap_or(Cursor { revision, stage });
@@ -55,8 +59,8 @@ impl Present {
                 .collect(),
             nodes: BTreeMap::new(),
             reported_addresses: BTreeSet::new(),
-            standing: BTreeMap::new(),
-            rest: None,
+            current_holders: BTreeMap::new(),
+            first_unexamined: None,
         };
         if query.with_nodes || !query.node.is_empty() {
             present.nodes = ledger
@@ -65,8 +69,8 @@ impl Present {
                 .collect();
         }
         match present.cursor.stage {
-            Stage::Timeline(_) => present.read_standing(ledger, query, 0),
-            Stage::Standing(first) => present.read_standing(ledger, query, first),
+            Stage::Timeline(_) => present.read_current_holders(ledger, query, 0),
+            Stage::Current(first) => present.read_current_holders(ledger, query, first),
             Stage::Ended { .. } => {}
         }
         Ok(present)
@@ -86,7 +90,7 @@ impl Present {
         }
     }
 
-    fn read_standing(&mut self, ledger: &Ledger, query: &Query, first: u128) {
+    fn read_current_holders(&mut self, ledger: &Ledger, query: &Query, first: u128) {
         let begun = Instant::now();
         let phases = (!query.addresses.is_indexed).then(|| ledger.phases());
         let mut examined = 0;
@@ -102,16 +106,17 @@ impl Present {
             let until_wall_ms = query.corrections.widen(span.period).until_wall_ms;
             for at in used.map(|(at, _)| at).chain(listed) {
                 examined += 1;
-                let is_late = examined % CLOCK_EVERY == 0 && begun.elapsed() > query.page_time / 4;
-                if is_late || self.standing.len() > query.page_size {
-                    self.rest = Some(at);
+                let is_late =
+                    examined % DEADLINE_CHECK_EVERY == 0 && begun.elapsed() > query.page_time / 4;
+                if is_late || self.current_holders.len() > query.page_size {
+                    self.first_unexamined = Some(at);
                     return;
                 }
-                if let Some(holder) = Holder::of(ledger, address(at))
+                if let Some(holder) = Holder::current(ledger, address(at))
                     && holder.bound_wall_ms() <= Some(until_wall_ms)
                     && self.is_relevant(query, &holder)
                 {
-                    self.standing.insert(at, holder);
+                    self.current_holders.insert(at, holder);
                 }
             }
         }
@@ -122,17 +127,17 @@ impl Present {
     /// transferred from an earlier claim that does match (see `Listing::add`).
     pub(super) fn is_relevant(&self, query: &Query, holder: &Holder) -> bool {
         query.addresses.is_indexed && matches!(holder, Holder::Claim(_))
-            || self.admits(query, holder)
+            || self.matches(query, holder)
     }
 
     /// Returns true if the holder matches all of the query's filters. If the holder's node or
     /// vSwitch has been deleted, the filter on that name is skipped, because the name is no longer
     /// in the ledger.
-    pub(super) fn admits(&self, query: &Query, holder: &Holder) -> bool {
+    pub(super) fn matches(&self, query: &Query, holder: &Holder) -> bool {
         let node = holder.node().and_then(|id| self.nodes.get(&id));
         let vswitch = holder.vswitch().and_then(|id| self.vswitches.get(&id));
-        query.admits(holder)
-            && node.is_none_or(|row| query.node.admits(row.name.as_str()))
-            && vswitch.is_none_or(|row| query.vswitch.admits(row.name.as_str()))
+        query.matches(holder)
+            && node.is_none_or(|row| query.node.matches(row.name.as_str()))
+            && vswitch.is_none_or(|row| query.vswitch.matches(row.name.as_str()))
     }
 }

@@ -202,7 +202,7 @@ impl Query {
             return Some(vec![posting::namespace(name)]);
         }
         self.vswitch.literal()?;
-        let named = vswitches.filter(|(_, name)| self.vswitch.admits(name.as_str()));
+        let named = vswitches.filter(|(_, name)| self.vswitch.matches(name.as_str()));
         Some(named.map(|(id, _)| posting::vswitch_id(id)).collect())
     }
 
@@ -217,22 +217,25 @@ impl Query {
 
     /// Returns true if the holder matches the filters that can be checked from its own ledger row.
     /// That row has no node or vSwitch names, so those filters are not checked here.
-    pub fn admits(&self, holder: &Holder) -> bool {
+    pub fn matches(&self, holder: &Holder) -> bool {
         let [cluster, namespace, pod] = holder.names();
         let has_claim = || {
             let name = holder.claim();
-            name.is_some_and(|name| self.claim.admits(&name.identity.to_string()))
+            name.is_some_and(|name| self.claim.matches(&name.identity.to_string()))
         };
-        self.clusters.iter().all(|one| one.admits(cluster))
-            && self.admits_pod(namespace, pod)
-            && self.workload.admits_owners(pod, holder.owners())
+        self.clusters.iter().all(|pattern| pattern.matches(cluster))
+            && self.matches_pod(namespace, pod)
+            && self.workload.matches_owners(pod, holder.owners())
             && (self.claim.is_empty() || has_claim())
             && (self.node.is_empty() || holder.node().is_some())
             && (self.with_nodes || !matches!(holder, Holder::Node(_)))
     }
 
-    pub fn admits_pod(&self, namespace: &str, pod: &str) -> bool {
-        self.namespaces.iter().all(|one| one.admits(namespace)) && self.pod.admits(pod)
+    pub fn matches_pod(&self, namespace: &str, pod: &str) -> bool {
+        self.namespaces
+            .iter()
+            .all(|pattern| pattern.matches(namespace))
+            && self.pod.matches(pod)
     }
 
     /// Returns true if an event with this index key may be relevant to the query, and so should be
@@ -243,13 +246,13 @@ impl Query {
             || !self.namespaces.is_empty()
             || !self.pod.is_empty()
             || !self.workload.is_empty();
-        match Key::of(key) {
+        match Key::parse(key) {
             Key::Claim | Key::Digest => true,
             _ if !self.claim.is_empty() => false,
             Key::Pod { namespace, name } => {
                 is_by_pod
-                    && self.admits_pod(namespace, name)
-                    && self.workload.admits_workload_of(name)
+                    && self.matches_pod(namespace, name)
+                    && self.workload.matches_workload_of(name)
             }
             Key::MisleadingName => !self.workload.is_empty(),
             Key::Address(at) => !is_by_pod && self.addresses.position(at).is_some(),

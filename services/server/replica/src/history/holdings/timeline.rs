@@ -19,7 +19,7 @@ use std::time::Instant;
 
 /// An address range, and the id of its holder. The holder is either the vSwitch that reserves the
 /// range, or the node whose own address it is.
-type Place = (AddressRange, u64);
+type HeldRange = (AddressRange, u64);
 
 /// The changes to reservations and to nodes' own addresses, read from the history into memory. It
 /// also lists the deleted vSwitches and nodes.
@@ -28,7 +28,7 @@ pub struct Timeline {
     floor: u64,
     through: u64,
     /// For each reserved range or node address, the events that changed its holder, oldest first.
-    changes: BTreeMap<Place, Vec<(Arc<End>, Handover)>>,
+    changes: BTreeMap<HeldRange, Vec<(Arc<End>, Handover)>>,
     pub(super) deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
     removals: Vec<(NodeId, NodeName, Arc<End>)>,
     /// The former subnets of vSwitches that have been changed or deleted. Each is given by the
@@ -44,7 +44,7 @@ impl Reader {
     ) -> Result<BTreeMap<VSwitchId, VSwitchName>, Failure> {
         // Return no names instead of an error, because a watch must keep working while older events
         // are still being fetched.
-        if self.whole_from(at_least).await.is_err() {
+        if self.wait_for_whole_history(at_least).await.is_err() {
             return Ok(BTreeMap::new());
         }
         let reader = self.clone();
@@ -64,7 +64,7 @@ impl Reader {
         period: Period,
         at_least: Revision,
     ) -> Result<BTreeMap<NodeName, u64>, Failure> {
-        self.whole_from(at_least).await?;
+        self.wait_for_whole_history(at_least).await?;
         let reader = self.clone();
         blocking(move || {
             let removals = reader
@@ -112,7 +112,10 @@ impl Reader {
             .index_scan(timeline.through + 1..=revision.0, vec![term]);
         while scan.position().is_some() {
             for record in scan.step().map_err(unreadable)? {
-                timeline.follow(self, &Self::decoded(record.revision, &record.body)?);
+                timeline.follow(
+                    self,
+                    &Self::decode_group_body(record.revision, &record.body)?,
+                );
                 if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                     return Ok(None);
                 }
@@ -140,7 +143,7 @@ impl Timeline {
     }
 
     fn follow(&mut self, reader: &Reader, group: &EventGroup) {
-        let event = End::of(group);
+        let event = End::from_group(group);
         for change in &group.changes {
             let [before, after]: [Vec<_>; 2] = match change {
                 Change::VSwitch { id, before, after } => {
@@ -160,18 +163,19 @@ impl Timeline {
                         self.removals
                             .push((*id, row.name.clone(), Arc::clone(&event)));
                     }
-                    [before, after].map(|side| side.iter().flat_map(|row| of_node(row)).collect())
+                    [before, after]
+                        .map(|side| side.iter().flat_map(|row| node_holders(row)).collect())
                 }
                 _ => continue,
             };
-            let mut handovers = BTreeMap::<Place, Handover>::new();
+            let mut handovers = BTreeMap::<HeldRange, Handover>::new();
             for (place, holder) in before {
                 handovers.entry(place).or_default().before = Some(holder);
             }
             for (place, holder) in after {
                 handovers.entry(place).or_default().after = Some(holder);
             }
-            for (place, handover) in handovers.into_iter().filter(|one| one.1.is_change()) {
+            for (place, handover) in handovers.into_iter().filter(|entry| entry.1.is_change()) {
                 let changes = self.changes.entry(place).or_default();
                 changes.push((Arc::clone(&event), handover));
             }
@@ -207,7 +211,7 @@ impl Timeline {
     ) -> Vec<Holding> {
         let is_asked = |range| addresses.periods_in(range).next().is_some();
         let mut all = Vec::new();
-        let mut add = |place: Place, holder, began: Option<&End>, end| {
+        let mut add = |place: HeldRange, holder, began: Option<&End>, end| {
             let mut holding = Holding::new(place.0.first, holder, oldest_wall_ms);
             holding.range = place.0;
             holding.set_events(began, end);
@@ -230,10 +234,15 @@ impl Timeline {
             }
         }
         let reserved = present.vswitches.values().flat_map(|row| {
-            let asked = row.reservations().iter().filter(|one| is_asked(one.range));
-            asked.map(|one| of_reservation(row, one))
+            let asked = row
+                .reservations()
+                .iter()
+                .filter(|reservation| is_asked(reservation.range));
+            asked.map(|reservation| reservation_holder(row, reservation))
         });
-        for (place, holder) in reserved.chain(present.nodes.values().flat_map(|row| of_node(row))) {
+        for (place, holder) in
+            reserved.chain(present.nodes.values().flat_map(|row| node_holders(row)))
+        {
             if is_asked(place.0) && !self.changes.contains_key(&place) {
                 add(place, holder, None, None);
             }
@@ -246,27 +255,29 @@ impl Timeline {
 fn reserved_only_in(
     side: &Option<Arc<VSwitch>>,
     other: &Option<Arc<VSwitch>>,
-) -> Vec<(Place, Holder)> {
+) -> Vec<(HeldRange, Holder)> {
     let Some(row) = side else {
         return Vec::new();
     };
-    let in_other = |one: &Reservation| other.as_ref()?.reservation_of(one.range.first);
+    let in_other =
+        |reservation: &Reservation| other.as_ref()?.reservation_of(reservation.range.first);
     let own = row
         .reservations()
         .iter()
-        .filter(|one| in_other(one) != Some(*one));
-    own.map(|one| of_reservation(row, one)).collect()
+        .filter(|reservation| in_other(reservation) != Some(*reservation));
+    own.map(|reservation| reservation_holder(row, reservation))
+        .collect()
 }
 
-fn of_reservation(row: &VSwitch, one: &Reservation) -> (Place, Holder) {
+fn reservation_holder(row: &VSwitch, reservation: &Reservation) -> (HeldRange, Holder) {
     let holder = Holder::Reservation {
         vswitch: row.id,
-        owner: one.owner.clone(),
+        owner: reservation.owner.clone(),
     };
-    ((one.range, row.id.0), holder)
+    ((reservation.range, row.id.0), holder)
 }
 
-fn of_node(row: &Node) -> impl Iterator<Item = (Place, Holder)> {
+fn node_holders(row: &Node) -> impl Iterator<Item = (HeldRange, Holder)> {
     let addresses = row.endpoint.iter().flat_map(|endpoint| &endpoint.addresses);
     addresses.map(|address| ((single(*address), row.id.0), Holder::Node(row.id)))
 }

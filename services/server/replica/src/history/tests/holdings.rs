@@ -34,7 +34,7 @@ impl Past {
         let options = DatabaseOptions::default().with_volume_blocks(1);
         let (mut writer, store) = berth_store::history::open(&path, options).expect("opened");
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
-        let to = berth_domain::version::applies().highest;
+        let to = berth_domain::version::supported_versions().highest;
         let raise = proposal(Command::SetClusterVersion(SetClusterVersion { to }));
         let mut due = vec![raise, create_vswitch("a", "10.0.0.0/28", 1_000)];
         let mut ledgers = Vec::new();
@@ -75,7 +75,7 @@ impl Past {
         let mut all = Vec::new();
         let mut cursor = None;
         for ledger in ledgers.iter().chain(ledgers.last().into_iter().cycle()) {
-            let present = Present::of(ledger, &query, cursor).expect("its own token");
+            let present = Present::from_ledger(ledger, &query, cursor).expect("its own token");
             let page = self
                 .reader
                 .holdings(query.clone(), present)
@@ -91,14 +91,14 @@ impl Past {
     /// Who had an address by `WhoHas`. A claim's name is from the ledger of that time.
     async fn who_had(&self, address: IpAddr, then: &Ledger) -> Option<String> {
         let ledger = self.ledgers.last()?;
-        let now = Now {
+        let now = CurrentState {
             vswitch: ledger.vswitch_containing(address).cloned(),
             state: ledger.address_state(address),
             allocation: ledger.holder(address).cloned(),
         };
-        let answer = self
-            .reader
-            .at((address, then.wall_time_ms()), ledger.revision(), now);
+        let answer =
+            self.reader
+                .address_state_at((address, then.wall_time_ms()), ledger.revision(), now);
         let (vswitch, who) = answer.await.expect("read");
         // A reservation drops the rows of free and cooling addresses without an event.
         if let Some(state) = then.address_state(address)
@@ -253,7 +253,7 @@ async fn holdings_agree_with_who_has() {
                 past.check_parts(from_wall_ms, &past.ledgers[later..]).await;
             }
 
-            let present = Present::of(&past.ledgers[count - 1], &everything(), None);
+            let present = Present::from_ledger(&past.ledgers[count - 1], &everything(), None);
             let page = past
                 .reader
                 .holdings(everything().into(), present.expect("read"));

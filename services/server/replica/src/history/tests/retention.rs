@@ -1,7 +1,7 @@
 //! A history whose beginning is not kept any more.
 
 use super::*;
-use crate::history::{Now, Retention};
+use crate::history::{CurrentState, Retention};
 use berth_domain::row::VSwitch;
 
 /// All groups in one store; its beginning goes as soon as it is looked at.
@@ -23,8 +23,8 @@ fn shortened(path: &Path, entries: &Entries) -> Running {
     running
 }
 
-fn now(ledger: &Ledger, address: &str) -> Now {
-    Now {
+fn now(ledger: &Ledger, address: &str) -> CurrentState {
+    CurrentState {
         vswitch: ledger.vswitch_containing(ip(address)).cloned(),
         state: ledger.address_state(ip(address)),
         allocation: None,
@@ -45,7 +45,7 @@ fn what_is_kept_has_its_answers() {
         assert!(since_ms > 0);
         let at = |address: &str, at_ms| {
             let place = (ip(address), at_ms);
-            reader.at(place, revision, now(&ledger, address))
+            reader.address_state_at(place, revision, now(&ledger, address))
         };
         let refused = at("10.0.0.1", since_ms - 1).await.expect_err("too early");
         assert!(
@@ -102,7 +102,7 @@ fn a_gap_ends_where_nobody_has_more() {
     let running = start(&path, Some(Box::new(source)));
     let (index, groups) = &entries[5];
     let last = groups.last().expect("two");
-    running.feeder.restored(Place {
+    running.feeder.restored(HistoryPosition {
         index: *index,
         revision: last.revision,
         chain: last.chain,
@@ -119,6 +119,6 @@ fn a_gap_ends_where_nobody_has_more() {
         }
     });
     assert_eq!(page.groups, all[6..]);
-    assert_eq!(running.reader.whole_through(), ledger.revision());
+    assert_eq!(running.reader.complete_through(), ledger.revision());
     running.writer.finish();
 }

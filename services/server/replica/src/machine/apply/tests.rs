@@ -5,7 +5,7 @@ use crate::codec::{Entry, encode_entry};
 use crate::samples::{create_vswitch, register_node};
 use berth_domain::command::{FactsVersion, Header};
 use berth_domain::id::Revision;
-use berth_domain::version::BASE;
+use berth_domain::version::V1;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn entry(batch: u64, proposals: Vec<Proposal>) -> Vec<u8> {
         leader_boot: [4; 16],
         batch,
         proposals,
-        version: BASE,
+        version: V1,
     })
 }
 
@@ -78,7 +78,7 @@ fn a_snapshot_waits_for_the_history() {
         std::thread::yield_now();
     }
     assert!(taken.try_recv().is_err());
-    progress.reach(Revision(1), 1);
+    progress.record_durable(Revision(1), 1);
     let chunks = taken
         .recv_timeout(Duration::from_secs(10))
         .expect("encoded");
@@ -167,7 +167,9 @@ fn clusters_with_facts_are_remembered() {
     }
 
     // A restart goes on from a snapshot, with nothing of the log behind it.
-    machine.history.reach(machine.ledger().revision(), 0);
+    machine
+        .history
+        .record_durable(machine.ledger().revision(), 0);
     let mut chunks = LedgerMachine::encode(machine.freeze());
     let mut restarted = self::machine().0;
     restarted.restore(12, &mut chunks).expect("restored");
@@ -179,17 +181,17 @@ fn clusters_with_facts_are_remembered() {
 #[test]
 fn a_snapshot_is_compressed_from_version_5_on() {
     let (mut machine, progress) = machine();
-    progress.reach(Revision(u64::MAX), 0);
+    progress.record_durable(Revision(u64::MAX), 0);
     let nodes = (0..3_000).map(|number| register_node(&format!("worker-{number}"), 0));
-    let raise = vec![crate::versions::raise(MACHINES, "test")];
+    let raise = vec![crate::versions::raise(V5, "test")];
     for (index, proposals, is_raised) in [(6, nodes.collect(), false), (7, raise, true)] {
         machine
             .apply(index, &entry(index, proposals))
             .expect("applied");
-        assert_eq!(machine.ledger().version() == MACHINES, is_raised);
+        assert_eq!(machine.ledger().version() == V5, is_raised);
         let chunks: Vec<_> = LedgerMachine::encode(machine.freeze()).collect();
         assert_eq!(ledger::Chunk::from_bytes(&chunks[1]).is_err(), is_raised);
-        let (ledger, _) = restored(&mut chunks.into_iter()).expect("restored");
+        let (ledger, _) = ledger_from_chunks(&mut chunks.into_iter()).expect("restored");
         assert_eq!(ledger.digest(), machine.digest());
     }
 }

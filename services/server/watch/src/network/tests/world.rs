@@ -10,7 +10,7 @@ use berth_domain::row::{
     AddressState, Announce, BgpPeer, NodeEndpoint, Outside, Password, Policy, RecoveryKind,
     ReportedBind,
 };
-use berth_domain::version::AUDIT;
+use berth_domain::version::V7;
 use berth_proto::v1;
 use berthd_replica::samples;
 use bytes::Bytes;
@@ -106,7 +106,7 @@ impl World {
             vswitch: VSwitchId(0),
             now_ms: 0,
         };
-        world.apply(Command::SetClusterVersion(SetClusterVersion { to: AUDIT }));
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to: V7 }));
         let cidr = "fd00::/64".parse().expect("a CIDR");
         let ipv6 = Some(Subnet {
             cidr,
@@ -369,7 +369,7 @@ impl World {
                         .insert(row.key.network.to_string());
                 }
             }
-            for (address, standing) in ledger.node_standing(node.id) {
+            for (address, standing) in ledger.node_unbound_addresses(node.id) {
                 if matches!(
                     standing,
                     AddressState::Idle { .. } | AddressState::Lent { .. }

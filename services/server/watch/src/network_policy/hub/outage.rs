@@ -58,7 +58,7 @@ impl Hub {
     pub(crate) fn has_unchecked(&self) -> bool {
         let mut waiting = self.waiting.keys().filter_map(|id| self.streams.get(id));
         !self.addresses.is_recovering()
-            && waiting.any(|one| matches!(one.revocations, Some(Revocations::Unchecked(_))))
+            && waiting.any(|stream| matches!(stream.revocations, Some(Revocations::Unchecked(_))))
     }
 
     /// Finds released addresses in the old rules of nodes that are waiting for a snapshot, and
@@ -93,7 +93,10 @@ impl Hub {
         }
         for address in released(group) {
             for id in self.waiting.keys() {
-                if let Some(stream) = self.streams.get_mut(id).filter(|one| !one.must_restart)
+                if let Some(stream) = self
+                    .streams
+                    .get_mut(id)
+                    .filter(|waiting| !waiting.must_restart)
                     && let Some(Revocations::Following { unsent }) = &mut stream.revocations
                     && self.stale_peers.may_hold(&stream.node, address)
                 {
@@ -118,7 +121,7 @@ impl Hub {
     /// that node has not connected to this leader. They follow from the policies of the node's
     /// pods, so this needs the operator's data for its cluster.
     pub(crate) fn infer_sets(&mut self, cluster_of: impl Fn(&str) -> Option<ClusterName>) {
-        for node in Vec::from_iter(self.stale_peers.unheard().cloned()) {
+        for node in Vec::from_iter(self.stale_peers.nodes_without_stream().cloned()) {
             if let Some(cluster) = cluster_of(&node)
                 && self.models.with_facts.contains(&cluster)
             {

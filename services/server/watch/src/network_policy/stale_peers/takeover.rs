@@ -37,25 +37,25 @@ impl StalePeers {
             if let Some(session) = ledger.session(node.id)
                 && ledger.node_allocations(node.id).next().is_some()
             {
-                self.view(&node.name.small().to_string())
+                self.view(&node.name.to_lowercase().to_string())
                     .assume_any_peers(ledger.revision().0);
                 first_expiry = first_expiry.into_iter().chain(session.expired).min();
             }
         }
-        for address in released_since(ledger, surely_heard(ledger, first_expiry)) {
+        for address in released_since(ledger, revision_known_to_all(ledger, first_expiry)) {
             self.released(address, Binding::default(), now);
         }
     }
 
     /// Returns the nodes that have no stream and whose cluster is unknown. The sets of addresses
     /// that their rules allow must still be determined with [`Self::infer_sets`].
-    pub(crate) fn unheard(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn nodes_without_stream(&self) -> impl Iterator<Item = &String> {
         let is_absent = |node: &&String| {
             self.nodes
                 .get(*node)
                 .is_some_and(|view| view.stream.is_none())
         };
-        self.unplaced.iter().filter(is_absent)
+        self.without_cluster.iter().filter(is_absent)
     }
 
     /// Records which peer sets (sets of allowed addresses) this node has, as inferred from the
@@ -72,7 +72,7 @@ impl StalePeers {
 ///
 /// This needs a conversion between times and revisions. Allocations record both, so they serve as
 /// the lookup table.
-fn surely_heard(ledger: &Ledger, first_expiry: Option<Revision>) -> u64 {
+fn revision_known_to_all(ledger: &Ledger, first_expiry: Option<Revision>) -> u64 {
     let rows = || ledger.allocations_unordered();
     let alive_at_ms = first_expiry.map_or(ledger.ledger_time_ms(), |expiry| {
         let earlier = rows().filter(|row| row.generation.0 <= expiry.0);

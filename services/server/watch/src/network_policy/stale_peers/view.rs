@@ -112,7 +112,10 @@ impl View {
     fn follow(&mut self, update: &PolicyUpdate, serial: u64) {
         self.sent_revision = update.revision;
         if update.begins_snapshot {
-            let older = self.older_sets.iter_mut().map(|one| &mut one.dropped_at);
+            let older = self
+                .older_sets
+                .iter_mut()
+                .map(|older_sets| &mut older_sets.dropped_at);
             for dropped_at in self.sets.values_mut().chain(older) {
                 *dropped_at = Some(serial);
             }
@@ -159,7 +162,7 @@ impl View {
         let members = self
             .older_sets
             .as_ref()
-            .and_then(|one| one.members.as_ref());
+            .and_then(|older| older.members.as_ref());
         members.is_none_or(|members| members.binary_search(&address).is_ok())
     }
 
@@ -169,7 +172,7 @@ impl View {
 
     pub(crate) fn has_older_sets(&self) -> bool {
         let older = self.older_sets.as_ref();
-        older.is_some_and(|one| !one.members.as_ref().is_some_and(Vec::is_empty))
+        older.is_some_and(|sets| !sets.members.as_ref().is_some_and(Vec::is_empty))
     }
 
     pub(crate) fn has_peers(&self) -> bool {

@@ -75,9 +75,12 @@ fn begin(breaks_after: &[usize]) -> (Arc<TestDisk>, Fetcher, Asked) {
 fn a_fetch_goes_on_where_it_was() {
     let (disk, mut fetcher, asked) = begin(&[1, 1]);
     let weak = Arc::downgrade(&disk);
-    fetcher.all(&weak, 1, &meta(9)).unwrap_err();
-    fetcher.all(&weak, 1, &meta(9)).unwrap_err();
-    assert_eq!(fetcher.all(&weak, 2, &meta(9)).unwrap(), chunks());
+    fetcher.fetch_all_chunks(&weak, 1, &meta(9)).unwrap_err();
+    fetcher.fetch_all_chunks(&weak, 1, &meta(9)).unwrap_err();
+    assert_eq!(
+        fetcher.fetch_all_chunks(&weak, 2, &meta(9)).unwrap(),
+        chunks()
+    );
     assert_eq!(*asked.lock().unwrap(), [(1, 0), (1, 1), (2, 2)]);
 }
 
@@ -86,11 +89,14 @@ fn a_fetch_goes_on_where_it_was() {
 fn another_snapshot_begins_anew() {
     let (disk, mut fetcher, asked) = begin(&[1, 1]);
     let weak = Arc::downgrade(&disk);
-    fetcher.all(&weak, 1, &meta(9)).unwrap_err();
+    fetcher.fetch_all_chunks(&weak, 1, &meta(9)).unwrap_err();
     let mut other = meta(9);
     other.crc += 1;
-    fetcher.all(&weak, 1, &other).unwrap_err();
-    assert_eq!(fetcher.all(&weak, 1, &meta(12)).unwrap(), chunks());
+    fetcher.fetch_all_chunks(&weak, 1, &other).unwrap_err();
+    assert_eq!(
+        fetcher.fetch_all_chunks(&weak, 1, &meta(12)).unwrap(),
+        chunks()
+    );
     assert_eq!(*asked.lock().unwrap(), [(1, 0), (1, 0), (1, 0)]);
 }
 
@@ -102,7 +108,7 @@ fn a_wrong_whole_is_forgotten() {
     let mut wrong = meta(9);
     wrong.crc += 1;
     for _ in 0..2 {
-        let refused = fetcher.all(&weak, 1, &wrong).unwrap_err();
+        let refused = fetcher.fetch_all_chunks(&weak, 1, &wrong).unwrap_err();
         assert_eq!(
             refused.0.to_string(),
             "the received snapshot does not match its checksum"

@@ -82,23 +82,26 @@ impl Truth {
         let fault = |(line, enriched): (&Line, Value)| {
             let names = list(&enriched, "berth");
             let fault = self.fault(line, &names)?;
-            let names = Vec::from_iter(names.iter().filter_map(|one| one["name"].as_str()));
+            let names = Vec::from_iter(names.iter().filter_map(|value| value["name"].as_str()));
             Some(format!("{fault}: {line:?} got {names:?}"))
         };
         self.log.iter().zip(enriched).filter_map(fault).collect()
     }
 
     fn fault(&self, line: &Line, names: &[Value]) -> Option<&'static str> {
-        let is_caller = |one: &Value| one["pod"] == line.name;
+        let is_caller = |value: &Value| value["pod"] == line.name;
         // A node among several candidates is only certain to have had the address.
-        let is_blamed = |one: &Value| {
-            one["certain"] == true && (one["kind"] == "pod" || one["candidates"] == 1)
+        let is_blamed = |value: &Value| {
+            value["certain"] == true && (value["kind"] == "pod" || value["candidates"] == 1)
         };
-        if names.iter().any(|one| is_blamed(one) && !is_caller(one)) {
+        if names
+            .iter()
+            .any(|value| is_blamed(value) && !is_caller(value))
+        {
             Some("another is certain")
         } else if !names.iter().any(is_caller) {
             Some("the caller is missing")
-        } else if self.is_lone(line) && !matches!(names, [one] if is_blamed(one)) {
+        } else if self.is_lone(line) && !matches!(names, [value] if is_blamed(value)) {
             Some("a lone caller is in doubt")
         } else {
             None

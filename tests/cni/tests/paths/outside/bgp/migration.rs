@@ -38,7 +38,7 @@ fn keeps_its_connections(world: &World) {
     let all_carry_data = || {
         let directions = connections
             .iter()
-            .flat_map(|(one, other)| [(one, other), (other, one)]);
+            .flat_map(|(tcp_stream, other)| [(tcp_stream, other), (other, tcp_stream)]);
         for (mut sender, mut receiver) in directions {
             receiver
                 .set_read_timeout(Some(patience()))

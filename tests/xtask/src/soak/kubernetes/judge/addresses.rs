@@ -35,9 +35,9 @@ pub fn judge(history: &History) -> Vec<Violation> {
     violations
 }
 
-pub fn shares_address(one: &Sandbox, other: &Sandbox) -> bool {
-    one.pod != other.pod
-        && one
+pub fn shares_address(sandbox: &Sandbox, other: &Sandbox) -> bool {
+    sandbox.pod != other.pod
+        && sandbox
             .addresses
             .iter()
             .any(|address| other.addresses.contains(address))

@@ -198,7 +198,7 @@ impl<'a> History<'a> {
         if let Some(outage) = self
             .outages
             .iter_mut()
-            .find(|one| one.fault == fault && one.span.to_ms == NEVER_MS)
+            .find(|outage| outage.fault == fault && outage.span.to_ms == NEVER_MS)
         {
             outage.span.to_ms = at_ms;
         }
@@ -211,7 +211,7 @@ impl<'a> History<'a> {
             .iter()
             .map(|outage| outage.span)
             .filter(|span| span.from_ms >= began_ms);
-        let faults = spans.reduce(|all, one| Span::new(all.from_ms, all.to_ms.max(one.to_ms)));
+        let faults = spans.reduce(|all, span| Span::new(all.from_ms, all.to_ms.max(span.to_ms)));
         self.rounds
             .extend(faults.map(|faults| Round { faults, ended_ms }));
     }
@@ -220,7 +220,7 @@ impl<'a> History<'a> {
         let last = self
             .sandboxes
             .iter()
-            .rposition(|one| one.pod.id == report.pod && one.started_ms == report.started_ms);
+            .rposition(|item| item.pod.id == report.pod && item.started_ms == report.started_ms);
         let sandbox = last
             .filter(|last| self.sandboxes[*last].addresses == report.addresses)
             .unwrap_or(self.sandboxes.len());

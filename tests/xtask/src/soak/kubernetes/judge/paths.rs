@@ -123,7 +123,7 @@ pub fn gaps(probes: &[Probe], counts: impl Fn(&Probe) -> bool) -> Vec<Span> {
     probes
         .split(|probe| probe.is_answered || !counts(probe))
         .flat_map(|lost| {
-            lost.chunk_by(|one, next| next.span.from_ms - one.span.from_ms <= LONGEST_PAUSE_MS)
+            lost.chunk_by(|probe, next| next.span.from_ms - probe.span.from_ms <= LONGEST_PAUSE_MS)
         })
         .map(|lost| Span::new(lost[0].span.from_ms, lost[lost.len() - 1].span.from_ms))
         .collect()

@@ -243,7 +243,7 @@ fn address(history: &History, pod: Pod, packet: Packet) -> Option<IpAddr> {
     let sandbox = history
         .sandboxes
         .iter()
-        .rfind(|one| one.pod == pod && one.span.from_ms <= packet.span.to_ms)?;
+        .rfind(|sandbox| sandbox.pod == pod && sandbox.span.from_ms <= packet.span.to_ms)?;
     sandbox
         .addresses
         .iter()

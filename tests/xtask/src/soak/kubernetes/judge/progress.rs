@@ -26,12 +26,12 @@ pub fn counts(history: &History, paths: &Paths) -> Vec<Count> {
     let started = sandboxes
         .iter()
         .enumerate()
-        .filter(|(_, one)| one.span.from_ms > first_fault_ms);
-    let reused = started.clone().filter(|(index, one)| {
-        !one.pod.is_static()
+        .filter(|(_, sandbox)| sandbox.span.from_ms > first_fault_ms);
+    let reused = started.clone().filter(|(index, sandbox)| {
+        !sandbox.pod.is_static()
             && sandboxes[..*index]
                 .iter()
-                .any(|other| shares_address(one, other))
+                .any(|other| shares_address(sandbox, other))
     });
     let answered = |is_service: bool| {
         let paths = paths
@@ -62,7 +62,9 @@ pub fn counts(history: &History, paths: &Paths) -> Vec<Count> {
         count("pods started", started.clone().count(), 8),
         count(
             "of them static",
-            started.filter(|(_, one)| one.pod.is_static()).count(),
+            started
+                .filter(|(_, sandbox)| sandbox.pod.is_static())
+                .count(),
             1,
         ),
         count("of them with a reused address", reused.count(), 3),
@@ -130,7 +132,7 @@ fn idle_pods(history: &History, settled: Span) -> Vec<Violation> {
         let runs = history
             .sandboxes
             .iter()
-            .any(|one| one.pod == pod && one.span.covers(Span::at(settled.from_ms)));
+            .any(|sandbox| sandbox.pod == pod && sandbox.span.covers(Span::at(settled.from_ms)));
         if !runs {
             return Some(Rule::PodNotRunning.at(settled.from_ms, format!("{pod} does not run")));
         }

@@ -96,7 +96,7 @@ fn starts(history: &History, span: Span, is_static: bool) -> String {
         history
             .sandboxes
             .iter()
-            .any(|one| one.pod == wanted.pod && one.span.overlaps(span))
+            .any(|sandbox| sandbox.pod == wanted.pod && sandbox.span.overlaps(span))
     });
     format!("{} of {}", started.count(), asked.count())
 }

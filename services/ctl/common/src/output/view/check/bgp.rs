@@ -14,12 +14,12 @@ pub struct BgpSessions {
 
 impl BgpSessions {
     /// Counts the sessions in `answer`. Returns `None` if the cluster has no BGP peer.
-    pub fn of(answer: &v1::ListBgpPeersResponse) -> Option<Self> {
+    pub fn count(answer: &v1::ListBgpPeersResponse) -> Option<Self> {
         let count = |state: &str| {
             answer
                 .sessions
                 .iter()
-                .filter(|one| one.state == state)
+                .filter(|session| session.state == state)
                 .count()
         };
         (!answer.peers.is_empty()).then(|| Self {

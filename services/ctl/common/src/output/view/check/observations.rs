@@ -17,9 +17,9 @@ pub struct Observations {
     /// reported at that index.
     by_index: BTreeMap<u64, BTreeMap<String, (String, String)>>,
     last: BTreeMap<String, ReplicaCheck>,
-    silent: BTreeMap<String, String>,
+    unanswered: BTreeMap<String, String>,
     /// Maps each endpoint to the Raft role, term and revision that the server reported.
-    standing: BTreeMap<String, Standing>,
+    raft_states: BTreeMap<String, RaftState>,
     /// The revision that a quorum read returned, or the error if it failed.
     read: Option<Result<u64, String>>,
     /// Maps each endpoint to the revision that we asked about and the server's answer. The answer
@@ -34,7 +34,7 @@ pub struct Observations {
 
 /// The Raft state that a server reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct RaftState {
     pub(super) member: u64,
     pub(super) term: u64,
     pub(super) leads: bool,
@@ -44,13 +44,13 @@ pub(super) struct Standing {
 // === impl Observations ===
 
 impl Observations {
-    pub fn saw(&mut self, endpoint: &str, answer: v1::LedgerDigestResponse) {
-        let said = (answer.digest.clone(), answer.chain_head.clone());
+    pub fn record_digest(&mut self, endpoint: &str, answer: v1::LedgerDigestResponse) {
+        let hashes = (answer.digest.clone(), answer.chain_head.clone());
         self.by_index
             .entry(answer.applied_index)
             .or_default()
-            .insert(endpoint.to_owned(), said);
-        self.silent.remove(endpoint);
+            .insert(endpoint.to_owned(), hashes);
+        self.unanswered.remove(endpoint);
         let check = ReplicaCheck {
             endpoint: endpoint.to_owned(),
             answered: true,
@@ -61,41 +61,41 @@ impl Observations {
 
     /// Records a server's Raft state. The caller must fetch this state before it makes the quorum
     /// read. The check later verifies that the read returned at least the revision recorded here.
-    pub fn stands(&mut self, endpoint: &str, status: &v1::ClusterStatusResponse) {
-        let standing = Standing {
+    pub fn record_status(&mut self, endpoint: &str, status: &v1::ClusterStatusResponse) {
+        let state = RaftState {
             member: status.member_id,
             term: status.term,
             leads: status.role == "leader",
             revision: status.revision,
         };
-        self.standing.insert(endpoint.to_owned(), standing);
+        self.raft_states.insert(endpoint.to_owned(), state);
     }
 
     /// Records the revision that the quorum read returned.
-    pub fn read_at(&mut self, revision: u64) {
+    pub fn record_read(&mut self, revision: u64) {
         self.read = Some(Ok(revision));
     }
 
     /// Records that the quorum read failed, and why.
-    pub fn no_read(&mut self, why: String) {
+    pub fn record_read_failure(&mut self, why: String) {
         self.read = Some(Err(why));
     }
 
     /// Records a server's history hash at the revision that is being compared.
-    pub fn hashed(&mut self, endpoint: &str, revision: u64, chain: String) {
+    pub fn record_hash(&mut self, endpoint: &str, revision: u64, chain: String) {
         self.hashes
             .insert(endpoint.to_owned(), (revision, Ok(chain)));
     }
 
     /// Records that a server could not return its history hash at `revision`, and why.
-    pub fn not_hashed(&mut self, endpoint: &str, revision: u64, why: String) {
+    pub fn record_hash_failure(&mut self, endpoint: &str, revision: u64, why: String) {
         self.hashes
             .insert(endpoint.to_owned(), (revision, Err(why)));
     }
 
     /// Records that a node's agent found different addresses in a sandbox than Berth assigned to
     /// it.
-    pub fn differs(&mut self, node: &str, difference: &v1::AddressDifference) {
+    pub fn record_address_difference(&mut self, node: &str, difference: &v1::AddressDifference) {
         let key = difference.attachment.clone().unwrap_or_default();
         let pod = difference.pod.clone().unwrap_or_default();
         let (container, interface) = (key.container_id, key.interface);
@@ -115,12 +115,12 @@ impl Observations {
     }
 
     /// Records a message about a problem with a pod or node, which makes the check fail.
-    pub fn warned(&mut self, warning: &str) {
+    pub fn record_problem(&mut self, warning: &str) {
         self.differing.push(warning.to_owned());
     }
 
     /// Records that a second machine is using a node's name.
-    pub fn is_doubled(&mut self, node: &v1::Session, other: &v1::OtherMachine) {
+    pub fn record_duplicate_node(&mut self, node: &v1::Session, other: &v1::OtherMachine) {
         let (name, boot) = (&node.node, &node.boot_id);
         let ago = other.heard_ms_ago / 1_000;
         let identity = match other.identity.as_str() {
@@ -137,7 +137,7 @@ impl Observations {
     /// Records that a pod has the first address of a vSwitch that has no gateway. A bridge on the
     /// pod's node takes that same address for itself. The check fails if the conflict is certain.
     /// Otherwise it only prints a note.
-    pub fn takes_gateway(&mut self, vswitch: &str, taken: &v1::GatewayTaken) {
+    pub fn record_gateway_conflict(&mut self, vswitch: &str, taken: &v1::GatewayTaken) {
         let row = taken.allocation.clone().unwrap_or_default();
         let pod = row.pod.unwrap_or_default();
         let address = &taken.address;
@@ -159,8 +159,8 @@ impl Observations {
     }
 
     /// Records that a server did not answer, and why.
-    pub fn missed(&mut self, endpoint: &str, why: String) {
-        self.silent.insert(endpoint.to_owned(), why);
+    pub fn record_no_answer(&mut self, endpoint: &str, why: String) {
+        self.unanswered.insert(endpoint.to_owned(), why);
     }
 
     /// Returns true if every server that answered has been compared with the first one, so that
@@ -190,14 +190,15 @@ impl Observations {
         let mut findings = Vec::new();
         for (index, answers) in &self.by_index {
             let mut answers = answers.iter();
-            let Some((first, said)) = answers.next() else {
+            let Some((first, hashes)) = answers.next() else {
                 continue;
             };
-            for (other, other_said) in answers.filter(|(_, other_said)| *other_said != said) {
+            for (other, other_hashes) in answers.filter(|(_, other_hashes)| *other_hashes != hashes)
+            {
                 findings.push(format!(
                     "R5: the ledgers of {first} and {other} differ at log index {index}: digest {} vs. {}, history hash {} vs. {}; \
                      {IF_DIVERGED}",
-                    said.0, other_said.0, said.1, other_said.1
+                    hashes.0, other_hashes.0, hashes.1, other_hashes.1
                 ));
             }
         }
@@ -205,11 +206,11 @@ impl Observations {
     }
 
     /// Checks rule R1: no Raft term has two leaders. Returns a message for each violation.
-    fn leaders(&self) -> Vec<String> {
+    fn check_leaders(&self) -> Vec<String> {
         let mut leaders: BTreeMap<u64, &str> = BTreeMap::new();
         let mut findings = Vec::new();
-        for (endpoint, standing) in self.standing.iter().filter(|(_, standing)| standing.leads) {
-            let term = standing.term;
+        for (endpoint, state) in self.raft_states.iter().filter(|(_, state)| state.leads) {
+            let term = state.term;
             if let Some(other) = leaders.insert(term, endpoint) {
                 findings.push(format!(
                     "R1: {other} and {endpoint} both claim to be the leader in Raft term {term}; if both belong to the same cluster, \
@@ -224,9 +225,9 @@ impl Observations {
     /// - R11: the read must succeed.
     /// - R9: the read must return a revision at least as high as any that a server had reported
     ///   before.
-    fn reads(&self) -> Option<String> {
+    fn check_read(&self) -> Option<String> {
         let newest = self
-            .standing
+            .raft_states
             .iter()
             .max_by_key(|(_, standing)| standing.revision);
         match (&self.read, newest) {
@@ -246,7 +247,7 @@ impl Observations {
 
     /// Checks rule H3: all servers' histories have the same hash at the same revision. Returns a
     /// message for each violation.
-    fn histories(&self) -> Vec<String> {
+    fn check_histories(&self) -> Vec<String> {
         let mut findings = Vec::new();
         let mut first: Option<(&str, &str)> = None;
         for (endpoint, (revision, answer)) in &self.hashes {
@@ -267,17 +268,17 @@ impl Observations {
 
     /// Evaluates all collected answers, and builds the check's report.
     pub fn report(self) -> CheckReport {
-        let mut findings = self.leaders();
+        let mut findings = self.check_leaders();
         findings.extend(self.differences());
-        findings.extend(self.reads());
-        findings.extend(self.histories());
+        findings.extend(self.check_read());
+        findings.extend(self.check_histories());
         findings.extend(self.differing.iter().cloned());
         for name in self.not_compared() {
             findings.push(format!("cannot compare {name} with the other replicas, because they were never at the same log index; run the check again when \
              the cluster is less busy"));
         }
         findings.extend(
-            self.silent
+            self.unanswered
                 .iter()
                 .map(|(name, why)| format!("{name} did not answer: {why}")),
         );
@@ -292,7 +293,7 @@ impl Observations {
         }
         let mut replicas: Vec<ReplicaCheck> = self.last.into_values().collect();
         let silent = self
-            .silent
+            .unanswered
             .into_keys()
             .filter(|name| replicas.iter().all(|check| check.endpoint != *name));
         let silent = silent.map(|endpoint| ReplicaCheck {
@@ -315,7 +316,7 @@ impl Observations {
             bgp_sessions: None,
             reached: None,
             left_out: Vec::new(),
-            standing: self.standing,
+            standing: self.raft_states,
         }
     }
 }
@@ -336,11 +337,11 @@ mod tests {
     #[test]
     fn agreement_is_found_while_replicas_move() {
         let mut seen = Observations::default();
-        seen.saw("a", answer(5, "five"));
-        seen.saw("b", answer(4, "four"));
+        seen.record_digest("a", answer(5, "five"));
+        seen.record_digest("b", answer(4, "four"));
         assert!(!seen.is_enough());
-        seen.saw("b", answer(5, "five"));
-        seen.saw("a", answer(6, "six"));
+        seen.record_digest("b", answer(5, "five"));
+        seen.record_digest("a", answer(6, "six"));
         assert!(seen.is_enough());
         assert!(seen.report().holds);
     }
@@ -349,10 +350,10 @@ mod tests {
     #[test]
     fn nothing_bad_passes() {
         let mut differ = Observations::default();
-        differ.saw("a", answer(5, "five"));
-        differ.saw("b", answer(5, "FIVE"));
+        differ.record_digest("a", answer(5, "five"));
+        differ.record_digest("b", answer(5, "FIVE"));
         let mut broken = Observations::default();
-        broken.saw(
+        broken.record_digest(
             "a",
             v1::LedgerDigestResponse {
                 violations: vec!["A1: two holders".to_owned()],
@@ -360,30 +361,30 @@ mod tests {
             },
         );
         let mut silent = Observations::default();
-        silent.saw("a", answer(5, "x"));
-        silent.missed("b", "refused".to_owned());
+        silent.record_digest("a", answer(5, "x"));
+        silent.record_no_answer("b", "refused".to_owned());
         let mut uncompared = Observations::default();
-        uncompared.saw("a", answer(5, "x"));
-        uncompared.saw("b", answer(6, "y"));
+        uncompared.record_digest("a", answer(5, "x"));
+        uncompared.record_digest("b", answer(6, "y"));
         let mut elsewhere = Observations::default();
-        elsewhere.saw("a", answer(5, "x"));
+        elsewhere.record_digest("a", answer(5, "x"));
         let difference = v1::AddressDifference {
             missing: vec!["10.0.3.7".to_owned()],
             ..Default::default()
         };
-        elsewhere.differs("worker-1", &difference);
+        elsewhere.record_address_difference("worker-1", &difference);
         let mut doubled = Observations::default();
-        doubled.saw("a", answer(5, "x"));
-        doubled.is_doubled(&v1::Session::default(), &v1::OtherMachine::default());
+        doubled.record_digest("a", answer(5, "x"));
+        doubled.record_duplicate_node(&v1::Session::default(), &v1::OtherMachine::default());
         let mut gateway = Observations::default();
-        gateway.saw("a", answer(5, "x"));
+        gateway.record_digest("a", answer(5, "x"));
         let mut taken = v1::GatewayTaken {
             address: "10.0.0.1".to_owned(),
             ..Default::default()
         };
-        gateway.takes_gateway("pods", &taken);
+        gateway.record_gateway_conflict("pods", &taken);
         taken.is_certain = true;
-        gateway.takes_gateway("pods", &taken);
+        gateway.record_gateway_conflict("pods", &taken);
         for seen in [
             differ, broken, silent, uncompared, elsewhere, doubled, gateway,
         ] {

@@ -13,14 +13,14 @@ pub struct Repairs {
     /// True if this was a dry run, so nothing was changed.
     pub dry_run: bool,
     /// The inconsistencies, in the order in which they were (or would be) repaired.
-    pub findings: Vec<Mended>,
+    pub findings: Vec<Repair>,
     /// The ledger revision at which the inconsistencies were found.
     pub revision: u64,
 }
 
 /// One inconsistency in the ledger, and the outcome of repairing it.
 #[derive(Debug, Serialize)]
-pub struct Mended {
+pub struct Repair {
     /// A description of the inconsistency and of its repair.
     #[serde(flatten)]
     pub finding: v1::Finding,
@@ -34,7 +34,7 @@ pub struct Mended {
 
 // === impl Mended ===
 
-impl Mended {
+impl Repair {
     /// Creates a repair that has not been attempted yet.
     pub fn planned(finding: v1::Finding) -> Self {
         Self {
@@ -90,14 +90,14 @@ impl Document for Repairs {
             return format!("nothing to repair at revision {}", self.revision);
         }
         let header = &["RULE", "WHAT", "REMEDY", "STATE"];
-        let mut text = table::columns(header, self.findings.iter().map(Mended::row));
+        let mut text = table::columns(header, self.findings.iter().map(Repair::row));
         if self.dry_run {
             text.push_str("\n\nnothing was changed; run the command without --dry-run to repair these problems");
         }
         text
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.findings
             .iter()
             .all(|finding| finding.state != "refused")

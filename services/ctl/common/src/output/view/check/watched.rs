@@ -10,7 +10,7 @@ use crate::time::{Moment, zone};
 
 /// The result of one check in `berthctl check --watch`, which is printed as one line.
 #[derive(Debug, Serialize)]
-pub struct Look {
+pub struct CheckSummary {
     pub time: String,
     /// True if the check passed.
     pub holds: bool,
@@ -44,32 +44,29 @@ impl Watched {
     ///
     /// Also compares the report with the earlier checks. A server's Raft term must never decrease
     /// (rule R6), and a leader must never lose revisions that it has applied (rule R3).
-    pub fn after(&mut self, report: CheckReport) -> Look {
+    pub fn record(&mut self, report: CheckReport) -> CheckSummary {
         let mut findings = report.findings.clone();
-        for (endpoint, standing) in &report.standing {
-            let reached = self.reached.entry(standing.member).or_default();
-            if standing.term < reached.0 {
+        for (endpoint, state) in &report.standing {
+            let reached = self.reached.entry(state.member).or_default();
+            if state.term < reached.0 {
                 findings.push(format!(
                     "R6: the Raft term of {endpoint} went backwards, from {} to {}; that server may have lost data; {IF_ROLLED_BACK}",
-                    reached.0, standing.term
+                    reached.0, state.term
                 ));
             }
-            if standing.leads && standing.revision < reached.1 {
+            if state.leads && state.revision < reached.1 {
                 findings.push(format!(
                     "R3: the leader {endpoint} is at revision {}, although it had already applied revision {}; changes may have been lost; \
                      {IF_ROLLED_BACK}",
-                    standing.revision, reached.1
+                    state.revision, reached.1
                 ));
             }
-            *reached = (
-                reached.0.max(standing.term),
-                reached.1.max(standing.revision),
-            );
+            *reached = (reached.0.max(state.term), reached.1.max(state.revision));
         }
         self.looks += 1;
         self.broken += u64::from(!findings.is_empty());
         let answered = report.replicas.iter().filter(|check| check.answered);
-        Look {
+        CheckSummary {
             time: Moment::now().rfc3339(),
             holds: findings.is_empty(),
             is_incomplete: report.is_incomplete(),
@@ -96,14 +93,14 @@ impl Document for Watched {
         true
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.broken == 0
     }
 }
 
 // === impl Look ===
 
-impl Document for Look {
+impl Document for CheckSummary {
     fn text(&self) -> String {
         let Self {
             time,
@@ -131,7 +128,7 @@ impl Document for Look {
         true
     }
 
-    fn holds(&self) -> bool {
+    fn is_success(&self) -> bool {
         self.holds
     }
 }

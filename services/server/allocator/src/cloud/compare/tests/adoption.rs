@@ -5,11 +5,11 @@ use berth_cloud::vswitch::Instance;
 use berth_domain::capacity::NodeMode;
 use berth_domain::event::EventGroup;
 use berth_domain::row::{IdleSettings, NO_NODE, Policy, RecoveryKind, VSwitchChoice};
-use berth_domain::version::{ClusterVersion, INTEGRITY, OWNERS};
+use berth_domain::version::{ClusterVersion, V9, V10};
 
 /// A restored ledger, in which an administrator has confirmed the pool's node `worker-2`.
 fn restored() -> World {
-    restored_at(OWNERS, |_, _| {})
+    restored_at(V9, |_, _| {})
 }
 
 /// The same at any version. `amend` gets the ledger just after its recovery, with that event group.
@@ -230,7 +230,7 @@ fn deletions(world: &World, audit: Option<&Audit>) -> usize {
 /// addresses, and deletes those without a claim. The control: before the take-over it adopts none.
 #[test]
 fn a_rebuilt_ledger_adopts_what_is_left() {
-    let mut world = restored_at(INTEGRITY, |ledger, recovery| {
+    let mut world = restored_at(V10, |ledger, recovery| {
         ledger.rebase(&World::new().ledger, recovery);
     });
     let (audit, _) = left_behind(&mut world);
@@ -249,7 +249,7 @@ fn a_rebuilt_ledger_adopts_what_is_left() {
 /// The control: the ENI goes once that address is gone.
 #[test]
 fn an_unknown_address_is_not_given_up() {
-    let mut world = restored_at(INTEGRITY, |_, _| {});
+    let mut world = restored_at(V10, |_, _| {});
     let (mut audit, claim) = left_behind(&mut world);
     world.done(Command::NoteCloud(NoteCloud::TakeOver));
     assert_eq!(

@@ -301,7 +301,7 @@ fn a_refusal_is_not_forgotten_on_the_way_back() {
     };
     play.change(&[become_of(1, Some(back))], 1_000);
     play.change(&[become_of(1, None)], 1_500);
-    let rests = |scope| play.troubles.rests(scope, 2_000).is_some();
+    let rests = |scope| play.troubles.pause_of(scope, 2_000).is_some();
     assert!(rests(Scope::Eni(NODE, EniNumber(1))));
     assert!(!rests(Scope::Node(NODE)));
 }

@@ -26,7 +26,7 @@ pub(super) struct Launcher {
     pub is_target: bool,
 }
 
-pub(super) fn lists(instance: &VmInstanceFact, pod: &PodIdentity) -> bool {
+pub(super) fn lists_pod(instance: &VmInstanceFact, pod: &PodIdentity) -> bool {
     let mut named = instance
         .migration
         .iter()
@@ -66,10 +66,13 @@ impl Case<'_> {
         };
         let is_trusted = planted::has(Planted::MigrationUnproven);
         let is_target = is_trusted || self.is_target(vm, &instance);
-        if !lists(&instance, pod) && !is_trusted {
+        if !lists_pod(&instance, pod) && !is_trusted {
             return unproven("does not list this pod in its status");
         }
-        if !is_target && !instance.node.is_empty() && !self.node.name.is_said(&instance.node) {
+        if !is_target
+            && !instance.node.is_empty()
+            && !self.node.name.matches_lenient(&instance.node)
+        {
             return unproven(&format!(
                 "runs on node {} and is not migrating to this pod",
                 instance.node
@@ -103,7 +106,7 @@ impl Case<'_> {
             return Ok(None);
         };
         let is_source = |row: &&Allocation| {
-            row.pod != self.add.request.pod && lists(&launcher.instance, &row.pod)
+            row.pod != self.add.request.pod && lists_pod(&launcher.instance, &row.pod)
         };
         let source = self.world.view.static_sandbox(key).filter(is_source);
         let Some(source) = source.filter(|_| launcher.is_target) else {

@@ -1,7 +1,7 @@
 //! Lets a virtual machine keep the address that it already has when it gets a new claim. The
 //! address may have been imported, or may belong to an earlier claim.
 
-use super::instance::{Launcher, lists};
+use super::instance::{Launcher, lists_pod};
 use super::{Case, Decision, Plan, Step};
 use crate::imported;
 use berth_domain::command::{Command, TransferClaim};
@@ -58,10 +58,10 @@ impl Case<'_> {
             (&row.key.cluster, &row.pod.namespace, &row.key.interface)
                 == (&key.cluster, &pod.namespace, &key.interface)
                 && row.pod != *pod
-                && lists(instance, &row.pod)
+                && lists_pod(instance, &row.pod)
                 && view
                     .node_by_id(row.node)
-                    .is_some_and(|node| node.name.is_said(&instance.node))
+                    .is_some_and(|node| node.name.matches_lenient(&instance.node))
         })
     }
 

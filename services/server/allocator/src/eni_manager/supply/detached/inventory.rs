@@ -8,7 +8,7 @@ use berth_cloud::budget::Level;
 use berth_domain::Ledger;
 use berth_domain::id::{EniId, VSwitchId};
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, NO_NODE};
-use berth_domain::version::OWNERS;
+use berth_domain::version::V9;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const ADOPTED_STAYS_MS: u64 = 600_000;
 pub(super) fn of(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Inventory {
     let errors = &demand.errors;
     let mut contents: BTreeMap<Option<EniId>, Vec<(IpAddr, AddressState)>> = BTreeMap::new();
-    for (address, state) in ledger.node_standing(NO_NODE) {
+    for (address, state) in ledger.node_unbound_addresses(NO_NODE) {
         if let Some((_, eni)) = state.on_eni() {
             contents
                 .entry(Some(eni.clone()))
@@ -57,7 +57,7 @@ pub(super) fn of(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Invent
         .count();
     let can_create = groups.is_some()
         && creates < CREATES_MAX
-        && !demand.rests(Scope::Enis(NO_NODE))
+        && !demand.is_paused(Scope::Enis(NO_NODE))
         && errors.bad_vswitch(vswitch).is_none();
     Inventory {
         details,
@@ -65,10 +65,10 @@ pub(super) fn of(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Invent
         tight: BTreeSet::from_iter(errors.is_tight(NO_NODE, vswitch).then_some(vswitch)),
         bulk: BTreeSet::new(),
         member_creates: 0,
-        is_blocked: ledger.version() < OWNERS
+        is_blocked: ledger.version() < V9
             || ledger.cluster_row().is_released
             || !ledger.may_change(NO_NODE, None)
-            || demand.rests(Scope::Node(NO_NODE)),
+            || demand.is_paused(Scope::Node(NO_NODE)),
         keeps_all: errors.level() != Level::Normal,
         version: ledger.version(),
         model: NodeEnis {

@@ -55,7 +55,7 @@ fn an_idle_eni_gives_its_slot() {
     node.model.bad_groups.clear();
     node.model.enis[1].pending = 1;
     let mut planner = Planner::new(&node);
-    planner.expected(&ruled());
+    planner.plan_scheduled_pod(&ruled());
     assert_eq!(planner.vacating, [EniNumber(1)].into());
     assert_eq!(planner.finish(0), []);
     park(&mut node, 1);
@@ -71,7 +71,10 @@ fn a_freed_slot_stays_free() {
     for (pod_waits, jobs) in [(true, 0), (false, 1)] {
         let mut planner = Planner::new(&node);
         if pod_waits {
-            assert_eq!(planner.waiting(&need(&[I])), Err(Shortage::Addresses));
+            assert_eq!(
+                planner.plan_waiting_pod(&need(&[I])),
+                Err(Shortage::Addresses)
+            );
         }
         planner.keep_warm(&need(&[H]), 1);
         assert_eq!(planner.finish(0).len(), jobs);
@@ -155,7 +158,7 @@ fn parked_addresses_block_no_slot() {
     let mut node = node(1, 10, &[(0, 1)]);
     park(&mut node, 0);
     assert_eq!(plan_for(&node, &ruled(), 1), "detach 0");
-    node.version = berth_domain::version::OWNERS;
+    node.version = berth_domain::version::V9;
     assert_eq!(plan_for(&node, &ruled(), 1), "delete 0");
     node.model.can_park = false;
     assert_eq!(plan_for(&node, &ruled(), 1), "");
