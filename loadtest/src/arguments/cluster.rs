@@ -66,9 +66,10 @@ impl ClusterArguments {
     /// Like [`Self::open`], but rejects `--local`. This is for commands that are useless on newly
     /// started servers.
     pub fn open_existing(&self) -> Result<Cluster, Error> {
-        match self.is_local() {
-            true => Err(Error::Refused("this command needs existing servers; use --endpoints or --context in place of --local".into())),
-            false => self.open(),
+        if self.is_local() {
+            Err(Error::Refused("this command needs existing servers; use --endpoints or --context in place of --local".into()))
+        } else {
+            self.open()
         }
     }
 

@@ -40,9 +40,10 @@ impl HandOverArguments {
         let victims: BTreeMap<String, i32> = self.kill.iter().cloned().collect();
         HandOver {
             cluster,
-            way: match victims.is_empty() {
-                true => ChangeMethod::Asked,
-                false => ChangeMethod::Killed(victims),
+            way: if victims.is_empty() {
+                ChangeMethod::Asked
+            } else {
+                ChangeMethod::Killed(victims)
             },
             cycles: self.cycles,
         }

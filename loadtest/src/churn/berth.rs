@@ -124,9 +124,10 @@ impl BerthDriver {
         let given = client.allocate(request).await?.addresses;
         let mut book = self.book.borrow_mut();
         let addresses: Vec<_> = given.into_iter().map(|given| given.address).collect();
-        match sandbox.is_static {
-            true => book.record_static_add(&sandbox.name, holder, &addresses),
-            false => book.record_add(holder, &addresses),
+        if sandbox.is_static {
+            book.record_static_add(&sandbox.name, holder, &addresses)
+        } else {
+            book.record_add(holder, &addresses)
         }
         Ok(())
     }

@@ -129,9 +129,10 @@ fn failures(points: &[Point]) -> Vec<Series> {
                 .map_or(0.0, |count| *count as f64 / point.seconds.max(0.25)),
         )
     });
-    match series.is_empty() {
-        true => vec![Series::new("no failures", points, |_| Some(0.0))],
-        false => series,
+    if series.is_empty() {
+        vec![Series::new("no failures", points, |_| Some(0.0))]
+    } else {
+        series
     }
 }
 

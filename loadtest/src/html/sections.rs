@@ -190,9 +190,10 @@ pub(super) fn scenario(report: &Report) -> Option<Html> {
 }
 
 fn badge(is_met: bool) -> Html {
-    match is_met {
-        true => element("span", "badge good", text("met")),
-        false => element("span", "badge bad", text("missed")),
+    if is_met {
+        element("span", "badge good", text("met"))
+    } else {
+        element("span", "badge bad", text("missed"))
     }
 }
 

@@ -239,8 +239,9 @@ impl Driver for PodDriver {
 }
 
 fn unique_name(pod: &Pod) -> String {
-    match pod.is_static() {
-        true => format!("{}-{:06}", pod.name(), pod.number),
-        false => pod.name(),
+    if pod.is_static() {
+        format!("{}-{:06}", pod.name(), pod.number)
+    } else {
+        pod.name()
     }
 }

@@ -58,18 +58,17 @@ impl Target for Changes {
             request(&self.prepared, pod),
             &self.clients[pod as usize % self.clients.len()],
         );
-        let revision = match is_add {
-            true => client.allocate(add).await.map(|answer| answer.revision),
-            false => {
-                let del = ReleaseRequest {
-                    attachment: add.attachment,
-                    node: add.node,
-                    boot_id: add.boot_id,
-                    invoked_at_ms: add.invoked_at_ms + 1,
-                    ..Default::default()
-                };
-                client.release(del).await.map(|answer| answer.revision)
-            }
+        let revision = if is_add {
+            client.allocate(add).await.map(|answer| answer.revision)
+        } else {
+            let del = ReleaseRequest {
+                attachment: add.attachment,
+                node: add.node,
+                boot_id: add.boot_id,
+                invoked_at_ms: add.invoked_at_ms + 1,
+                ..Default::default()
+            };
+            client.release(del).await.map(|answer| answer.revision)
         };
         let revision = revision.map_err(|error| error.code().as_str_name().to_owned())?;
         self.answers.borrow_mut().push((revision, Instant::now()));

@@ -287,9 +287,10 @@ impl Tester {
     }
 
     pub fn line(&self) -> String {
-        let verdict = match self.is_bottleneck {
-            true => "was the bottleneck itself, so the system may be faster than shown",
-            false => "kept up",
+        let verdict = if self.is_bottleneck {
+            "was the bottleneck itself, so the system may be faster than shown"
+        } else {
+            "kept up"
         };
         format!(
             "the load tester {verdict}: its core was full for {:.0} s, its own delay was {} ms at p99, and it used {} MiB",

@@ -39,15 +39,13 @@ impl Plan {
             return Ok(plan);
         }
         if wanted.keep == Keep::Always {
-            return Err(Error::Refused(match found.is_shared() {
-                true => format!(
+            return Err(Error::Refused(if found.is_shared() {
+                format!(
                     "this command needs a cluster of its own, but others use this one ({}); name other servers",
                     found.summary(None)
-                ),
-                false => {
-                    "an earlier run's subnets are in the way; run `berth-loadtest clean` first"
-                        .into()
-                }
+                )
+            } else {
+                "an earlier run's subnets are in the way; run `berth-loadtest clean` first".into()
             }));
         }
         let (mut taken, mut note) = (ranges::taken(&found.vswitches), None);

@@ -7,9 +7,12 @@ pub struct Stubs;
 impl ServiceGenerator for Stubs {
     fn generate(&mut self, service: Service, out: &mut String) {
         let name = &service.name;
-        let word = |(at, letter): (usize, char)| match at > 0 && letter.is_uppercase() {
-            true => format!("_{letter}"),
-            false => letter.to_string(),
+        let word = |(at, letter): (usize, char)| {
+            if at > 0 && letter.is_uppercase() {
+                format!("_{letter}")
+            } else {
+                letter.to_string()
+            }
         };
         let module = String::from_iter(name.char_indices().map(word)).to_lowercase();
         let full_name = format!("{}.{}", service.package, service.proto_name);
@@ -81,9 +84,10 @@ fn kind(method: &Method) -> &'static str {
 }
 
 fn received(message: &str, is_stream: bool) -> String {
-    match is_stream {
-        true => format!("tonic::Streaming<super::{message}>"),
-        false => format!("super::{message}"),
+    if is_stream {
+        format!("tonic::Streaming<super::{message}>")
+    } else {
+        format!("super::{message}")
     }
 }
 
@@ -92,15 +96,16 @@ fn call(method: &Method, path: &str) -> String {
         name, input_type, ..
     } = method;
     let output = received(&method.output_type, method.server_streaming);
-    let (input, request) = match method.client_streaming {
-        true => (
+    let (input, request) = if method.client_streaming {
+        (
             format!("IntoStreamingRequest<Message = super::{input_type}>"),
             "request.into_streaming_request()",
-        ),
-        false => (
+        )
+    } else {
+        (
             format!("IntoRequest<super::{input_type}>"),
             "request.into_request()",
-        ),
+        )
     };
     let body = match kind(method) {
         "unary" => format!(
@@ -128,12 +133,13 @@ fn declaration(method: &Method, _: &str) -> String {
     } = method;
     let input = received(&method.input_type, method.client_streaming);
     let head = format!("async fn {name}(&self, request: tonic::Request<{input}>)");
-    match method.server_streaming {
-        false => format!("{head} -> rpc::Reply<super::{output_type}>;"),
-        true => format!(
+    if method.server_streaming {
+        format!(
             "type {proto_name}Stream: tokio_stream::Stream<Item = Result<super::{output_type}, tonic::Status>> + Send + 'static;
             {head} -> rpc::Reply<Self::{proto_name}Stream>;"
-        ),
+        )
+    } else {
+        format!("{head} -> rpc::Reply<super::{output_type}>;")
     }
 }
 

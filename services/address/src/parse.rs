@@ -173,9 +173,10 @@ fn expand_range_end(first: IpAddr, end: &str) -> Option<IpAddr> {
 /// there are no items.
 fn items(text: &str) -> Result<impl Iterator<Item = &str>, Error> {
     let items = || text.split([',', ';', '\n']).map(trimmed);
-    match items().all(str::is_empty) {
-        true => Err(Error::Address(truncate_for_message(text))),
-        false => Ok(items().filter(|item| !item.is_empty())),
+    if items().all(str::is_empty) {
+        Err(Error::Address(truncate_for_message(text)))
+    } else {
+        Ok(items().filter(|item| !item.is_empty()))
     }
 }
 
@@ -241,9 +242,10 @@ fn parse_host(host: &str, text: &str) -> Result<IpAddr, Error> {
     }
     let dotted = host.rsplit(':').next().unwrap_or(host).split('.');
     let has_zero = |part: &str| part.len() > 1 && part.starts_with('0') && digits(part).is_some();
-    match dotted.clone().count() == 4 && dotted.clone().any(has_zero) {
-        true => Err(Error::LeadingZero(truncate_for_message(text))),
-        false => Err(Error::Address(truncate_for_message(text))),
+    if dotted.clone().count() == 4 && dotted.clone().any(has_zero) {
+        Err(Error::LeadingZero(truncate_for_message(text)))
+    } else {
+        Err(Error::Address(truncate_for_message(text)))
     }
 }
 
@@ -267,9 +269,10 @@ fn prefix_length(address: IpAddr, text: &str) -> Option<u8> {
 /// network, so the 96 bits of the mapping prefix are subtracted from the length.
 fn build_network(written: IpAddr, length: u8) -> Option<IpNet> {
     let address = written.to_canonical();
-    let length = match written.is_ipv4() == address.is_ipv4() {
-        true => length,
-        false => length.checked_sub(96)?,
+    let length = if written.is_ipv4() == address.is_ipv4() {
+        length
+    } else {
+        length.checked_sub(96)?
     };
     IpNet::new(address, length).ok()
 }

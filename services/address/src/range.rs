@@ -49,9 +49,10 @@ pub fn without(ranges: Vec<AddressRange>, removed: &[AddressRange]) -> Vec<Addre
 /// Formats the range as "10.0.3.9-10.0.3.20", or as "10.0.3.9" if it has only one address.
 impl std::fmt::Display for AddressRange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self.first == self.last {
-            true => write!(f, "{}", self.first),
-            false => write!(f, "{}-{}", self.first, self.last),
+        if self.first == self.last {
+            write!(f, "{}", self.first)
+        } else {
+            write!(f, "{}-{}", self.first, self.last)
         }
     }
 }

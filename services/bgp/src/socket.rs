@@ -75,9 +75,10 @@ fn open(peer: &Peer) -> io::Result<TcpSocket> {
     } else {
         1
     };
-    match is_ipv4 {
-        true => setsockopt(&socket, Ipv4Ttl, &ttl)?,
-        false => setsockopt(&socket, Ipv6Ttl, &ttl)?,
+    if is_ipv4 {
+        setsockopt(&socket, Ipv4Ttl, &ttl)?
+    } else {
+        setsockopt(&socket, Ipv6Ttl, &ttl)?
     }
     socket.set_nodelay(true)?;
     // Enable TCP keepalives, so that a dead router is detected even if it has disabled BGP's hold

@@ -220,13 +220,14 @@ impl Certificates {
             return;
         }
         let when = date(*until);
-        match now > *until {
-            true => warn!(
+        if now > *until {
+            warn!(
                 "the certificate {file} expired on {when}; replace the file with a renewed one (no restart is needed)"
-            ),
-            false => warn!(
+            )
+        } else {
+            warn!(
                 "the certificate {file} expires on {when}; replace the file with a renewed one (no restart is needed)"
-            ),
+            )
         }
         state.reminded_at = Some(Instant::now());
     }

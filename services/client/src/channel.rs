@@ -61,9 +61,10 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Returns the URI scheme and authority to use in requests to an endpoint.
 pub(crate) fn origin(endpoint: &str) -> Result<Uri, Failure> {
-    match endpoint.starts_with("unix://") {
-        true => Ok(Uri::from_static("http://localhost")),
-        false => Ok(endpoint.parse()?),
+    if endpoint.starts_with("unix://") {
+        Ok(Uri::from_static("http://localhost"))
+    } else {
+        Ok(endpoint.parse()?)
     }
 }
 

@@ -28,9 +28,10 @@ impl ServerCertVerifier for Verifier {
         let verified = self
             .inner
             .verify_server_cert(own, between, name, ocsp, now)?;
-        match self.authorities.revokes([own]) || self.authorities.revokes(between) {
-            true => Err(CertificateError::Revoked.into()),
-            false => Ok(verified),
+        if self.authorities.revokes([own]) || self.authorities.revokes(between) {
+            Err(CertificateError::Revoked.into())
+        } else {
+            Ok(verified)
         }
     }
 

@@ -195,9 +195,10 @@ impl Budget {
         if first != Some(lane) {
             turns.last = Some(lane);
         }
-        turns.passed_over = match first == Some(lane) && count > 1 {
-            true => turns.passed_over + 1,
-            false => 0,
+        turns.passed_over = if first == Some(lane) && count > 1 {
+            turns.passed_over + 1
+        } else {
+            0
         };
         let queue = self.queues.get_mut(&(action, lane))?;
         let ticket = queue.pop();

@@ -195,9 +195,10 @@ impl Conductor {
         eni: Arc<row::Eni>,
         moment: Moment,
     ) -> Self {
-        let stage = match job.step.only_polls() {
-            true => Stage::Ready,
-            false => Stage::ToReport(Report::Unknown),
+        let stage = if job.step.only_polls() {
+            Stage::Ready
+        } else {
+            Stage::ToReport(Report::Unknown)
         };
         Self {
             may_have_been_made: true,
@@ -326,9 +327,10 @@ impl Conductor {
                     _ => None,
                 };
                 let at_ms = doubt.unwrap_or(self.step_since_ms + self.first_query_delay_ms());
-                match moment.now_ms < at_ms {
-                    true => Stage::Resting(at_ms),
-                    false => Stage::ToLook(QueryReason::Waiting),
+                if moment.now_ms < at_ms {
+                    Stage::Resting(at_ms)
+                } else {
+                    Stage::ToLook(QueryReason::Waiting)
                 }
             }
             _ if self.may_have_been_made => Stage::ToLook(QueryReason::BeforeACall),

@@ -122,12 +122,13 @@ pub fn decode(input: &[u8]) -> Result<Value, Error> {
         ));
     }
     let value: Value = serde_json::from_str(&text).map_err(|error| refused(&error))?;
-    match value.is_object() {
-        true => Ok(value),
-        false => Err(Error::new(
+    if value.is_object() {
+        Ok(value)
+    } else {
+        Err(Error::new(
             Code::Decode,
             "the configuration on stdin is JSON, but not an object; pass the network's CNI configuration there, as one JSON object",
-        )),
+        ))
     }
 }
 

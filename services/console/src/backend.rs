@@ -35,15 +35,14 @@ pub trait Backend: Send + Sync {
 #[tonic::async_trait]
 impl Backend for Client {
     async fn call(&self, call: Call) -> Result<Messages, Status> {
-        let answer = match call.streams {
-            true => self
-                .forward_stream(call.path, call.message)
+        let answer = if call.streams {
+            self.forward_stream(call.path, call.message)
                 .await
-                .map(StreamExt::boxed),
-            false => self
-                .forward(call.path, call.message, call.repeatable)
+                .map(StreamExt::boxed)
+        } else {
+            self.forward(call.path, call.message, call.repeatable)
                 .await
-                .map(|message| stream::iter([Ok(message)]).boxed()),
+                .map(|message| stream::iter([Ok(message)]).boxed())
         };
         answer.map_err(|error| refusal::from_client_error(&error))
     }

@@ -15,9 +15,10 @@ pub fn note(line: &str) {
 }
 
 fn print_to(output: &mut dyn Write, text: &str) -> io::Result<bool> {
-    let end = match text.is_empty() || text.ends_with('\n') {
-        true => "",
-        false => "\n",
+    let end = if text.is_empty() || text.ends_with('\n') {
+        ""
+    } else {
+        "\n"
     };
     // Write the text and its newline together, so that lines from two processes do not interleave.
     let whole = format!("{text}{end}");

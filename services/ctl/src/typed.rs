@@ -370,13 +370,14 @@ fn with_readable_durations(field: &str, reason: &str) -> String {
 /// them.
 fn shown((argument, value): &Given<'_>) -> String {
     let is_bare = |c: char| c.is_alphanumeric() || "-_./:=@,+%".contains(c);
-    match !value.is_empty() && value.chars().all(is_bare) {
-        true => format!("{}{value}", argument.label),
-        false => format!(
+    if !value.is_empty() && value.chars().all(is_bare) {
+        format!("{}{value}", argument.label)
+    } else {
+        format!(
             "{}'{}'",
             argument.label,
             value.replace(char::is_control, "?")
-        ),
+        )
     }
 }
 
@@ -387,8 +388,9 @@ fn prefix_with_arguments(blamed: &[Given<'_>], reason: &str) -> String {
             all.push(argument);
         }
     }
-    match all.is_empty() {
-        true => reason.to_owned(),
-        false => format!("{}: {reason}", all.join(" ")),
+    if all.is_empty() {
+        reason.to_owned()
+    } else {
+        format!("{}: {reason}", all.join(" "))
     }
 }

@@ -40,9 +40,10 @@ fn run(command: &mut Command) {
 fn the_objects_are_built_from_the_sources() {
     let sources = files(".c");
     assert!(!sources.is_empty());
-    let format = match regenerates() {
-        true => &["-i"][..],
-        false => &["--dry-run", "-Werror"],
+    let format = if regenerates() {
+        &["-i"][..]
+    } else {
+        &["--dry-run", "-Werror"]
     };
     run(Command::new("clang-format-14")
         .args(format)

@@ -226,13 +226,14 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
 /// the same way.
 fn check_version(context: &Context, command: &Command) -> Result<(), Refusal> {
     let (needed, current) = (command.min_version(), context.ledger.version());
-    match needed <= current {
-        true => Ok(()),
-        false => Err(Refusal::VersionTooLow {
+    if needed <= current {
+        Ok(())
+    } else {
+        Err(Refusal::VersionTooLow {
             command: command.name(),
             needed,
             current,
-        }),
+        })
     }
 }
 
@@ -280,9 +281,10 @@ impl<'a> Context<'a> {
     /// because the first events contain timestamps and the IDs of the servers' data directories.
     fn nonce(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.ledger.chain().0;
-        match self.ledger.version() >= V5 {
-            true => u64::from_be_bytes([a, b, c, d, e, f, g, h]).max(1),
-            false => 0,
+        if self.ledger.version() >= V5 {
+            u64::from_be_bytes([a, b, c, d, e, f, g, h]).max(1)
+        } else {
+            0
         }
     }
 }

@@ -164,12 +164,13 @@ impl InstanceLimits {
     pub fn capacity(&self, setup: &NodeSetup) -> Capacity {
         let rdma_enis = if setup.rdma { self.kept_for_rdma() } else { 0 };
         let enis = self.pod_enis().saturating_sub(rdma_enis);
-        let (pods, static_pods) = match setup.mode.shares_enis() {
-            true => (
+        let (pods, static_pods) = if setup.mode.shares_enis() {
+            (
                 product(enis, self.addresses_per_eni),
                 product(enis, self.addresses_per_eni.saturating_sub(1)),
-            ),
-            false => (u64::from(enis), u64::from(enis)),
+            )
+        } else {
+            (u64::from(enis), u64::from(enis))
         };
         let max_pods = setup
             .max_pods

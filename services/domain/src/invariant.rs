@@ -190,9 +190,10 @@ impl fmt::Display for Violation {
         )?;
         // Do not blame a bug for a violation in the history, because a damaged or edited file can
         // also cause it.
-        match self.id.starts_with('H') {
-            true => Ok(()),
-            false => f.write_str(" (this is a bug in Berth; please report it)"),
+        if self.id.starts_with('H') {
+            Ok(())
+        } else {
+            f.write_str(" (this is a bug in Berth; please report it)")
         }
     }
 }

@@ -223,9 +223,10 @@ impl Ledger {
         self.ledger_time_ms = self.ledger_time_ms.max(ledger_time_ms);
         let goes_back = self.cluster_row.version >= V5
             && wall_time_ms.saturating_add(CLOCKS_DIFFER_MS) < self.wall_time_ms;
-        self.wall_time_ms = match goes_back {
-            true => wall_time_ms,
-            false => self.wall_time_ms.max(wall_time_ms),
+        self.wall_time_ms = if goes_back {
+            wall_time_ms
+        } else {
+            self.wall_time_ms.max(wall_time_ms)
         };
     }
 

@@ -212,12 +212,13 @@ impl<T: Value> Field for Vec<T> {
             if values.is_empty() {
                 values.reserve_exact(1);
             }
-            match T::IS_NUMBER {
-                true => raw.numbers(|number| {
+            if T::IS_NUMBER {
+                raw.numbers(|number| {
                     values.push(T::read_value(Raw::Number(number))?);
                     Ok(())
-                })?,
-                false => values.push(T::read_value(raw)?),
+                })?
+            } else {
+                values.push(T::read_value(raw)?)
             }
         }
         Ok(values)

@@ -201,9 +201,10 @@ impl Acceptor {
             denylist: self.denylist.clone(),
             presented: OnceLock::new(),
         });
-        let verifier: Arc<dyn ClientCertVerifier> = match self.verifies_clients {
-            true => connection_verifier.clone(),
-            false => WebPkiClientVerifier::no_client_auth(),
+        let verifier: Arc<dyn ClientCertVerifier> = if self.verifies_clients {
+            connection_verifier.clone()
+        } else {
+            WebPkiClientVerifier::no_client_auth()
         };
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()?
@@ -324,9 +325,10 @@ impl ClientCertVerifier for ConnectionVerifier {
             .denylist
             .as_ref()
             .is_some_and(|list| list.contains(peer));
-        match is_listed || self.authorities.revokes(peer.chain()) {
-            true => Err(CertificateError::Revoked.into()),
-            false => Ok(verified),
+        if is_listed || self.authorities.revokes(peer.chain()) {
+            Err(CertificateError::Revoked.into())
+        } else {
+            Ok(verified)
         }
     }
 

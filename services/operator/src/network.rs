@@ -185,11 +185,12 @@ impl Network {
             .choose_beside(&wanted, &before, &choice)
             .map_err(Trouble::Beside)?;
         let service_cidrs = self.service_cidrs(&choice, &before).await;
-        let policy = match choice.is_secondary_only() {
+        let policy = if choice.is_secondary_only() {
             // Berth serves only secondary networks, so the cluster's main CNI plugin is responsible
             // for NetworkPolicies.
-            true => Some(PolicyMode::Off),
-            false => values.choose_policy(&before, self.is_decided),
+            Some(PolicyMode::Off)
+        } else {
+            values.choose_policy(&before, self.is_decided)
         };
         let mut data = values.record(&choice, policy, &service_cidrs);
         data.extend(values.choose_scheduling(&before, self.is_decided));
@@ -287,8 +288,9 @@ async fn write(
     record.metadata.name = Some(RECORD.to_owned());
     record.data = Some(data.clone());
     let options = PostParams::default();
-    match exists {
-        true => with_timeout(maps.replace(RECORD, &options, &record)).await,
-        false => with_timeout(maps.create(&options, &record)).await,
+    if exists {
+        with_timeout(maps.replace(RECORD, &options, &record)).await
+    } else {
+        with_timeout(maps.create(&options, &record)).await
     }
 }

@@ -253,9 +253,10 @@ impl Model {
         });
         selectors.extend(before.map(|old_policy| old_policy.pods));
         for (direction, restricted) in Direction::ALL.into_iter().zip(&mut self.restricted) {
-            let is_changed = match self.cluster.restricts(namespace, direction) {
-                true => restricted.insert(namespace.to_owned()),
-                false => restricted.remove(namespace),
+            let is_changed = if self.cluster.restricts(namespace, direction) {
+                restricted.insert(namespace.to_owned())
+            } else {
+                restricted.remove(namespace)
             };
             self.settings_version += u64::from(is_changed);
         }

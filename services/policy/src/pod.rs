@@ -50,9 +50,10 @@ impl Pod {
     /// Returns true if `binding` is for exactly this pod, and not for an earlier or later pod with
     /// the same name. If either UID is unknown, the nodes are compared instead.
     pub fn owns(&self, binding: &Binding) -> bool {
-        let is_same = match self.uid.is_empty() || binding.uid.is_empty() {
-            true => self.node == binding.node,
-            false => self.uid == binding.uid,
+        let is_same = if self.uid.is_empty() || binding.uid.is_empty() {
+            self.node == binding.node
+        } else {
+            self.uid == binding.uid
         };
         is_same && self.name == binding.name && self.namespace == binding.namespace
     }

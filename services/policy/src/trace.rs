@@ -204,21 +204,22 @@ fn unknown_pod(
     namespace: &str,
     direction: Direction,
 ) -> TraceStep {
-    match policies
+    if policies
         .iter()
         .any(|policy| policy.namespace == namespace && policy.restricts(direction))
     {
-        true => step(
+        step(
             false,
             format!(
                 "The labels of {own} are not known yet, and an {direction} policy of its namespace may select it, so the traffic is denied. \
                  If the pod exists, try again once berth-operator has reported it."
             ),
-        ),
-        false => step(
+        )
+    } else {
+        step(
             true,
             format!("Namespace {namespace} has no {direction} policy, so all traffic is allowed."),
-        ),
+        )
     }
 }
 

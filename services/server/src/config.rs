@@ -361,16 +361,17 @@ fn session_times(options: &Options) -> Result<Times, Error> {
     let Some(ttl_s) = options.session_ttl_s else {
         return Ok(Times::default());
     };
-    match SESSION_TTL_S.contains(&ttl_s) {
-        true => Ok(Times::of_ttl(ttl_s * 1_000)),
-        false => Err(refuse(
+    if SESSION_TTL_S.contains(&ttl_s) {
+        Ok(Times::of_ttl(ttl_s * 1_000))
+    } else {
+        Err(refuse(
             "session_ttl_s",
             format!(
                 "{ttl_s} is out of range; it must be from {} to {}",
                 SESSION_TTL_S.start(),
                 SESSION_TTL_S.end()
             ),
-        )),
+        ))
     }
 }
 
@@ -378,16 +379,17 @@ fn facts_stale_after_ms(options: &Options) -> Result<u64, Error> {
     let Some(given) = options.facts_stale_after_s else {
         return Ok(STALE_AFTER_MS);
     };
-    match FACTS_STALE_AFTER_S.contains(&given) {
-        true => Ok(given * 1_000),
-        false => Err(refuse(
+    if FACTS_STALE_AFTER_S.contains(&given) {
+        Ok(given * 1_000)
+    } else {
+        Err(refuse(
             "facts_stale_after_s",
             format!(
                 "{given} is out of range; it must be from {} to {}",
                 FACTS_STALE_AFTER_S.start(),
                 FACTS_STALE_AFTER_S.end()
             ),
-        )),
+        ))
     }
 }
 

@@ -243,9 +243,10 @@ impl<M: StateMachine> Replica<M> {
     /// nothing to do until its next heartbeat. Any other replica needs every tick.
     pub(crate) fn ticks_until_needed(&self) -> usize {
         let elapsed = self.node.raft.heartbeat_elapsed();
-        match self.is_raft_leader() {
-            true => self.options.heartbeat_ticks.saturating_sub(elapsed),
-            false => 1,
+        if self.is_raft_leader() {
+            self.options.heartbeat_ticks.saturating_sub(elapsed)
+        } else {
+            1
         }
     }
 

@@ -33,9 +33,10 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 fn main() -> Outcome<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let low_space = arguments.iter().any(|argument| argument == "--low-space");
-    let options = match low_space {
-        true => DatabaseOptions::low_space(),
-        false => DatabaseOptions::default(),
+    let options = if low_space {
+        DatabaseOptions::low_space()
+    } else {
+        DatabaseOptions::default()
     };
     let place = arguments
         .iter()
@@ -309,9 +310,10 @@ fn disk_usage_bytes(path: &Path) -> Outcome<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(path)? {
         let path = entry?.path();
-        bytes += match path.is_dir() {
-            true => disk_usage_bytes(&path)?,
-            false => std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path)?) * 512,
+        bytes += if path.is_dir() {
+            disk_usage_bytes(&path)?
+        } else {
+            std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path)?) * 512
         };
     }
     Ok(bytes)

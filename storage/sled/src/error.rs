@@ -124,9 +124,10 @@ pub enum Error {
 
 /// Formats a range of format versions for an error message, as "1" or "1 to 3".
 fn format_range(oldest: u32, newest: u32) -> String {
-    match oldest == newest {
-        true => newest.to_string(),
-        false => format!("{oldest} to {newest}"),
+    if oldest == newest {
+        newest.to_string()
+    } else {
+        format!("{oldest} to {newest}")
     }
 }
 

@@ -136,9 +136,10 @@ impl SledLog {
             self.write_as_sled_batch(head, batch)?;
         }
         if batch.must_sync {
-            self.remove_garbage(match self.is_removal_behind {
-                true => REMOVALS_PER_WRITE,
-                false => REMOVALS_PER_WRITE.min(REMOVALS_MIN + bytes / 1024),
+            self.remove_garbage(if self.is_removal_behind {
+                REMOVALS_PER_WRITE
+            } else {
+                REMOVALS_PER_WRITE.min(REMOVALS_MIN + bytes / 1024)
             })?;
             self.database.commit(self.head.sequence)?;
         }

@@ -175,12 +175,13 @@ fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<()> {
         .take()
         .map(|mut stdin| stdin.write_all(input.as_bytes()));
     let output = child.wait_with_output()?;
-    match output.status.success() {
-        true => written.unwrap_or(Ok(())),
-        false => Err(io::Error::other(format!(
+    if output.status.success() {
+        written.unwrap_or(Ok(()))
+    } else {
+        Err(io::Error::other(format!(
             "{program} {}: {}",
             arguments.join(" "),
             String::from_utf8_lossy(&output.stderr).trim()
-        ))),
+        )))
     }
 }

@@ -88,9 +88,10 @@ impl Drill {
         let acknowledged: u32 = thread::scope(|scope| {
             let mut dels = Vec::new();
             for (at, agent) in agents.iter_mut().enumerate() {
-                match in_order {
-                    true => agent.stop(),
-                    false => agent.kill(),
+                if in_order {
+                    agent.stop()
+                } else {
+                    agent.kill()
                 }
                 agent.restart();
                 let mut network = network(plugins, agent, "bridge");
@@ -102,9 +103,10 @@ impl Drill {
             let ended = dels.into_iter().map(|del| del.join().expect("no panic"));
             ended.map(u32::from).sum()
         });
-        let restarted = match in_order {
-            true => &mut self.survived.agents_upgraded,
-            false => &mut self.survived.agents_killed,
+        let restarted = if in_order {
+            &mut self.survived.agents_upgraded
+        } else {
+            &mut self.survived.agents_killed
         };
         *restarted += self.site.agents.len() as u32;
         self.survived.dels += going.len() as u32;
@@ -115,9 +117,10 @@ impl Drill {
     /// Ordinary pods come on every node at once.
     fn add_everywhere(&mut self, round: usize) {
         for (at, came) in adds::everywhere(&self.site, round) {
-            let adds = match at < NODES {
-                true => &mut self.survived.adds_routed,
-                false => &mut self.survived.adds_in_cloud,
+            let adds = if at < NODES {
+                &mut self.survived.adds_routed
+            } else {
+                &mut self.survived.adds_in_cloud
             };
             adds.asked += 1;
             match came {

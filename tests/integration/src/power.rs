@@ -84,9 +84,10 @@ impl Recording {
             Recorder::telling(Box::new(move |id, is_answer| {
                 let at = clock.fetch_add(1, Ordering::SeqCst);
                 let mut moments = moments.lock().unwrap_or_else(PoisonError::into_inner);
-                match is_answer {
-                    true => moments.answered.insert(id, at),
-                    false => moments.begun.insert(id, at),
+                if is_answer {
+                    moments.answered.insert(id, at)
+                } else {
+                    moments.begun.insert(id, at)
                 };
             }))
         };

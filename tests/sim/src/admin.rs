@@ -340,12 +340,13 @@ impl Admin {
             eni_slots,
             addresses_per_eni,
             warm_target: self.warm_target,
-            pool: match self.is_in_cloud {
-                true => oracle
+            pool: if self.is_in_cloud {
+                oracle
                     .ledger()
                     .node_pool_named(&pool_name())
-                    .map(|pool| pool.id),
-                false => None,
+                    .map(|pool| pool.id)
+            } else {
+                None
             },
             joined: false,
         };

@@ -194,9 +194,10 @@ impl Cloud {
                 self.answered.push((now, heard));
                 continue;
             }
-            let late = match self.random.chance(self.plan.late_per_mille) {
-                true => self.random.below(self.plan.late_moments_max + 1),
-                false => 0,
+            let late = if self.random.chance(self.plan.late_per_mille) {
+                self.random.below(self.plan.late_moments_max + 1)
+            } else {
+                0
             };
             let at = now + 1 + self.random.below(self.plan.delay_moments_max + 1) + late;
             self.travelling.push((at, sent));
@@ -209,20 +210,19 @@ impl Cloud {
         let answer = self
             .simulator
             .handle(BEGIN_MS + now * self.moment_ms, &request(call));
-        let (after, answer) = match answer.lost {
-            true => (
+        let (after, answer) = if answer.lost {
+            (
                 PATIENCE_MS / self.moment_ms,
                 Err(error(call, Cause::Unknown)),
-            ),
-            false => {
-                let answer = Answer {
-                    status: answer.status,
-                    body: answer.body.to_string().into_bytes(),
-                };
-                let after =
-                    self.plan.answer_moments + self.random.below(self.plan.delay_moments_max + 1);
-                (after, decode(call.action(), &answer))
-            }
+            )
+        } else {
+            let answer = Answer {
+                status: answer.status,
+                body: answer.body.to_string().into_bytes(),
+            };
+            let after =
+                self.plan.answer_moments + self.random.below(self.plan.delay_moments_max + 1);
+            (after, decode(call.action(), &answer))
         };
         let heard = Heard {
             life: sent.life,

@@ -202,8 +202,9 @@ fn next(members: &[u64], not: u64, random: &mut Random) -> u64 {
         .copied()
         .filter(|member| *member != not)
         .collect();
-    match others.is_empty() {
-        true => members.first().copied().unwrap_or(not),
-        false => others[random.below(others.len() as u64) as usize],
+    if others.is_empty() {
+        members.first().copied().unwrap_or(not)
+    } else {
+        others[random.below(others.len() as u64) as usize]
     }
 }

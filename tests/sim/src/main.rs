@@ -59,9 +59,10 @@ fn main() -> ExitCode {
 }
 
 fn plan(arguments: &Arguments, seed: u64) -> Plan {
-    let mut plan = match arguments.calm {
-        true => Plan::calm(3),
-        false => Plan::drawn(seed),
+    let mut plan = if arguments.calm {
+        Plan::calm(3)
+    } else {
+        Plan::drawn(seed)
     };
     plan.moments = arguments.moments;
     plan

@@ -329,15 +329,16 @@ impl Oracle {
             .rev()
             .find(|(at, _)| *at <= sight.revision.0);
         let was = then.and_then(|(_, generation)| *generation);
-        match was == sight.generation {
-            true => Ok(()),
-            false => broken(
+        if was == sight.generation {
+            Ok(())
+        } else {
+            broken(
                 "R10",
                 format!(
                     "{} at {}: {:?} was read, {was:?} is so",
                     sight.key, sight.revision, sight.generation
                 ),
-            ),
+            )
         }
     }
 

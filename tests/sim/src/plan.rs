@@ -439,9 +439,10 @@ impl Plan {
 
 /// Nothing in a quarter of the runs, else up to `most`.
 fn some(random: &mut Random, most: u64) -> u64 {
-    match random.chance(250) {
-        true => 0,
-        false => random.between(1, most),
+    if random.chance(250) {
+        0
+    } else {
+        random.between(1, most)
     }
 }
 

@@ -112,9 +112,10 @@ impl Server {
             Components::new(Environment {
                 cluster: site.cluster.clone(),
                 boot: begin.boot,
-                spawner: match site.plan.plain_actors {
-                    true => Spawner::plain(clock),
-                    false => Spawner::new(clock),
+                spawner: if site.plan.plain_actors {
+                    Spawner::plain(clock)
+                } else {
+                    Spawner::new(clock)
                 },
                 wall: Arc::new(move || wall.load(Ordering::Relaxed)),
                 aside: Arc::new(move |work| {

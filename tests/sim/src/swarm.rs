@@ -53,9 +53,10 @@ pub fn checked(ground: &Ground, seed: u64, plan: &Plan) -> Outcome {
     let again = one(ground, seed, plan, false);
     let traces =
         [&outcome, &again].map(|outcome| outcome.result.as_ref().map(|report| report.trace).ok());
-    match traces[0] == traces[1] {
-        true => outcome,
-        false => Outcome {
+    if traces[0] == traces[1] {
+        outcome
+    } else {
+        Outcome {
             seed,
             result: Err(Broken {
                 violation: Violation::new(
@@ -64,7 +65,7 @@ pub fn checked(ground: &Ground, seed: u64, plan: &Plan) -> Outcome {
                 ),
                 moment: 0,
             }),
-        },
+        }
     }
 }
 

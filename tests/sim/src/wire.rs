@@ -173,9 +173,10 @@ impl Wire {
                 body,
             };
             let is_late = copy > 0 && random.chance(self.plan.late_per_mille);
-            let delay = match is_late {
-                true => random.between(20, 900),
-                false => self.delay(random),
+            let delay = if is_late {
+                random.between(20, 900)
+            } else {
+                self.delay(random)
             };
             if self.passes(from, member, true, random) {
                 self.put(now + delay, packet);

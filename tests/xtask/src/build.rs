@@ -139,9 +139,10 @@ pub fn in_folder(folder: &Path) -> Paths {
 pub fn run(cargo: &mut Command, interrupt: &Interrupt) -> Result<()> {
     let built = succeeds(cargo)?;
     interrupt.check()?;
-    match built {
-        true => Ok(()),
-        false => Err(Error::new("the programs do not build; see above")),
+    if built {
+        Ok(())
+    } else {
+        Err(Error::new("the programs do not build; see above"))
     }
 }
 

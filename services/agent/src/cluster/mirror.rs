@@ -71,9 +71,10 @@ impl Mirror {
     /// revision. If the stream cannot resume, both are empty, which makes the servers send a
     /// snapshot.
     pub fn position(&self) -> (String, u64) {
-        match self.is_merged {
-            true => Default::default(),
-            false => (self.origin.clone(), self.revision),
+        if self.is_merged {
+            Default::default()
+        } else {
+            (self.origin.clone(), self.revision)
         }
     }
 

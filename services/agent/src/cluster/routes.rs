@@ -124,9 +124,12 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     let is_shared = |address: &IpAddr| cluster.ranges.lock().is_shared(*address);
     let ranges_changed = (is_new_topology || changes.addresses.iter().any(is_shared))
         && routes.update_ranges(cluster, &mirror.state);
-    routes.change(cluster, |overlay| match is_current {
-        true => overlay.apply(&mirror.state, &changes),
-        false => overlay.reconcile(&mirror.state, false),
+    routes.change(cluster, |overlay| {
+        if is_current {
+            overlay.apply(&mirror.state, &changes)
+        } else {
+            overlay.reconcile(&mirror.state, false)
+        }
     });
     drop(mirror);
     cluster.changed.send_replace(());
@@ -184,9 +187,10 @@ pub fn repair(cluster: &Cluster, round: usize) {
     let has_failed = routes.error.take().is_some() | std::mem::take(&mut routes.has_gaps);
     let is_due = round.is_multiple_of(1 + mirror.state.locations().len() / ADDRESSES_PER_ROUND);
     routes.change(cluster, |overlay| {
-        match is_due || has_failed || !overlay.seems_intact(&mirror.state)? {
-            true => overlay.reconcile(&mirror.state, mirror.is_current),
-            false => Ok(()),
+        if is_due || has_failed || !overlay.seems_intact(&mirror.state)? {
+            overlay.reconcile(&mirror.state, mirror.is_current)
+        } else {
+            Ok(())
         }
     });
     drop(mirror);

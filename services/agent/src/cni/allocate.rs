@@ -93,9 +93,10 @@ pub(super) async fn run(
         let wait = QUEUED_DELS_TIMEOUT.min(call.deadline.duration_since(Instant::now()));
         call.session.outbox.wait_until_empty(wait).await;
     }
-    let mut offer = match call.session.is_leader_unreachable() {
-        true => None,
-        false => call.session.offer().await,
+    let mut offer = if call.session.is_leader_unreachable() {
+        None
+    } else {
+        call.session.offer().await
     };
     let offered = offer.iter().flat_map(|offer| texts(offer.set()));
     request.offered_addresses = offered.collect();
@@ -339,10 +340,11 @@ fn prepare_static_address(
     allocation: &Allocation,
 ) -> Result<bool, String> {
     let Some(sandbox) = &allocation.sandbox else {
-        return match allocation.lease && fences.is_some() {
-            true => Err("cannot set up fencing for the pod's static address: berth-agent got no usable path to the pod's network namespace \
-                (CNI_NETNS); check that the agent's container mounts the node's /run with mountPropagation HostToContainer".into()),
-            false => Ok(false),
+        return if allocation.lease && fences.is_some() {
+            Err("cannot set up fencing for the pod's static address: berth-agent got no usable path to the pod's network namespace \
+                (CNI_NETNS); check that the agent's container mounts the node's /run with mountPropagation HostToContainer".into())
+        } else {
+            Ok(false)
         };
     };
     pods.flush().map_err(|reason| {

@@ -188,12 +188,13 @@ pub(super) fn conflict_refusal(conflicts: &[Conflict], is_fixed: bool) -> Box<Re
         "Stop that host, or exclude the address with `berthctl vswitch set NAME --add-exclude ADDRESS` (on Kubernetes: in the Helm \
          value subnets or the VSwitch object)"
     };
-    let who = match conflicts
+    let who = if conflicts
         .iter()
         .any(|conflict| conflict.host == conflict.mac.to_string())
     {
-        true => " (a leftover pod, or a host that Berth does not manage)",
-        false => "",
+        " (a leftover pod, or a host that Berth does not manage)"
+    } else {
+        ""
     };
     let message = format!(
         "address conflict on this node's network: {}{who}. {advice}",

@@ -60,9 +60,10 @@ pub(super) async fn admit(
     if !is_known {
         let message = "this node has not received the vSwitch's settings for masquerading and announcing yet; try again, and run \
             `berthctl check` if this persists";
-        return match response.has_outside {
-            true => Err(refusal(RefusalCode::Unavailable, message)),
-            false => Ok(()),
+        return if response.has_outside {
+            Err(refusal(RefusalCode::Unavailable, message))
+        } else {
+            Ok(())
         };
     }
     let check = move |address| check_link(cluster, address);

@@ -9,9 +9,10 @@ use crate::refusal;
 
 /// Fails if a required field is empty or zero.
 pub(super) fn field<T: Default + PartialEq>(name: &str, value: &T) -> Result<(), Status> {
-    match *value == T::default() {
-        true => Err(missing(name)),
-        false => Ok(()),
+    if *value == T::default() {
+        Err(missing(name))
+    } else {
+        Ok(())
     }
 }
 

@@ -144,8 +144,9 @@ pub fn inspect(bpf_dir: &Path, limits: &str, lists_all: bool) -> Result<String, 
 
 /// Implements `berth-agent --remove-data-path`, and returns the message to print.
 pub fn remove(bpf_dir: &Path) -> Result<&'static str, Error> {
-    Ok(match berth_datapath::remove_fast_path(bpf_dir)? {
-        true => "Removed the programs and maps of DataPath V2.",
-        false => "Nothing to remove: this node has no programs or maps of DataPath V2.",
+    Ok(if berth_datapath::remove_fast_path(bpf_dir)? {
+        "Removed the programs and maps of DataPath V2."
+    } else {
+        "Nothing to remove: this node has no programs or maps of DataPath V2."
     })
 }

@@ -102,9 +102,10 @@ fn from_allocation(allocation: &Allocation, link: LiveSandbox) -> LiveSandbox {
     LiveSandbox {
         pod: allocation.pod.clone(),
         invoked_at_ms: allocation.invoked_at_ms,
-        eni: match allocation.eni.is_empty() {
-            true => link.eni,
-            false => allocation.eni.clone(),
+        eni: if allocation.eni.is_empty() {
+            link.eni
+        } else {
+            allocation.eni.clone()
         },
         addresses: allocation.addresses.iter().map(IpAddr::to_string).collect(),
         generation: match allocation.generation {

@@ -149,9 +149,10 @@ impl Attachments {
             .filter(|known| key.may_refer_to(known))
             .cloned()
             .collect();
-        match keys.is_empty() || keys.contains(key) {
-            true => vec![key.clone()],
-            false => keys,
+        if keys.is_empty() || keys.contains(key) {
+            vec![key.clone()]
+        } else {
+            keys
         }
     }
 

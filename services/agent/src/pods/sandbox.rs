@@ -85,9 +85,10 @@ impl Sandbox {
 
     /// Returns true if none of these addresses is configured in the namespace any more.
     pub fn has_lost(&self, addresses: &[IpAddr]) -> io::Result<bool> {
-        match self.is_at_its_path() {
-            true => Ok(!has_any_address(&self.path, addresses)?),
-            false => self.is_gone(addresses),
+        if self.is_at_its_path() {
+            Ok(!has_any_address(&self.path, addresses)?)
+        } else {
+            self.is_gone(addresses)
         }
     }
 }

@@ -105,9 +105,10 @@ impl Store {
     /// file.
     pub fn flush(&self) -> io::Result<()> {
         let mut file = self.file.lock();
-        let written = match file.needs_rewrite || file.appended >= ENTRIES_MAX {
-            true => self.rewrite(&mut file),
-            false => self.append(&mut file),
+        let written = if file.needs_rewrite || file.appended >= ENTRIES_MAX {
+            self.rewrite(&mut file)
+        } else {
+            self.append(&mut file)
         };
         file.needs_rewrite = written.is_err();
         written

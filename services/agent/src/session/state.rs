@@ -216,9 +216,10 @@ impl State {
             self.scheduled_ms = sent_ms + grant.renew_every_ms();
         }
         let is_list_confirmed = self.unconfirmed_revision.is_none();
-        self.reopen_with = match news.all_fenced {
-            true => self.unconfirmed_revision.take(),
-            false => None,
+        self.reopen_with = if news.all_fenced {
+            self.unconfirmed_revision.take()
+        } else {
+            None
         };
         let has_confirmation = self.reopen_with.is_some();
         if news.open_again && !has_confirmation {

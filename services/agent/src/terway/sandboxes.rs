@@ -49,9 +49,10 @@ pub struct Found {
 /// Finds Terway's running pods. Reads files synchronously, so call it on a blocking thread.
 pub fn find(root: &Path) -> io::Result<Found> {
     let mut places = sandboxes_by_address()?;
-    let veths = match has_ebpf(&root.join(CAPABILITIES))? {
-        true => BTreeMap::new(),
-        false => terway_veths().map_err(io::Error::other)?,
+    let veths = if has_ebpf(&root.join(CAPABILITIES))? {
+        BTreeMap::new()
+    } else {
+        terway_veths().map_err(io::Error::other)?
     };
     let files = fs::read_dir(root.join(RESULTS))
         .into_iter()

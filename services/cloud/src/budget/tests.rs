@@ -161,16 +161,13 @@ fn against_a_cloud(takes: u64, hears: bool) -> (u64, u64) {
             number += 1;
         }
         for _ in budget.grant(now_ms) {
-            let heard = match tokens >= 60_000 {
-                true => {
-                    tokens -= 60_000;
-                    answered += 1;
-                    CallOutcome::Answered
-                }
-                false => {
-                    throttled += 1;
-                    CallOutcome::Throttled
-                }
+            let heard = if tokens >= 60_000 {
+                tokens -= 60_000;
+                answered += 1;
+                CallOutcome::Answered
+            } else {
+                throttled += 1;
+                CallOutcome::Throttled
             };
             if hears {
                 budget.record_outcome(ASSIGN, heard, number * 7_919, now_ms);

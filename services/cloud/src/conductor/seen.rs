@@ -59,9 +59,10 @@ impl Conductor {
                 Stage::ToCall
             }
             Shown::UnderWay => {
-                match is_asynchronous(self.job.step) && why != QueryReason::Waiting {
-                    true => Stage::ToReport(Report::Accepted),
-                    false => self.waiting(why, moment),
+                if is_asynchronous(self.job.step) && why != QueryReason::Waiting {
+                    Stage::ToReport(Report::Accepted)
+                } else {
+                    self.waiting(why, moment)
                 }
             }
             Shown::Not => self.not_shown(enis, own, why, moment),

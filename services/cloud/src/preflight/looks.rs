@@ -235,13 +235,14 @@ impl Inspector<'_> {
     /// even a throttling error that says nothing about permissions.
     async fn query(&mut self, call: Call) -> Option<Body> {
         let action = call.action();
-        let answered = match action.is_read_only() {
-            true => self.cloud.call(Order::always(call)).await,
-            false => Err(Error::of(
+        let answered = if action.is_read_only() {
+            self.cloud.call(Order::always(call)).await
+        } else {
+            Err(Error::of(
                 action.name(),
                 Cause::Invalid,
                 "preflight makes only read-only calls, but this call would change the cloud; this is a bug, please report it",
-            )),
+            ))
         };
         match answered {
             Ok(reply) => {

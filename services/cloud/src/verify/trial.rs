@@ -138,11 +138,12 @@ impl<'a> Trial<'a> {
         if missing.len() == tried && self.api.cloud.resource_group().is_some() {
             return Ok(());
         }
-        match missing.is_empty() {
-            true => Ok(()),
-            false => Err(Problem::Failed(
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(Problem::Failed(
                 crate::preflight::missing_permission_message(&missing.join(", ")),
-            )),
+            ))
         }
     }
 
@@ -220,9 +221,10 @@ impl<'a> Trial<'a> {
     }
 
     fn check_interruption(&self) -> Checked {
-        match (self.is_interrupted)() {
-            true => Err(Problem::Failed("it was interrupted".to_owned())),
-            false => Ok(()),
+        if (self.is_interrupted)() {
+            Err(Problem::Failed("it was interrupted".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

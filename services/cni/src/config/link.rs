@@ -150,12 +150,13 @@ fn check_ipam(top: &Section<'_>, ipam: &Ipam) -> Result<(), Error> {
 
 fn one_of(top: &Section<'_>, key: &str, known: &[&str]) -> Result<String, Error> {
     let value = top.text(key)?.unwrap_or_default().trim().to_lowercase();
-    match value.is_empty() || known.contains(&value.as_str()) {
-        true => Ok(value),
-        false => Err(Error::config(format!(
+    if value.is_empty() || known.contains(&value.as_str()) {
+        Ok(value)
+    } else {
+        Err(Error::config(format!(
             "{key} is {value:?}; it must be one of {}",
             known.join(", ")
-        ))),
+        )))
     }
 }
 

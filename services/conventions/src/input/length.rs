@@ -35,9 +35,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             return Err(invalid());
         }
         if unit.is_empty() {
-            return Err(match after.is_empty() {
-                true => format!("{text:?} has no unit after {number}; {FORM}"),
-                false => invalid(),
+            return Err(if after.is_empty() {
+                format!("{text:?} has no unit after {number}; {FORM}")
+            } else {
+                invalid()
             });
         }
         let length = unit_length(unit).map_err(|why| format!("{text:?}: {why}; {FORM}"))?;

@@ -23,10 +23,11 @@ pub fn pem_file(path: &Path, marker: &str) -> Result<Vec<u8>, String> {
     let bytes = text(bytes.clone()).map_or(bytes, String::into_bytes);
     // Check for the marker here, because the PEM libraries return an empty list instead of an error
     // if the file has no matching block.
-    match String::from_utf8_lossy(&bytes).contains(marker) {
-        true => Ok(bytes),
-        false => Err(format!(
+    if String::from_utf8_lossy(&bytes).contains(marker) {
+        Ok(bytes)
+    } else {
+        Err(format!(
             "does not contain \"{marker}\"; a PEM file is required"
-        )),
+        ))
     }
 }

@@ -18,11 +18,12 @@ pub fn text_file(path: &Path) -> io::Result<String> {
 pub(super) fn bounded_file(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
     let (mut bytes, bytes_max) = (Vec::new(), mib_max << 20);
     let file = std::fs::File::open(path)?;
-    match file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
-        true => Err(invalid_data(format!(
+    if file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
+        Err(invalid_data(format!(
             "the file is larger than {mib_max} MiB; check that this is the right file"
-        ))),
-        false => Ok(bytes),
+        )))
+    } else {
+        Ok(bytes)
     }
 }
 
@@ -54,11 +55,10 @@ pub fn invisible_character_hint(line: &str) -> &'static str {
             '\u{a0}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}'
         )
     };
-    match line.contains(is_invisible) {
-        true => {
-            " (the line contains a non-breaking space or an invisible character, perhaps copied from a web page; retype it)"
-        }
-        false => "",
+    if line.contains(is_invisible) {
+        " (the line contains a non-breaking space or an invisible character, perhaps copied from a web page; retype it)"
+    } else {
+        ""
     }
 }
 

@@ -129,13 +129,14 @@ impl Session {
             Some(endpoint) => self.cluster_status_of(&endpoint).await?.highest_version,
             None => first.highest_version,
         };
-        match highest < needed {
-            false => Ok(()),
-            true => Err(Error::NothingFound {
+        if highest < needed {
+            Err(Error::NothingFound {
                 what: format!("the leader runs an older Berth release, which would {mistake}"),
                 next: "upgrade the servers first, or use the berthctl version that matches them"
                     .into(),
-            }),
+            })
+        } else {
+            Ok(())
         }
     }
 

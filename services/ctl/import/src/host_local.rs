@@ -173,9 +173,10 @@ impl Importer<'_> {
         }
         let pod = holder.pod.unwrap_or_default();
         let container = holder.attachment.unwrap_or_default().container_id;
-        let name = match pod.name.is_empty() {
-            true => format!("container {container}"),
-            false => format!("pod {}/{}", pod.namespace, pod.name),
+        let name = if pod.name.is_empty() {
+            format!("container {container}")
+        } else {
+            format!("pod {}/{}", pod.namespace, pod.name)
         };
         let why = format!(
             "{name} on node {} has the same address: delete one of the two pods",

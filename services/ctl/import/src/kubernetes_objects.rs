@@ -204,9 +204,10 @@ impl Pod {
 
     fn interface(&self, status: NetworkStatus) -> Interface {
         Interface {
-            network: match status.name.contains('/') {
-                true => status.name,
-                false => format!("{}/{}", self.metadata.namespace, status.name),
+            network: if status.name.contains('/') {
+                status.name
+            } else {
+                format!("{}/{}", self.metadata.namespace, status.name)
             },
             name: Some(status.interface)
                 .filter(|name| !name.is_empty())

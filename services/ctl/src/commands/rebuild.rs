@@ -99,12 +99,13 @@ impl Options {
     /// Asks the user to confirm `question`, unless `--yes` was given. Returns an error if the user
     /// declines.
     fn confirm(&self, question: &str) -> Result<(), Error> {
-        match self.yes || ask(question)? {
-            true => Ok(()),
-            false => Err(Error::with_remedy(
+        if self.yes || ask(question)? {
+            Ok(())
+        } else {
+            Err(Error::with_remedy(
                 "the plan was not confirmed, so no data was replaced",
                 "to run it, answer yes or add --yes",
-            )),
+            ))
         }
     }
 

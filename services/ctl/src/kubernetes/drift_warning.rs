@@ -134,12 +134,13 @@ impl<'a> Change<'a> {
             "edit"
         };
         let is_charts = metadata["labels"]["app.kubernetes.io/managed-by"] == "berth-operator";
-        let instead = match kind == "VSwitch" && is_charts {
-            true => format!(
+        let instead = if kind == "VSwitch" && is_charts {
+            format!(
                 "If it comes from the Helm value `subnets`, change the entry {name} there and run `helm upgrade`; otherwise run \
                  `kubectl {verb} {target}`"
-            ),
-            false => format!("Run `kubectl {verb} {target}` instead"),
+            )
+        } else {
+            format!("Run `kubectl {verb} {target}` instead")
         };
         Some(format!(
             "the operator will undo this change within seconds, because the {kind} object {name} declares {what}. {instead}. In an \

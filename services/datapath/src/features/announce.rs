@@ -56,11 +56,12 @@ impl Interface {
 
     pub fn check_up(&self) -> Result<(), Error> {
         let name = self.name();
-        match self.is_up() {
-            true => Ok(()),
-            false => Err(Error::Config(format!(
+        if self.is_up() {
+            Ok(())
+        } else {
+            Err(Error::Config(format!(
                 "interface {name}, on which pods' addresses are announced, is down; run `ip link set {name} up` on the node"
-            ))),
+            )))
         }
     }
 }

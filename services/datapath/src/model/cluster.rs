@@ -132,9 +132,10 @@ impl ClusterState {
         address: IpAddr,
         location: Option<Location>,
     ) -> Option<Location> {
-        match location.is_some_and(|location| location.is_static) {
-            true => self.statics.insert(address),
-            false => self.statics.remove(&address),
+        if location.is_some_and(|location| location.is_static) {
+            self.statics.insert(address)
+        } else {
+            self.statics.remove(&address)
         };
         match location {
             Some(location) => self.locations.insert(address, location),

@@ -262,14 +262,15 @@ impl Node {
             pod.ingress = lists.add(policies, isolation.ingress);
             pod.egress = lists.add(policies, isolation.egress);
         }
-        let is_held = match request.is_static && !self.fast_path.is_confirmed {
+        let is_held = if request.is_static && !self.fast_path.is_confirmed {
             // The servers have not yet confirmed that this node still has the static address. An
             // earlier agent process may have withdrawn it. So keep the pod on the fast path only if
             // it is already there.
-            true => request
+            request
                 .ips()
-                .all(|address| loaded.is_fast(address, veth.index)),
-            false => !self.withdrawn.contains(&request.owner),
+                .all(|address| loaded.is_fast(address, veth.index))
+        } else {
+            !self.withdrawn.contains(&request.owner)
         };
         let is_limited = request.ips().any(|address| self.limits.has_pod(address))
             || used().any(|link| self.limits.has(Traffic::Link(link.index)));

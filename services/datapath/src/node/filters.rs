@@ -180,10 +180,11 @@ impl Node {
             // `netdev` chain only to an interface that already exists.
             pod.run_with_kernel(|pod| links::name_interface(pod, new))?;
         }
-        let written = match self.knows_the_kernels_rules() {
-            true => self.write_all(mode, Some(&new.request.owner.container_id)),
-            false => Err(Error::Config("berth-agent has lost its NetworkPolicy state, and cannot install this pod's rules until the servers \
-                resend it; check that berth-operator is running, and try again".into())),
+        let written = if self.knows_the_kernels_rules() {
+            self.write_all(mode, Some(&new.request.owner.container_id))
+        } else {
+            Err(Error::Config("berth-agent has lost its NetworkPolicy state, and cannot install this pod's rules until the servers \
+                resend it; check that berth-operator is running, and try again".into()))
         };
         match written {
             Err(reason)

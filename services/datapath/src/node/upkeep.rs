@@ -214,9 +214,10 @@ impl Node {
             .iter()
             .filter(|link| link.mac.matches_veth_name(&link.name) && !recorded.contains(&link.mac))
         {
-            match held.keys().any(|owner| owner.node_mac() == link.mac) {
-                true => knows_all = false,
-                false => log_repair(kernel.delete_link(link), "removed", &link.name),
+            if held.keys().any(|owner| owner.node_mac() == link.mac) {
+                knows_all = false;
+            } else {
+                log_repair(kernel.delete_link(link), "removed", &link.name)
             }
         }
         knows_all

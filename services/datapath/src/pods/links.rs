@@ -82,11 +82,13 @@ fn add_stacked_link(
             "the node's kernel does not support VLAN interfaces, which pods on a trunk ENI need; run `modprobe 8021q` on the node"
         }
     };
-    node.add_stacked(stacked, name, eni, pod)
-        .map_err(|error| match error.is(Errno::OPNOTSUPP) {
-            true => Error::Config(lacks.into()),
-            false => error,
-        })
+    node.add_stacked(stacked, name, eni, pod).map_err(|error| {
+        if error.is(Errno::OPNOTSUPP) {
+            Error::Config(lacks.into())
+        } else {
+            error
+        }
+    })
 }
 
 pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {

@@ -223,9 +223,10 @@ fn marks(requests: &[&Request]) -> Vec<Rule> {
 /// Veths that were taken over from Terway have names starting with `cali`, like Calico's. To avoid
 /// matching Calico's veths, that pattern is included only if there is such a pod.
 pub fn veth_names<'a>(mut requests: impl Iterator<Item = &'a Request>) -> &'static [&'static str] {
-    match requests.any(|request| request.adopted_veth.is_some()) {
-        true => &[POD_LINKS, TERWAY_LINKS],
-        false => &[POD_LINKS],
+    if requests.any(|request| request.adopted_veth.is_some()) {
+        &[POD_LINKS, TERWAY_LINKS]
+    } else {
+        &[POD_LINKS]
     }
 }
 

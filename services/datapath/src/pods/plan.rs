@@ -440,11 +440,12 @@ pub fn enable_ipv6(items: &mut Items, link: &Link) {
 /// For IPv4, forwarding is also enabled on `link` itself. The kernel checks the setting of a
 /// packet's input interface, and the node's sysctl files may have turned that off.
 pub fn forwarding(items: &mut Items, is_ipv6: bool, link: &Link) {
-    match is_ipv6 {
-        true => items.extend([link_sysctl("ipv6/conf", "all", "forwarding", "1")]),
-        false => items.extend(
+    if is_ipv6 {
+        items.extend([link_sysctl("ipv6/conf", "all", "forwarding", "1")])
+    } else {
+        items.extend(
             ["all", &link.name].map(|link| link_sysctl("ipv4/conf", link, "forwarding", "1")),
-        ),
+        )
     }
 }
 

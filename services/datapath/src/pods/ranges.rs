@@ -120,9 +120,10 @@ impl PodRanges {
 
     /// Adds the address of a local pod, which the updates from the servers may not include yet.
     pub(crate) fn add_pod(&mut self, address: IpNet) {
-        match self.is_shared(address.addr()) {
-            true => self.pods.insert(address.addr()),
-            false => self.exclusive.insert(address.trunc()),
+        if self.is_shared(address.addr()) {
+            self.pods.insert(address.addr())
+        } else {
+            self.exclusive.insert(address.trunc())
         };
     }
 
@@ -209,12 +210,13 @@ fn unlisted_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
             .any(|cidr| overlap(*cidr, **subnet))
     });
     let own = BTreeSet::from_iter(named.into_iter().flat_map(|(_, networks)| networks));
-    later.retain(
-        |(subnet, networks)| match own.is_empty() || networks.is_empty() {
-            true => state.outside.contains_key(*subnet),
-            false => networks.iter().any(|name| own.contains(name)),
-        },
-    );
+    later.retain(|(subnet, networks)| {
+        if own.is_empty() || networks.is_empty() {
+            state.outside.contains_key(*subnet)
+        } else {
+            networks.iter().any(|name| own.contains(name))
+        }
+    });
     later.into_iter().map(|(subnet, _)| *subnet).collect()
 }
 

@@ -21,14 +21,15 @@ pub(super) fn decide(context: &Context, command: &Adopt) -> Decided {
     if let Some(known) = context.ledger.allocation(&command.key) {
         let is_repeat = known.addresses == command.addresses && known.pod == command.pod;
         let (allocation, created) = (Arc::clone(known), false);
-        return match is_repeat {
-            true => Ok(Decision::nothing(Outcome::Bound {
+        return if is_repeat {
+            Ok(Decision::nothing(Outcome::Bound {
                 allocation,
                 created,
-            })),
-            false => Err(Refusal::ParametersChanged {
+            }))
+        } else {
+            Err(Refusal::ParametersChanged {
                 key: command.key.clone(),
-            }),
+            })
         };
     }
     let allocation = Arc::new(new_allocation(context, command, node, vswitch));
@@ -65,15 +66,16 @@ fn find_node<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a Node, Ref
         .ledger
         .node_named(&command.node)
         .ok_or_else(missing)?;
-    match command.boot.is_some() || node.pool.is_none() && node.eni_slots == 0 {
-        true => Ok(node),
-        false => Err(invalid(
+    if command.boot.is_some() || node.pool.is_none() && node.eni_slots == 0 {
+        Ok(node)
+    } else {
+        Err(invalid(
             "node",
             format!(
                 "node {} gets its pods' addresses from ENIs, which only `berthctl import terway` can import; use that, or drain the node",
                 node.name
             ),
-        )),
+        ))
     }
 }
 
@@ -125,11 +127,10 @@ fn check_warm(
     address: IpAddr,
 ) -> Result<Option<AddressState>, Refusal> {
     let eni = eni_of(context, allocation.node, address);
-    match eni.is_some() && eni == allocation.eni {
-        true => Ok(context.ledger.address_state(address)),
-        false => {
-            Err(given::in_use_error(context.ledger, address).unwrap_or(Refusal::Taken { address }))
-        }
+    if eni.is_some() && eni == allocation.eni {
+        Ok(context.ledger.address_state(address))
+    } else {
+        Err(given::in_use_error(context.ledger, address).unwrap_or(Refusal::Taken { address }))
     }
 }
 

@@ -245,16 +245,17 @@ fn check_paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> 
         (true, false) => ipv6 == 0,
         (false, _) => ipv4 == 0,
     };
-    match is_balanced {
-        true => Ok(()),
-        false => Err(invalid(
+    if is_balanced {
+        Ok(())
+    } else {
+        Err(invalid(
             "addresses",
             format!(
                 "cannot request {ipv4} IPv4 and {ipv6} IPv6 addresses from vSwitch {}: request only IP families that the vSwitch has, \
                  and with dual stack the same number of each; Berth retries by itself, but please report this if it persists",
                 vswitch.name
             ),
-        )),
+        ))
     }
 }
 

@@ -142,15 +142,16 @@ fn check_static_supported(
     command: &Bind,
 ) -> Result<(), Refusal> {
     let is_static = command.claim != BindClaim::None;
-    match node.row.pool.is_some() && is_static && context.ledger.version() < V4 {
-        false => Ok(()),
-        true => Err(invalid(
+    if node.row.pool.is_some() && is_static && context.ledger.version() < V4 {
+        Err(invalid(
             "claim",
             format!(
                 "node {} uses ENIs, and static addresses on ENIs need cluster version {V4} or later; see `berthctl version show`",
                 node.row.name
             ),
-        )),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -179,21 +180,20 @@ fn answer_repeated_add(command: &Bind, bound: Arc<Allocation>) -> Decision {
     };
     let needs_update =
         command.invoked_at_ms > bound.invoked_at_ms || parameters != bound.parameters;
-    let (allocation, changes) = match needs_update {
-        false => (bound, Vec::new()),
-        true => {
-            let later = Arc::new(Allocation {
-                invoked_at_ms: command.invoked_at_ms.max(bound.invoked_at_ms),
-                parameters,
-                ..(*bound).clone()
-            });
-            let change = Change::Allocation {
-                key: bound.key.clone(),
-                before: Some(bound),
-                after: Some(later.clone()),
-            };
-            (later, vec![change])
-        }
+    let (allocation, changes) = if needs_update {
+        let later = Arc::new(Allocation {
+            invoked_at_ms: command.invoked_at_ms.max(bound.invoked_at_ms),
+            parameters,
+            ..(*bound).clone()
+        });
+        let change = Change::Allocation {
+            key: bound.key.clone(),
+            before: Some(bound),
+            after: Some(later.clone()),
+        };
+        (later, vec![change])
+    } else {
+        (bound, Vec::new())
     };
     Decision {
         changes,
@@ -238,22 +238,22 @@ fn end_replaced_allocation(
         kept: &command.addresses,
         ..Ending::default()
     };
-    match wanted.moves_claim_away_from(before) {
-        false => ending::end(context, changes, before, ending),
-        true => {
-            let dynamic = Allocation {
-                claim: None,
-                ..(**before).clone()
-            };
-            ending::end(context, changes, &Arc::new(dynamic), ending);
-        }
+    if wanted.moves_claim_away_from(before) {
+        let dynamic = Allocation {
+            claim: None,
+            ..(**before).clone()
+        };
+        ending::end(context, changes, &Arc::new(dynamic), ending);
+    } else {
+        ending::end(context, changes, before, ending)
     }
     if before.key != command.key {
         changes.push(ending::allocation_removal(before));
         // Record the replaced sandbox as deleted, so that a delayed ADD for it is refused.
-        let (boot, invoked_at_ms) = match before.node == command.node {
-            true => (&command.boot, command.invoked_at_ms),
-            false => (&before.boot, before.invoked_at_ms),
+        let (boot, invoked_at_ms) = if before.node == command.node {
+            (&command.boot, command.invoked_at_ms)
+        } else {
+            (&before.boot, before.invoked_at_ms)
         };
         let tombstone = ending::tombstone(context, &before.key, boot, invoked_at_ms);
         changes.push(tombstone);

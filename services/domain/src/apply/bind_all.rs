@@ -25,12 +25,13 @@ pub(super) fn decide(proposal: &Proposal, command: &BindAll) -> Decided {
     check_interfaces(&interfaces)?;
     let mut nodes = command.binds.iter().map(|bind| bind.node);
     let first = nodes.next();
-    match nodes.all(|node| Some(node) == first) {
-        true => Ok(Decision::nothing(Outcome::AllBound(Vec::new()))),
-        false => Err(invalid(
+    if nodes.all(|node| Some(node) == first) {
+        Ok(Decision::nothing(Outcome::AllBound(Vec::new())))
+    } else {
+        Err(invalid(
             "interfaces",
             "all interfaces of a pod must be on the same node; request them for one node",
-        )),
+        ))
     }
 }
 

@@ -75,12 +75,13 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
 }
 
 fn lease(context: &Context, is_on: bool) -> Lease {
-    match is_on {
-        false => Lease::default(),
-        true => Lease {
+    if is_on {
+        Lease {
             is_on,
             since: context.revision,
-        },
+        }
+    } else {
+        Lease::default()
     }
 }
 
@@ -106,12 +107,13 @@ pub(super) fn with_exclusions(
         let reason = "\"overlay\" is only for routed networks, in place of \"lease\"; name no fencing in a VPC, where the cloud does it";
         return Err(invalid("fencing", reason));
     }
-    match row.cooling_ms > COOLING_MS_MAX {
-        true => Err(invalid(
+    if row.cooling_ms > COOLING_MS_MAX {
+        Err(invalid(
             "cooling_ms",
             format!("must be at most one day ({COOLING_MS_MAX} ms)"),
-        )),
-        false => Ok(row),
+        ))
+    } else {
+        Ok(row)
     }
 }
 

@@ -157,9 +157,12 @@ pub(super) fn cooling(
     eni: Option<&EniId>,
 ) -> AddressState {
     let vswitch = context.ledger.vswitch(vswitch);
-    let cooling_ms = vswitch.map_or(0, |vswitch| match planted::has(Planted::CoolingIgnored) {
-        true => 0,
-        false => vswitch.cooling_ms,
+    let cooling_ms = vswitch.map_or(0, |vswitch| {
+        if planted::has(Planted::CoolingIgnored) {
+            0
+        } else {
+            vswitch.cooling_ms
+        }
     });
     AddressState::Cooling {
         until_ms: context.now_ms.saturating_add(cooling_ms),

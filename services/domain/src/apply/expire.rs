@@ -42,9 +42,10 @@ pub(super) fn decide(context: &Context, command: &Expire) -> Decided {
     for (_, due) in due {
         expire(context, &mut changes, due);
     }
-    match planted::has(Planted::ExpiryUnordered) {
-        true => changes = unordered(changes),
-        false => changes.sort_by(by_key),
+    if planted::has(Planted::ExpiryUnordered) {
+        changes = unordered(changes);
+    } else {
+        changes.sort_by(by_key)
     }
     Ok(Decision {
         changes,

@@ -19,9 +19,10 @@ pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
     if let Some(for_ms) = command.for_ms {
         extend_ttl(context, &mut after, for_ms)?;
     }
-    let changes = match after == **claim {
-        true => Vec::new(),
-        false => vec![ending::claim_change(claim, after)],
+    let changes = if after == **claim {
+        Vec::new()
+    } else {
+        vec![ending::claim_change(claim, after)]
     };
     Ok(Decision {
         changes,

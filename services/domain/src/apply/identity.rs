@@ -25,9 +25,12 @@ pub(super) fn set_revoked(context: &Context, command: &SetRevoked) -> Decided {
     let mut row = row(context, &command.identity);
     let count = row.revocations.len();
     if !command.revoked {
-        row.revocations.retain(|existing| match is_whole {
-            true => existing.valid_before_ms == 0,
-            false => existing.serial != command.serial,
+        row.revocations.retain(|existing| {
+            if is_whole {
+                existing.valid_before_ms == 0
+            } else {
+                existing.serial != command.serial
+            }
         });
         if row.revocations.len() == count {
             let name = format!("{} {}", command.identity, command.serial);

@@ -170,10 +170,13 @@ fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
         let job = jobs.find(|job| job.eni == eni.number);
         let after = match eni.state {
             EniState::Kept => continue,
-            EniState::InUse => match detach_unused_claim(context, changes, eni) {
-                true => Some(as_detached(context, eni)),
-                false => continue,
-            },
+            EniState::InUse => {
+                if detach_unused_claim(context, changes, eni) {
+                    Some(as_detached(context, eni))
+                } else {
+                    continue;
+                }
+            }
             _ if job.is_some_and(|job| moving_eni_as_detached(context, job).is_some()) => {
                 Some(as_detached(context, eni))
             }

@@ -98,10 +98,8 @@ fn check_pool(context: &Context, before: Option<&Node>, after: &Node) -> Result<
         let place = |node: &Node| (node.pool, node.zone.clone());
         let room = |node: &Node| (node.eni_slots, node.addresses_per_eni);
         let is_unchanged = place(before) == place(after) && room(before) == room(after);
-        check_empty(context, before).or_else(|refusal| match is_unchanged {
-            true => Ok(()),
-            false => Err(refusal),
-        })?;
+        check_empty(context, before)
+            .or_else(|refusal| if is_unchanged { Ok(()) } else { Err(refusal) })?;
     }
     check_mode(context, before, after)?;
     let Some(id) = after.pool else {
@@ -124,18 +122,17 @@ fn check_pool(context: &Context, before: Option<&Node>, after: &Node) -> Result<
         return Err(invalid("warm_target", reason));
     }
     let zones = zones(context, pool);
-    match zones.contains(&after.zone) {
-        true => Ok(()),
-        false => {
-            let zones: Vec<&str> = zones.iter().map(Zone::as_str).collect();
-            let reason = format!(
-                "pool {} has no vSwitch in zone {:?}, only in {}; add one, because an ENI cannot be attached across zones",
-                pool.name,
-                after.zone.as_str(),
-                zones.join(", ")
-            );
-            Err(invalid("zone", reason))
-        }
+    if zones.contains(&after.zone) {
+        Ok(())
+    } else {
+        let zones: Vec<&str> = zones.iter().map(Zone::as_str).collect();
+        let reason = format!(
+            "pool {} has no vSwitch in zone {:?}, only in {}; add one, because an ENI cannot be attached across zones",
+            pool.name,
+            after.zone.as_str(),
+            zones.join(", ")
+        );
+        Err(invalid("zone", reason))
     }
 }
 
@@ -166,16 +163,17 @@ fn check_empty(context: &Context, node: &Node) -> Result<(), Refusal> {
         .ledger
         .usage(node.id)
         .map_or(0, |usage| usage.allocations);
-    match enis == 0 && pods == 0 {
-        true => Ok(()),
-        false => Err(Refusal::InUse {
+    if enis == 0 && pods == 0 {
+        Ok(())
+    } else {
+        Err(Refusal::InUse {
             what: "node",
             name: node.name.to_string(),
             by: format!(
                 "it has {enis} ENI(s) and {pods} allocation(s), so its pool, zone and instance type cannot change; keep the old values, \
                  or drain and remove the node, then register it again"
             ),
-        }),
+        })
     }
 }
 

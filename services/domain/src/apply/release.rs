@@ -16,15 +16,16 @@ use std::sync::Arc;
 /// refused.
 pub(super) fn decide(context: &Context, command: &Release) -> Decided {
     let proof = session::effective_proof(context, command)?;
-    match proof == command.proof {
-        true => release_attachment(context, command),
-        false => release_attachment(
+    if proof == command.proof {
+        release_attachment(context, command)
+    } else {
+        release_attachment(
             context,
             &Release {
                 proof,
                 ..command.clone()
             },
-        ),
+        )
     }
 }
 

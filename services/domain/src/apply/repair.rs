@@ -62,9 +62,10 @@ fn end_allocation(
 fn free_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refusal> {
     // Before cluster version 5, this lookup treated an IPv4 address and its IPv4-mapped IPv6 form
     // as different. Keep that behaviour for old log entries, so that they replay identically.
-    let lists = match context.ledger.version() < V5 {
-        true => |addresses: &[IpAddr], address| addresses.contains(&address),
-        false => contains_address,
+    let lists = if context.ledger.version() < V5 {
+        |addresses: &[IpAddr], address| addresses.contains(&address)
+    } else {
+        contains_address
     };
     let Some(why) = crate::repair::why_orphaned(context.ledger, address, lists) else {
         let reason = "it does not refer to a missing pod, node or claim";

@@ -111,9 +111,10 @@ pub(super) fn check_open(
     node: &Node,
     epoch: SessionEpoch,
 ) -> Result<(), Refusal> {
-    match is_open(context, node.id, epoch) {
-        true => Ok(()),
-        false => Err(session_over_error(context, node, epoch)),
+    if is_open(context, node.id, epoch) {
+        Ok(())
+    } else {
+        Err(session_over_error(context, node, epoch))
     }
 }
 
@@ -148,13 +149,14 @@ pub(super) fn check_absence_confirmed(
     allocation: &Allocation,
 ) -> Result<(), Refusal> {
     let alone = matches!(command.proof, Proof::Absent { .. }) && !command.pod_gone;
-    match alone && allocation.claim.is_none() {
-        false => Ok(()),
-        true => Err(invalid(
+    if alone && allocation.claim.is_none() {
+        Err(invalid(
             "pod_gone",
             "required: without a CNI DEL, a dynamic address is released only if Kubernetes also reports that its pod is gone; the address \
              stays assigned until then, and no action is needed",
-        )),
+        ))
+    } else {
+        Ok(())
     }
 }
 

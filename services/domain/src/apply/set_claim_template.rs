@@ -75,15 +75,14 @@ fn check_groups(
     template: &ClaimTemplate,
     known: Option<&Arc<ClaimTemplate>>,
 ) -> Result<(), Refusal> {
-    match known.is_some_and(|before| before.security_groups != template.security_groups) {
-        false => Ok(()),
-        true => {
-            let name = &template.name;
-            let reason = format!(
-                "cannot be changed for claim template {name}; delete it first, or create another template"
-            );
-            Err(invalid("security_groups", reason))
-        }
+    if known.is_some_and(|before| before.security_groups != template.security_groups) {
+        let name = &template.name;
+        let reason = format!(
+            "cannot be changed for claim template {name}; delete it first, or create another template"
+        );
+        Err(invalid("security_groups", reason))
+    } else {
+        Ok(())
     }
 }
 

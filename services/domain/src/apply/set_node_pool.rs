@@ -124,9 +124,10 @@ fn check_vswitch(row: &VSwitch, first: &VSwitch) -> Result<(), Refusal> {
         return Err(invalid("vswitches", reason));
     }
     if row.ipv6.is_some() != first.ipv6.is_some() {
-        let (dual, single) = match row.ipv6.is_some() {
-            true => (name, &first.name),
-            false => (&first.name, name),
+        let (dual, single) = if row.ipv6.is_some() {
+            (name, &first.name)
+        } else {
+            (&first.name, name)
         };
         let reason = format!(
             "{dual} has an IPv6 CIDR but {single} does not; either all vSwitches of a pool have one, or none"
@@ -137,12 +138,13 @@ fn check_vswitch(row: &VSwitch, first: &VSwitch) -> Result<(), Refusal> {
 }
 
 fn check_data_path(command: &SetNodePool) -> Result<(), Refusal> {
-    match command.acceleration && !command.mode.shares_enis() {
-        true => Err(invalid(
+    if command.acceleration && !command.mode.shares_enis() {
+        Err(invalid(
             "acceleration",
             "DataPath V2 and IPVLAN need shared ENIs, but the pool's mode is exclusive; turn acceleration off, or use another mode",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -209,12 +211,13 @@ fn blocked(enis: &[EniId]) -> Result<Vec<EniId>, Refusal> {
     let mut sorted = enis.to_vec();
     sorted.sort();
     sorted.dedup();
-    match sorted.len() > BLOCKED_MAX {
-        true => Err(invalid(
+    if sorted.len() > BLOCKED_MAX {
+        Err(invalid(
             "blocked",
             format!("a node pool can list at most {BLOCKED_MAX} blocked ENIs; unblock some first"),
-        )),
-        false => Ok(sorted),
+        ))
+    } else {
+        Ok(sorted)
     }
 }
 

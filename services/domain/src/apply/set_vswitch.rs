@@ -25,12 +25,13 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
         ipv6: command.ipv6,
         cooling_ms: command.cooling_ms,
         overlay_fencing: command.overlay_fencing,
-        lease: match command.lease == before.lease.is_on {
-            true => before.lease,
-            false => Lease {
+        lease: if command.lease == before.lease.is_on {
+            before.lease
+        } else {
+            Lease {
                 is_on: command.lease,
                 since: context.revision,
-            },
+            }
         },
         outside: outside::validated(
             command.outside.as_ref().unwrap_or(&before.outside),
@@ -112,16 +113,17 @@ fn check_family(
         (None, None) => Ok(()),
         (Some(before), Some(after)) if after.family() == family => {
             let holds = |outer: &Subnet, inner: &Subnet| outer.cidr.contains(&inner.cidr);
-            match may_move || holds(before, after) || holds(after, before) {
-                true => Ok(()),
-                false => Err(invalid(
+            if may_move || holds(before, after) || holds(after, before) {
+                Ok(())
+            } else {
+                Err(invalid(
                     field,
                     format!(
                         "{} neither contains nor is inside the current CIDR {}; a cloud's vSwitch cannot move, nor can any before \
                          cluster version {V9}, so create another vSwitch for that CIDR",
                         after.cidr, before.cidr
                     ),
-                )),
+                ))
             }
         }
         _ => Err(invalid(

@@ -37,15 +37,16 @@ pub fn similar_types(instance_type: &str) -> Vec<&'static str> {
 /// names if there are any.
 pub fn describe_unknown(instance_type: &str) -> String {
     let similar = similar_types(instance_type);
-    match similar.is_empty() {
-        true => format!(
+    if similar.is_empty() {
+        format!(
             "{instance_type} is not a known instance type; expected a name such as {}",
             TABLE[0].instance_type
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "{instance_type} is not a known instance type; similar types: {}",
             similar.join(", ")
-        ),
+        )
     }
 }
 

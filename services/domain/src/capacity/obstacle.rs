@@ -102,9 +102,10 @@ pub(super) fn all(limits: &InstanceLimits, setup: &NodeSetup, pods: u64) -> Vec<
 
 fn too_few_pods(setup: &NodeSetup, pods: u64) -> Option<Obstacle> {
     let mode = setup.mode;
-    let threshold = match mode.shares_enis() {
-        true => setup.thresholds.shared,
-        false => setup.thresholds.exclusive,
+    let threshold = if mode.shares_enis() {
+        setup.thresholds.shared
+    } else {
+        setup.thresholds.exclusive
     };
     (pods <= threshold).then_some(Obstacle::TooFewPods {
         mode,

@@ -351,9 +351,10 @@ impl NodeStock {
             .unwrap_or(u32::MAX)
             .saturating_add(asked)
             .saturating_add(self.lent_sets());
-        match have < target.div_ceil(REFILL_DIVISOR) && !self.recovering {
-            true => (target - have).min(self.room(families)),
-            false => 0,
+        if have < target.div_ceil(REFILL_DIVISOR) && !self.recovering {
+            (target - have).min(self.room(families))
+        } else {
+            0
         }
     }
 

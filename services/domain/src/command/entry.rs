@@ -121,12 +121,13 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
 }
 
 fn check_supported(version: ClusterVersion) -> Result<ClusterVersion, Error> {
-    match supported_versions().contains(version) {
-        true => Ok(version),
-        false => Err(Error::Version {
+    if supported_versions().contains(version) {
+        Ok(version)
+    } else {
+        Err(Error::Version {
             found: version,
             applies: supported_versions(),
-        }),
+        })
     }
 }
 

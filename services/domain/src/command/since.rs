@@ -13,10 +13,7 @@ use crate::version::{ClusterVersion, REHEARSAL, V1, V2, V3, V4, V5, V6, V7, V8, 
 /// Returns the cluster version that introduced cloud support if `uses_cloud` is true, and the first
 /// version otherwise.
 fn version_for_cloud(uses_cloud: bool) -> ClusterVersion {
-    match uses_cloud {
-        true => V3,
-        false => V1,
-    }
+    if uses_cloud { V3 } else { V1 }
 }
 
 /// Returns the minimum cluster version for a claim. The first release supports only claims that are

@@ -116,9 +116,10 @@ impl ClaimName {
     /// Returns the name of the claim that belongs to this pod interface. Before cluster version 4,
     /// all interfaces of a pod map to the same name.
     pub fn of_sandbox(key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> Self {
-        let identity = match version < V4 || key.is_of_cluster_network() {
-            true => ClaimIdentity::Pod(pod.name.clone()),
-            false => ClaimIdentity::of_interface(pod.name.clone(), key.interface.clone()),
+        let identity = if version < V4 || key.is_of_cluster_network() {
+            ClaimIdentity::Pod(pod.name.clone())
+        } else {
+            ClaimIdentity::of_interface(pod.name.clone(), key.interface.clone())
         };
         Self {
             cluster: key.cluster.clone(),

@@ -138,15 +138,16 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
         .span((0, u128::MAX))
         .filter(cooling)
         .count();
-    match cooling == queued.len() {
-        true => Ok(()),
-        false => violation(
+    if cooling == queued.len() {
+        Ok(())
+    } else {
+        violation(
             "A13",
             format!(
                 "{} addresses are scheduled to be freed, but {cooling} are cooling",
                 queued.len()
             ),
-        ),
+        )
     }
 }
 
@@ -167,9 +168,10 @@ pub(super) fn free_counts_are_correct(ledger: &Ledger) -> Result<(), Violation> 
             let free = shown
                 .family(subnet.family())
                 .map_or(0, |counts| counts.free);
-            let right = match ledger.is_recovering() {
-                true => 0,
-                false => usable.saturating_sub(taken as u128),
+            let right = if ledger.is_recovering() {
+                0
+            } else {
+                usable.saturating_sub(taken as u128)
             };
             if free != right {
                 let what = format!(

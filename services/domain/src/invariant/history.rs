@@ -69,29 +69,31 @@ pub fn replays(start: &Ledger, groups: &[EventGroup], now: &Ledger) -> Result<()
             return violation("H2", error.to_string());
         }
     }
-    match replayed.digest() == now.digest() {
-        true => Ok(()),
-        false => violation(
+    if replayed.digest() == now.digest() {
+        Ok(())
+    } else {
+        violation(
             "H2",
             format!(
                 "replaying the history up to revision {} does not reproduce the ledger",
                 now.revision()
             ),
-        ),
+        )
     }
 }
 
 /// Checks that two ledgers that applied the same log are identical (invariant A18).
 pub fn same_apply(first: &Ledger, second: &Ledger) -> Result<(), Violation> {
-    match first.revision() == second.revision() && first.digest() == second.digest() {
-        true => Ok(()),
-        false => violation(
+    if first.revision() == second.revision() && first.digest() == second.digest() {
+        Ok(())
+    } else {
+        violation(
             "A18",
             format!(
                 "two replicas applied the same log, but their ledgers differ (revisions {} and {})",
                 first.revision(),
                 second.revision()
             ),
-        ),
+        )
     }
 }

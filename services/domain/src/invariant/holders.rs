@@ -101,15 +101,16 @@ pub(super) fn one_allocation(ledger: &Ledger) -> Result<(), Violation> {
         .nodes()
         .map(|node| ledger.node_allocations(node.id).count())
         .sum();
-    match listed == keys.len() && ledger.allocations_len() == keys.len() {
-        true => Ok(()),
-        false => violation(
+    if listed == keys.len() && ledger.allocations_len() == keys.len() {
+        Ok(())
+    } else {
+        violation(
             "A4",
             format!(
                 "the ledger's per-node lists contain {listed} allocations in total, but its main list has {}",
                 keys.len()
             ),
-        ),
+        )
     }
 }
 

@@ -9,15 +9,16 @@ use crate::row::{Allocation, Claim, ClaimState};
 /// ensures that a claim has at most one such sandbox.
 pub(super) fn has_its_claim(ledger: &Ledger, standby: &Allocation) -> Result<(), Violation> {
     let claim = standby.claim.and_then(|id| ledger.claim(id));
-    match claim.and_then(|claim| claim.standby()) == Some(&standby.key) {
-        true => Ok(()),
-        false => violation(
+    if claim.and_then(|claim| claim.standby()) == Some(&standby.key) {
+        Ok(())
+    } else {
+        violation(
             "A1",
             format!(
                 "allocation {} is marked as the standby of a live migration, but its claim does not list it",
                 standby.key
             ),
-        ),
+        )
     }
 }
 

@@ -28,15 +28,16 @@ pub(super) fn pool_nodes_use_only_enis(ledger: &Ledger) -> Result<(), Violation>
 
 fn in_its_zone(ledger: &Ledger, node: &Node, pool: &NodePool) -> Result<(), Violation> {
     let rows = pool.vswitches.iter().filter_map(|id| ledger.vswitch(*id));
-    match rows.clone().any(|row| row.zone == node.zone) {
-        true => Ok(()),
-        false => violation(
+    if rows.clone().any(|row| row.zone == node.zone) {
+        Ok(())
+    } else {
+        violation(
             "E3",
             format!(
                 "pool {} has no vSwitch in the zone of node {}",
                 pool.name, node.name
             ),
-        ),
+        )
     }
 }
 

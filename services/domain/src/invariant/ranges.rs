@@ -36,15 +36,16 @@ fn has_all_families(ledger: &Ledger, row: &Allocation) -> Result<(), Violation> 
                 .iter()
                 .all(|address| vswitch.contains(*address))
     });
-    match whole {
-        true => Ok(()),
-        false => violation(
+    if whole {
+        Ok(())
+    } else {
+        violation(
             "A16",
             format!(
                 "allocation {} has the addresses {:?}, instead of one for each IP family of its vSwitch",
                 row.key, row.addresses
             ),
-        ),
+        )
     }
 }
 

@@ -122,9 +122,10 @@ impl Claims {
 
     fn update_namespace_index(&mut self, (id, name): (ClaimId, &ClaimName), is_added: bool) {
         let near = (namespace_hash(&name.cluster, &name.namespace), id);
-        match is_added {
-            true => self.by_namespace.insert(near, ()),
-            false => self.by_namespace.remove(&near),
+        if is_added {
+            self.by_namespace.insert(near, ())
+        } else {
+            self.by_namespace.remove(&near)
         };
         let namespaces = Arc::make_mut(&mut self.namespaces);
         let place = (name.cluster.clone(), name.namespace.clone());
@@ -170,9 +171,10 @@ impl Claims {
         } else {
             self.egress.remove(&id);
         }
-        match after.is_some_and(|after| after.lost.is_some()) {
-            true => self.lost.insert(id, ()),
-            false => self.lost.remove(&id),
+        if after.is_some_and(|after| after.lost.is_some()) {
+            self.lost.insert(id, ())
+        } else {
+            self.lost.remove(&id)
         };
     }
 

@@ -55,9 +55,10 @@ impl<T: Clone, const SEGMENT: usize> Layered<T, SEGMENT> {
     pub(crate) fn get(&self, index: usize) -> Option<&T> {
         let segment = self.segments.get(index / SEGMENT)?;
         let place = index % SEGMENT;
-        match segment.overlays.is_empty() {
-            true => segment.base.get(place),
-            false => segment.read(place),
+        if segment.overlays.is_empty() {
+            segment.base.get(place)
+        } else {
+            segment.read(place)
         }
     }
 

@@ -88,9 +88,10 @@ impl Ledger {
     pub fn locate(&self, address: IpAddr) -> Option<Located> {
         let id = self.vswitches.containing(number(address))?;
         let vswitch = self.vswitches.get(id)?.row.clone();
-        let state = match vswitch.excludes(address) {
-            true => Some(AddressState::Excluded),
-            false => self.displayed_state(self.address_state(address)),
+        let state = if vswitch.excludes(address) {
+            Some(AddressState::Excluded)
+        } else {
+            self.displayed_state(self.address_state(address))
         };
         Some(Located { vswitch, state })
     }
@@ -191,9 +192,10 @@ impl Ledger {
     /// pre-allocated and recently released addresses count as quarantined.
     pub fn counts(&self, id: VSwitchId) -> Option<Counts> {
         let counts = self.vswitches.get(id)?.counts;
-        Some(match self.is_recovering() {
-            true => counts.quarantined(),
-            false => counts,
+        Some(if self.is_recovering() {
+            counts.quarantined()
+        } else {
+            counts
         })
     }
 

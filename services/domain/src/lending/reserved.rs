@@ -117,9 +117,12 @@ pub fn pods_needing_leader(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> PodsN
 /// KubeVirt pods.
 fn named_pods(ledger: &Ledger, cluster: &ClusterName, namespace: &Namespace) -> BTreeSet<String> {
     let claims = ledger.claims_of(cluster, namespace);
-    let pods = claims.filter_map(|claim| match claim.name.has_owner() {
-        true => Some(format!("{VM_POD_PREFIX}*")),
-        false => claim.name.pod().map(ToString::to_string),
+    let pods = claims.filter_map(|claim| {
+        if claim.name.has_owner() {
+            Some(format!("{VM_POD_PREFIX}*"))
+        } else {
+            claim.name.pod().map(ToString::to_string)
+        }
     });
     pods.collect()
 }

@@ -161,12 +161,13 @@ impl VSwitch {
     /// Returns an error if this namespace is not allowed to get addresses from the vSwitch.
     pub fn check_namespace(&self, namespace: &Namespace) -> Result<(), Refusal> {
         let allowed = self.namespaces();
-        match allowed.is_empty() || allowed.binary_search(namespace).is_ok() {
-            true => Ok(()),
-            false => Err(Refusal::NamespaceNotAllowed {
+        if allowed.is_empty() || allowed.binary_search(namespace).is_ok() {
+            Ok(())
+        } else {
+            Err(Refusal::NamespaceNotAllowed {
                 vswitch: self.name.clone(),
                 namespace: namespace.clone(),
-            }),
+            })
         }
     }
 

@@ -139,9 +139,10 @@ impl NodePool {
     /// no groups, the node's cloud instance provides them. In that case, the list is empty until
     /// the cloud has reported the instance's groups.
     pub fn groups_of<'a>(&'a self, node: &'a Node) -> &'a [SecurityGroup] {
-        match self.security_groups.is_empty() {
-            true => &node.security_groups,
-            false => &self.security_groups,
+        if self.security_groups.is_empty() {
+            &node.security_groups
+        } else {
+            &self.security_groups
         }
     }
 

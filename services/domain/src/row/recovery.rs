@@ -290,9 +290,10 @@ impl Recovery {
     /// Adds the node to, or removes it from, the nodes that must still report. This applies a
     /// [`crate::row::Change::OwedReport`].
     pub fn set_report_pending(&mut self, node: NodeId, is_pending: bool) {
-        match is_pending {
-            true => self.waiting.insert(node),
-            false => self.waiting.remove(&node),
+        if is_pending {
+            self.waiting.insert(node)
+        } else {
+            self.waiting.remove(&node)
         };
     }
 }

@@ -108,9 +108,10 @@ impl Session {
     pub fn proves_fenced(&self, generation: Generation, claim: ClaimId, vswitch: &VSwitch) -> bool {
         let bound = Revision(generation.0);
         let is_bound_through_agent = self.fences_since.is_some_and(|since| bound > since);
-        let synced_revision = match is_bound_through_agent {
-            true => self.fenced.max(bound),
-            false => self.fenced,
+        let synced_revision = if is_bound_through_agent {
+            self.fenced.max(bound)
+        } else {
+            self.fenced
         };
         vswitch.fencing() == Fencing::Lease
             && self.fences_since.is_some()

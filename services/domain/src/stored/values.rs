@@ -309,9 +309,10 @@ impl Message for AddressRange {
 
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
         let (first, last): (IpAddr, IpAddr) = (from.field(1)?, from.field(2)?);
-        match first.is_ipv4() == last.is_ipv4() && first <= last {
-            true => Ok(Self { first, last }),
-            false => Err(Error::Malformed { what: Self::WHAT }),
+        if first.is_ipv4() == last.is_ipv4() && first <= last {
+            Ok(Self { first, last })
+        } else {
+            Err(Error::Malformed { what: Self::WHAT })
         }
     }
 

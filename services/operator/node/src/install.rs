@@ -187,9 +187,10 @@ impl Installation {
     /// default name, which most clusters use.
     fn install_cluster_name(&self, bin_dir: &Path) -> Result<(), String> {
         let file = bin_dir.join(CLUSTER_FILE);
-        match self.cluster == "default" && !file.exists() {
-            true => Ok(()),
-            false => put(&file, self.cluster.as_bytes(), FILE_MODE),
+        if self.cluster == "default" && !file.exists() {
+            Ok(())
+        } else {
+            put(&file, self.cluster.as_bytes(), FILE_MODE)
         }
     }
 
@@ -253,9 +254,10 @@ impl Installation {
     fn install_node_cidrs(&self, network: &Value) -> Result<(), String> {
         let cidrs = node_cidrs(network);
         let file = self.node.socket.with_file_name("node-cidrs");
-        match cidrs.is_empty() && !file.exists() {
-            true => Ok(()),
-            false => put(&file, cidrs.join("\n").as_bytes(), FILE_MODE),
+        if cidrs.is_empty() && !file.exists() {
+            Ok(())
+        } else {
+            put(&file, cidrs.join("\n").as_bytes(), FILE_MODE)
         }
     }
 
@@ -276,10 +278,11 @@ impl Installation {
     fn check_overlay(&self, network: &Value) -> Result<(), String> {
         let main = &network["plugins"][0];
         let is_overlay = main["type"] == PLUGIN && main["mode"] == "overlay";
-        match is_overlay && self.node.overlay == "off" {
-            true => Err("the CNI configuration needs the overlay, but this pod runs with --overlay off; wait for the rollout to replace \
-                this pod, or pass --overlay to both berth-agent and `berth-operator node`".to_owned()),
-            false => Ok(()),
+        if is_overlay && self.node.overlay == "off" {
+            Err("the CNI configuration needs the overlay, but this pod runs with --overlay off; wait for the rollout to replace \
+                this pod, or pass --overlay to both berth-agent and `berth-operator node`".to_owned())
+        } else {
+            Ok(())
         }
     }
 

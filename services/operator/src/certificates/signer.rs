@@ -135,9 +135,10 @@ impl Signer {
         let Refusal { reason, message } = refusal;
         let name = request.name_any();
         info!(name, reason, message, "denied a CertificateSigningRequest");
-        let denied = match has_condition(&request, "Approved") {
-            true => ("status", "Failed"),
-            false => ("approval", "Denied"),
+        let denied = if has_condition(&request, "Approved") {
+            ("status", "Failed")
+        } else {
+            ("approval", "Denied")
         };
         let event = event(&request, refusal);
         self.add_condition(request, denied, (*reason, message.as_str()))

@@ -37,9 +37,10 @@ impl Object for NetworkPolicy {
         let egress = each(spec.egress, |egress| rule(egress.to, egress.ports));
         let types = spec.policy_types.unwrap_or_default();
         let has = |direction: &str| types.iter().any(|named| named == direction);
-        let (has_ingress, has_egress) = match types.is_empty() {
-            true => (true, !egress.is_empty()),
-            false => (has("Ingress"), has("Egress")),
+        let (has_ingress, has_egress) = if types.is_empty() {
+            (true, !egress.is_empty())
+        } else {
+            (has("Ingress"), has("Egress"))
         };
         Report::NetworkPolicy(NetworkPolicyFact {
             namespace: self.metadata.namespace,

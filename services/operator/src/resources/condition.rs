@@ -51,9 +51,10 @@ impl Ready {
             Self::Unknown(_) => "Unknown",
         };
         let last = &before["conditions"][0];
-        let since = match last["status"] == condition_status {
-            true => last["lastTransitionTime"].clone(),
-            false => json!(now),
+        let since = if last["status"] == condition_status {
+            last["lastTransitionTime"].clone()
+        } else {
+            json!(now)
         };
         let mut status = fields.unwrap_or_else(|| before.clone());
         status["observedGeneration"] = generation.into();
@@ -71,9 +72,10 @@ impl Ready {
 
 impl From<Problem> for Ready {
     fn from(problem: Problem) -> Self {
-        match problem.is_unavailable() {
-            true => Self::Unknown(problem),
-            false => Self::False(problem),
+        if problem.is_unavailable() {
+            Self::Unknown(problem)
+        } else {
+            Self::False(problem)
         }
     }
 }

@@ -201,9 +201,10 @@ impl VSwitch {
     /// Returns the addresses that Berth excludes automatically, such as the gateway and those that
     /// the cloud reserves. The servers list them together with the configured exclusions.
     fn excluded_by_rule(&self, settings: &Value) -> Vec<AddressRange> {
-        let kind = match self.cloud_id.is_empty() {
-            true => NetworkKind::Routed,
-            false => NetworkKind::Vpc,
+        let kind = if self.cloud_id.is_empty() {
+            NetworkKind::Routed
+        } else {
+            NetworkKind::Vpc
         };
         let of_family = |[cidr, gateway]: [&str; 2]| {
             let cidr = parse::network(settings[cidr].as_str()?).ok()?;

@@ -147,9 +147,10 @@ impl Generator {
     fn selector(&mut self, of_namespaces: bool) -> PolicySelector {
         let requirements = self.up_to(2, |random| {
             let operator = random.of(&["In", "NotIn", "NotIn", "Exists", "DoesNotExist"]);
-            let (key, values) = match of_namespaces && random.below(3) == 0 {
-                true => (NAMESPACE_NAME, NAMESPACES),
-                false => (random.of(&KEYS), VALUES),
+            let (key, values) = if of_namespaces && random.below(3) == 0 {
+                (NAMESPACE_NAME, NAMESPACES)
+            } else {
+                (random.of(&KEYS), VALUES)
             };
             let count = if operator.ends_with("In") { 2 } else { 0 };
             PolicyRequirement {

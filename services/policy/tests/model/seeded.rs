@@ -167,9 +167,10 @@ impl Run {
             }
             all_sets.extend(used);
         }
-        match self.rig.model.sets_len() == all_sets.len() {
-            true => Ok(()),
-            false => Err("the model keeps sets that nobody uses".into()),
+        if self.rig.model.sets_len() == all_sets.len() {
+            Ok(())
+        } else {
+            Err("the model keeps sets that nobody uses".into())
         }
     }
 

@@ -28,9 +28,10 @@ pub struct Capacity {
 /// is enough, because all vSwitches of a pool have the same IP families and include IPv4.
 pub fn stack(ledger: &Ledger, vswitches: &[VSwitchId]) -> Stack {
     let first = vswitches.first().and_then(|id| ledger.vswitch(*id));
-    match first.is_some_and(|row| row.ipv6.is_some()) {
-        true => Stack::Dual,
-        false => Stack::Ipv4,
+    if first.is_some_and(|row| row.ipv6.is_some()) {
+        Stack::Dual
+    } else {
+        Stack::Ipv4
     }
 }
 
@@ -62,9 +63,10 @@ impl InstanceTypes {
         let limits = self.limits(instance_type)?;
         Ok(Capacity {
             eni_slots: limits.pod_enis(),
-            addresses_per_eni: match mode.shares_enis() {
-                true => limits.addresses_per_eni,
-                false => 1,
+            addresses_per_eni: if mode.shares_enis() {
+                limits.addresses_per_eni
+            } else {
+                1
             },
         })
     }
@@ -94,11 +96,10 @@ impl InstanceTypes {
         let Some(obstacle) = obstacles.iter().find(is_blocking) else {
             return Ok(());
         };
-        let advice = match can_be_allowed(obstacle) {
-            true => {
-                "; to register the node anyway, use `berthctl node register` with --allow-few-pods"
-            }
-            false => "",
+        let advice = if can_be_allowed(obstacle) {
+            "; to register the node anyway, use `berthctl node register` with --allow-few-pods"
+        } else {
+            ""
         };
         Err(refused(format!("{instance_type} {obstacle}{advice}")))
     }

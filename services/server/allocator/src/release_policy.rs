@@ -57,12 +57,13 @@ pub fn parse(text: &str) -> Result<Policy, String> {
                 parse_duration(&length).map_err(|why| refused(&format!(", because {why}")))?;
             let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
             let least_ms = LEAST_MS.load(Ordering::Relaxed);
-            match (least_ms..=TTL_MOST_MS).contains(&ttl_ms) {
-                true => Ok(Policy::Ttl { ttl_ms }),
-                false => Err(format!(
+            if (least_ms..=TTL_MOST_MS).contains(&ttl_ms) {
+                Ok(Policy::Ttl { ttl_ms })
+            } else {
+                Err(format!(
                     "{text:?} is out of range: the TTL must be from 5m (so that a rescheduled pod keeps its address) to 3650d, for example \
                      \"ttl=10m\""
-                )),
+                ))
             }
         }
     }

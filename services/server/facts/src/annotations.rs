@@ -226,9 +226,10 @@ fn normalize_interface_names(list: &str, networks: &str) -> String {
         let interface = part.split([',', '=']).next().unwrap_or_default().trim();
         let lower = interface.to_ascii_lowercase();
         let is_usual = ["net", "eth"].contains(&lower.trim_end_matches(char::is_numeric));
-        match is_usual && !networks.contains(interface) {
-            true => part.replacen(interface, &lower, 1),
-            false => part.to_owned(),
+        if is_usual && !networks.contains(interface) {
+            part.replacen(interface, &lower, 1)
+        } else {
+            part.to_owned()
         }
     };
     list.split('@').map(part).collect::<Vec<_>>().join("@")

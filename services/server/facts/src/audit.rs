@@ -216,9 +216,10 @@ impl Audit {
             if is_pending || judged.is_undecided {
                 self.index.schedule_comparison(address);
             }
-            match judged.findings.is_empty() {
-                true => self.findings.remove(&address),
-                false => self.findings.insert(address, judged.findings),
+            if judged.findings.is_empty() {
+                self.findings.remove(&address)
+            } else {
+                self.findings.insert(address, judged.findings)
             };
         }
         round.into_outcome()

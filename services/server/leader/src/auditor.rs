@@ -181,12 +181,13 @@ impl Auditor {
     /// lack of data. Blocks the thread while an audit round is running.
     pub fn findings(&self, ledger: &Ledger) -> (Vec<Finding>, Vec<Gap>) {
         let term = self.term.blocking_lock();
-        match term.number == self.reads.role().term {
-            true => (
+        if term.number == self.reads.role().term {
+            (
                 term.audit.findings(ledger),
                 term.audit.gaps(ledger, self.reads.facts().now_ms()),
-            ),
-            false => Default::default(),
+            )
+        } else {
+            Default::default()
         }
     }
 
@@ -244,13 +245,12 @@ impl Auditor {
         });
         let vswitch = withheld_in.await.ok()??;
         let is_allowed = allows(&mut self.lock().await.audit, self.reads.facts().now_ms());
-        match is_allowed {
-            true => {
-                self.dispatcher
-                    .reclaim(address, vswitch, NO_NODE, end)
-                    .await
-            }
-            false => None,
+        if is_allowed {
+            self.dispatcher
+                .reclaim(address, vswitch, NO_NODE, end)
+                .await
+        } else {
+            None
         }
     }
 
@@ -368,9 +368,10 @@ impl Auditor {
             .collect();
         drop(shared);
         for (node, (scan, at_ms)) in scans {
-            match scan.incomplete.is_empty() {
-                true => audit.report_node(node, scan.sightings, at_ms),
-                false => audit.report_partial_scan(node, scan.sightings, scan.incomplete, at_ms),
+            if scan.incomplete.is_empty() {
+                audit.report_node(node, scan.sightings, at_ms)
+            } else {
+                audit.report_partial_scan(node, scan.sightings, scan.incomplete, at_ms)
             }
         }
         for (addresses, (node, network)) in leases {

@@ -251,13 +251,12 @@ impl NodeSessions {
             changes.extend(uid_change(ledger, &renewal.node, &renewal.boot, place));
             Ok(found)
         };
-        let (mut renewed, missed, joined) = match planted::has(Planted::RenewedAlone) {
-            true => {
-                self.reads
-                    .read_stale(move |ledger, _| query(ledger))
-                    .await??
-            }
-            false => self.reads.read(query).await??,
+        let (mut renewed, missed, joined) = if planted::has(Planted::RenewedAlone) {
+            self.reads
+                .read_stale(move |ledger, _| query(ledger))
+                .await??
+        } else {
+            self.reads.read(query).await??
         };
         self.sessions.renewed(&boot, sent_at_ms);
         let clones = self.sessions.known_clones(&boot);

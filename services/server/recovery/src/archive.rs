@@ -77,11 +77,12 @@ impl FromStr for Location {
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let Some(rest) = text.strip_prefix(SCHEME) else {
-            return match text.is_empty() || text.contains("://") {
-                false => Ok(Self::Path(text.into())),
-                true => Err(format!(
+            return if text.is_empty() || text.contains("://") {
+                Err(format!(
                     "{text:?} is neither a directory nor s3://BUCKET/PREFIX; to use another S3 server, set AWS_ENDPOINT_URL"
-                )),
+                ))
+            } else {
+                Ok(Self::Path(text.into()))
             };
         };
         let (bucket, key) = rest.split_once('/').unwrap_or((rest, ""));

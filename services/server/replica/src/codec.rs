@@ -50,9 +50,10 @@ pub(crate) fn decode_chunk(bytes: &[u8]) -> Result<Vec<Record>, Error> {
 /// saves nothing. Programs that do not support cluster version 5 cannot read compressed chunks.
 pub(crate) fn compress_chunk(chunk: Vec<u8>) -> Vec<u8> {
     let compressed = [&[COMPRESSED_TAG][..], &lz4_flex::block::compress(&chunk)].concat();
-    match compressed.len() < chunk.len() && chunk.len() <= CHUNK_BYTES_MAX {
-        true => compressed,
-        false => chunk,
+    if compressed.len() < chunk.len() && chunk.len() <= CHUNK_BYTES_MAX {
+        compressed
+    } else {
+        chunk
     }
 }
 

@@ -87,9 +87,10 @@ pub(crate) fn record_log_index(commit: &Span, index: u64) {
 }
 
 fn child_span(parent: &Span, make: impl FnOnce() -> Span) -> Span {
-    match parent.is_disabled() {
-        true => Span::none(),
-        false => make(),
+    if parent.is_disabled() {
+        Span::none()
+    } else {
+        make()
     }
 }
 

@@ -184,9 +184,10 @@ impl Versions {
     pub fn admit(&self, member: MemberId, supported: VersionRange) -> Result<(), CannotApply> {
         self.member_ranges().insert(member, supported);
         let current = self.current();
-        match supported.contains(current) {
-            true => Ok(()),
-            false => Err(CannotApply { supported, current }),
+        if supported.contains(current) {
+            Ok(())
+        } else {
+            Err(CannotApply { supported, current })
         }
     }
 

@@ -296,9 +296,10 @@ fn opened_directory(
         listed,
         registered: leader_list,
     } = SavedMembers::read(&note, &local_member.cluster_id);
-    let members = match others.members.is_empty() {
-        true => listed,
-        false => others.members,
+    let members = if others.members.is_empty() {
+        listed
+    } else {
+        others.members
     };
     OpenedDirectory {
         directory,
@@ -380,9 +381,10 @@ impl Joining<'_> {
             "joined the cluster as a learner, which must catch up before it can vote"
         );
         let others = from_join_response(&joined.members);
-        let start = match has_begun {
-            true => RaftStart::Recover,
-            false => RaftStart::Join,
+        let start = if has_begun {
+            RaftStart::Recover
+        } else {
+            RaftStart::Join
         };
         Ok(opened_directory(directory, start, others))
     }

@@ -46,16 +46,18 @@ pub async fn follow(
 /// Returns true if a request to this replica can reach a leader: the replica is a ready leader
 /// itself, or knows who the leader is.
 pub fn reaches_a_leader(role: &Role) -> bool {
-    match role.leads() {
-        true => role.ready,
-        false => role.leader.is_some(),
+    if role.leads() {
+        role.ready
+    } else {
+        role.leader.is_some()
     }
 }
 
 async fn set_statuses(reporter: &HealthReporter, services: &[&str], serving: bool) {
-    let status = match serving {
-        true => ServingStatus::Serving,
-        false => ServingStatus::NotServing,
+    let status = if serving {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
     };
     for service in services {
         reporter.set_service_status(service, status).await;

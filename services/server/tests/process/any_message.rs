@@ -108,9 +108,10 @@ async fn fuzz_messages() {
         let channel = berthd.channel().await;
         let mut sent = Vec::new();
         let calls = (0..BATCH).map(|_| {
-            let method = match random.one_in(2) {
-                true => random.of(&makers).clone(),
-                false => random.of(&methods).clone(),
+            let method = if random.one_in(2) {
+                random.of(&makers).clone()
+            } else {
+                random.of(&methods).clone()
             };
             let count = if method.is_client_streaming() { 5 } else { 1 };
             let messages = (0..count).map(|_| random.request(&method));

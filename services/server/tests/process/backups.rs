@@ -15,9 +15,10 @@ pub fn offline(arguments: &[&str], variables: &[(&str, &str)]) -> Result<Value, 
     command.args(arguments).args(["-o", "json"]);
     let output = command.env_clear().envs(variables.iter().copied()).output();
     let output = output.expect("berthd starts");
-    match output.status.success() {
-        true => Ok(serde_json::from_slice(&output.stdout).expect("JSON")),
-        false => Err(String::from_utf8_lossy(&output.stderr).into()),
+    if output.status.success() {
+        Ok(serde_json::from_slice(&output.stdout).expect("JSON"))
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into())
     }
 }
 

@@ -37,9 +37,10 @@ fn finish(child: Child) -> Result<Value, Value> {
     let output = child.wait_with_output().expect("it ends");
     eprint!("{}", String::from_utf8_lossy(&output.stderr));
     let printed = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    match output.status.success() {
-        true => Ok(printed),
-        false => Err(printed),
+    if output.status.success() {
+        Ok(printed)
+    } else {
+        Err(printed)
     }
 }
 

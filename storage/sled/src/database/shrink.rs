@@ -84,9 +84,10 @@ impl Database {
             self.discard();
             return Ok(false);
         }
-        match draft.copy_from(self)? {
-            true => self.draft = Some(draft),
-            false => self.replace_by(draft.database)?,
+        if draft.copy_from(self)? {
+            self.draft = Some(draft);
+        } else {
+            self.replace_by(draft.database)?
         }
         Ok(self.is_shrinking())
     }

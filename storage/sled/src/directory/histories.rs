@@ -22,10 +22,11 @@ impl Directory {
             self.add_history()?;
         }
         let (mut writer, reader) = history::open_for(store, &path, options)?;
-        match has_legacy {
-            true => writer.attach_legacy(store, &self.path.join(LEGACY), options)?,
+        if has_legacy {
+            writer.attach_legacy(store, &self.path.join(LEGACY), options)?
+        } else {
             // Remove any remains of the old sled history, in case a crash interrupted its removal.
-            false => remove_part(&self.path, LEGACY)?,
+            remove_part(&self.path, LEGACY)?
         }
         Ok((writer.with_lock(self.lock.clone()), reader))
     }

@@ -160,9 +160,10 @@ impl Previous {
         }
         let is_apart = input.u8()? != 0;
         let body = input.sized()?;
-        let chain = match is_apart {
-            true => input.digest()?,
-            false => *body.last_chunk()?,
+        let chain = if is_apart {
+            input.digest()?
+        } else {
+            *body.last_chunk()?
         };
         Some(is_wanted.then(|| {
             Record {

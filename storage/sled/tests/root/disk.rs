@@ -215,9 +215,10 @@ pub fn run(program: &str, arguments: &[&str]) -> String {
 
 impl Filesystem for OneFile {
     fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        match name == "disk" {
-            true => reply.entry(&TTL, &attributes(DISK), Generation(0)),
-            false => reply.error(Errno::ENOENT),
+        if name == "disk" {
+            reply.entry(&TTL, &attributes(DISK), Generation(0))
+        } else {
+            reply.error(Errno::ENOENT)
         }
     }
 

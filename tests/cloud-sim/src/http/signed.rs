@@ -130,13 +130,14 @@ fn check_token(arrived: &Arrived, key: &AccessKey, now_ms: u64) -> Result<(), Re
             "The security token does not belong to the access key.",
         ));
     }
-    match key.ends_ms.is_some_and(|ends_ms| now_ms >= ends_ms) {
-        true => Err(Refusal::new(
+    if key.ends_ms.is_some_and(|ends_ms| now_ms >= ends_ms) {
+        Err(Refusal::new(
             400,
             "InvalidSecurityToken.Expired",
             "Specified SecurityToken is expired.",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -103,9 +103,10 @@ impl Router {
             self.ports = wanted;
             self.rules = inbound;
         }
-        match script.is_empty() {
-            true => Ok(()),
-            false => run("ip", &["-force", "-batch", "-"], &script),
+        if script.is_empty() {
+            Ok(())
+        } else {
+            run("ip", &["-force", "-batch", "-"], &script)
         }
     }
 

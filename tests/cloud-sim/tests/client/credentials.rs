@@ -97,12 +97,15 @@ async fn the_old_way_can_be_forbidden() {
 /// Promise: a role is assumed with the key at first, and calls are signed with the role's.
 #[tokio::test]
 async fn a_role_is_assumed() {
-    let (endpoint, heard) = serve(|head| match head.contains("x-acs-action: AssumeRole") {
-        true => says(
-            200,
-            format!(r#"{{"RequestId":"r","Credentials":{}}}"#, key(7, 0)),
-        ),
-        false => says(200, NOTHING),
+    let (endpoint, heard) = serve(|head| {
+        if head.contains("x-acs-action: AssumeRole") {
+            says(
+                200,
+                format!(r#"{{"RequestId":"r","Credentials":{}}}"#, key(7, 0)),
+            )
+        } else {
+            says(200, NOTHING)
+        }
     });
     let mut variables = variables(&endpoint);
     let arn = "acs:ram::1:role/berth".to_owned();

@@ -44,10 +44,7 @@ struct OnNode {
 impl OnNode {
     /// All of them have their addresses when this returns, and the running ones answer.
     fn start(site: &Site, at: usize) -> Self {
-        let vswitch = match at < super::NODES {
-            true => ROUTED,
-            false => VPC,
-        };
+        let vswitch = if at < super::NODES { ROUTED } else { VPC };
         site.admin.create_claim(&format!("db-{at}-0"), vswitch);
         let mut node = Self::default();
         for number in 0..RUNNING {

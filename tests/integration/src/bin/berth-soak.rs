@@ -47,9 +47,10 @@ fn check_again(folder: &std::path::Path) -> ExitCode {
     for violation in &verdict.violations {
         println!("{violation}");
     }
-    match verdict.violations.is_empty() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    if verdict.violations.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 

@@ -58,9 +58,10 @@ impl Caller {
 
     /// One try at one member: whoever answered last, now and then another.
     pub(crate) async fn once(&mut self, call: Call, invoked_at_ms: u64) -> Answer {
-        let place = match self.random.chance(100) {
-            true => usize::try_from(self.random.below(self.members.len() as u64)).unwrap_or(0),
-            false => self.preferred,
+        let place = if self.random.chance(100) {
+            usize::try_from(self.random.below(self.members.len() as u64)).unwrap_or(0)
+        } else {
+            self.preferred
         };
         self.at(place, call, invoked_at_ms, TRY_WITHIN).await
     }

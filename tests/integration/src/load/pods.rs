@@ -158,9 +158,10 @@ impl Sandbox<'_> {
         self.shared.recorder.stops(&self.attachment.key);
         let invoked = self.shared.recorder.boot_clock_ms();
         loop {
-            let answer = match self.is_shipped {
-                true => caller.shipped(self.del(), invoked).await,
-                false => caller.once(self.del(), invoked).await,
+            let answer = if self.is_shipped {
+                caller.shipped(self.del(), invoked).await
+            } else {
+                caller.once(self.del(), invoked).await
             };
             // With the end of the load a runtime goes without its answer: the sandbox stays known, as after a crash.
             if !is_temporary(&answer) || !self.shared.goes_on() {

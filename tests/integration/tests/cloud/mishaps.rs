@@ -172,9 +172,12 @@ async fn from_a_machine_that_is_off() {
         let first = old.begin(&world.client).await;
         world.settle().await;
         world.until_refused(2, "db-0", "db-0").await;
-        world.cloud.with(|cloud| match is_released {
-            true => cloud.release_instance("i-1"),
-            false => cloud.setup().instances[0].status = "Stopped".into(),
+        world.cloud.with(|cloud| {
+            if is_released {
+                cloud.release_instance("i-1")
+            } else {
+                cloud.setup().instances[0].status = "Stopped".into();
+            }
         });
         let taken = old.next(2).begin(&world.client).await;
         assert_eq!(shown(&taken), shown(&first), "{mode}");

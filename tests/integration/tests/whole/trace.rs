@@ -201,9 +201,10 @@ async fn a_trace_follows_the_hint_to_the_leader() {
             .cluster_status(ClusterStatusRequest {})
             .await
             .expect("a status");
-        match status.leader_id == status.member_id {
-            true => leaders.push(endpoint),
-            false => followers.push(endpoint),
+        if status.leader_id == status.member_id {
+            leaders.push(endpoint)
+        } else {
+            followers.push(endpoint)
         }
     }
     assert_eq!((leaders.len(), followers.len()), (1, 2));

@@ -68,9 +68,10 @@ pub fn items(list: &Value) -> &[Value] {
 
 /// Of "vswitches/pods"; claims, templates and quotas are in the namespace shop.
 pub fn path(object: &str) -> String {
-    match object.starts_with("ip") {
-        true => format!("/apis/berth.io/v1beta1/namespaces/shop/{object}"),
-        false => format!("/apis/berth.io/v1beta1/{object}"),
+    if object.starts_with("ip") {
+        format!("/apis/berth.io/v1beta1/namespaces/shop/{object}")
+    } else {
+        format!("/apis/berth.io/v1beta1/{object}")
     }
 }
 
@@ -120,9 +121,10 @@ impl Api {
         written.expect("it reads");
         let output = child.wait_with_output().expect("it ends");
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        match output.status.success() {
-            true => Ok(text(&output.stdout)),
-            false => Err(text(&output.stderr)),
+        if output.status.success() {
+            Ok(text(&output.stdout))
+        } else {
+            Err(text(&output.stderr))
         }
     }
 

@@ -236,9 +236,10 @@ impl Cluster {
             .all(|id| id.is_some());
         let is_last = recovery.waiting.iter().all(|node| *node == UNKNOWN_NODES);
         let is_time = self.is_healed || self.is_scripted || self.random.chance(10);
-        match all_known && is_last && is_time {
-            true => self.admin.confirm(),
-            false => None,
+        if all_known && is_last && is_time {
+            self.admin.confirm()
+        } else {
+            None
         }
     }
 

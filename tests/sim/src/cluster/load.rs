@@ -85,9 +85,10 @@ impl Cluster {
             }
         }
         self.fleet.wired = Some(wired);
-        match self.now.is_multiple_of(CLOUD_CHECKED_EVERY) {
-            true => cloud.check(self.oracle.ledger()),
-            false => Ok(()),
+        if self.now.is_multiple_of(CLOUD_CHECKED_EVERY) {
+            cloud.check(self.oracle.ledger())
+        } else {
+            Ok(())
         }
     }
 
@@ -202,9 +203,10 @@ impl Cluster {
         let Some(key) = keys.keys().nth(nth).cloned() else {
             return;
         };
-        let body = match self.random.chance(700) {
-            true => Body::Read(key),
-            false => Body::ReadStale(key),
+        let body = if self.random.chance(700) {
+            Body::Read(key)
+        } else {
+            Body::ReadStale(key)
         };
         let times = (self.now, self.now + READ_MOMENTS);
         let id = self.desk.call(body, None, times, self.oracle.floor);

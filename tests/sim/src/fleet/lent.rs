@@ -96,9 +96,10 @@ impl Fleet {
     /// What an ADD of this machine offers.
     pub(super) fn offer(&mut self, machine: usize) -> Vec<IpAddr> {
         let hand = &mut self.machines[machine].agent.hand;
-        match hand.is_alone {
-            true => Vec::new(),
-            false => hand.take(),
+        if hand.is_alone {
+            Vec::new()
+        } else {
+            hand.take()
         }
     }
 

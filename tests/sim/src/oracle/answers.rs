@@ -72,12 +72,13 @@ impl Oracle {
                 return broken("R3", text);
             }
         }
-        match row.boot == *boot {
-            true => Ok(()),
-            false => broken(
+        if row.boot == *boot {
+            Ok(())
+        } else {
+            broken(
                 "A4",
                 format!("{} was answered the bind of another boot", row.key),
-            ),
+            )
         }
     }
 
@@ -93,12 +94,13 @@ impl Oracle {
             .requests
             .entry(id.clone())
             .or_insert_with(|| text.clone());
-        match *first == text {
-            true => Ok(()),
-            false => broken(
+        if *first == text {
+            Ok(())
+        } else {
+            broken(
                 "A4",
                 format!("request {id} was answered {first}, then {text}"),
-            ),
+            )
         }
     }
 

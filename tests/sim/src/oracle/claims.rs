@@ -113,15 +113,16 @@ impl Oracle {
             // The pod's object was gone at some time since the claim began.
             Policy::Delete => pod.is_some_and(|pod| fleet.pods[pod].absent_at >= kept.began_at),
         };
-        match fires {
-            true => Ok(()),
-            false => broken(
+        if fires {
+            Ok(())
+        } else {
+            broken(
                 "A3",
                 format!(
                     "the claim of {} ({:?}) ended by {} before its policy fired",
                     kept.name, kept.policy, group.cause
                 ),
-            ),
+            )
         }
     }
 }

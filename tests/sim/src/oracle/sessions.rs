@@ -37,12 +37,13 @@ impl Oracle {
     pub fn lives_on(&self, machine: usize, epoch: SessionEpoch) -> Result<(), Violation> {
         let node = self.node(&make::node_name(machine));
         let open = node.and_then(|node| self.shadow.open_session(node));
-        match open.is_some_and(|row| row.epoch == epoch) {
-            true => Ok(()),
-            false => broken(
+        if open.is_some_and(|row| row.epoch == epoch) {
+            Ok(())
+        } else {
+            broken(
                 "A10",
                 format!("machine {machine} is told that session {epoch} lives, and it has ended"),
-            ),
+            )
         }
     }
 }

@@ -62,9 +62,10 @@ impl World {
     fn write_moments(&mut self, member: u64) -> u64 {
         let now = self.now;
         let is_slow = self.life(member).is_some_and(|life| life.slow_until > now);
-        let most = match is_slow {
-            true => self.plan.slow_moments_max,
-            false => self.plan.write_moments_max,
+        let most = if is_slow {
+            self.plan.slow_moments_max
+        } else {
+            self.plan.write_moments_max
         };
         self.random.below(most + 1)
     }

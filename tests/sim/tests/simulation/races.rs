@@ -29,9 +29,10 @@ fn plan() -> Plan {
 }
 
 fn same(before: &[IpAddr], now: &[IpAddr]) -> Went {
-    match before == now {
-        true => Ok(()),
-        false => Err(Violation::new("A3", format!("{before:?} became {now:?}"))),
+    if before == now {
+        Ok(())
+    } else {
+        Err(Violation::new("A3", format!("{before:?} became {now:?}")))
     }
 }
 
@@ -61,9 +62,10 @@ fn r2_successor_before_the_del() {
                 !script.is_live(FIXED),
                 "nobody has said that the old one is gone"
             );
-            match is_true {
-                true => script.end(old),
-                false => script.propose(release(script, old, None)),
+            if is_true {
+                script.end(old)
+            } else {
+                script.propose(release(script, old, None))
             }
             let (_, now) = script.live(FIXED)?;
             same(&address, &now)

@@ -52,9 +52,10 @@ pub(super) fn registered(text: &str) -> Option<Vec<[String; 4]>> {
     for method in METHODS {
         for (at, call) in text.match_indices(&format!(".{}(", method.0)) {
             let arguments = source::expressions(&text[at + call.len()..]);
-            let calls = match arguments.first()?.starts_with('"') {
-                true => vec![(at, arguments)],
-                false => through_closure(text, at, &arguments)?,
+            let calls = if arguments.first()?.starts_with('"') {
+                vec![(at, arguments)]
+            } else {
+                through_closure(text, at, &arguments)?
             };
             for (at, arguments) in calls {
                 let values = arguments
@@ -119,9 +120,10 @@ fn row((method, kind, suffix): (&str, &str, &str), arguments: &[&str]) -> Option
         None | Some("None") => String::new(),
         Some(unit) => format!("_{}", unit.to_lowercase()),
     };
-    let labels = match method.ends_with("_family") {
-        true => source::strings(arguments.last()?),
-        false => Vec::new(),
+    let labels = if method.ends_with("_family") {
+        source::strings(arguments.last()?)
+    } else {
+        Vec::new()
     };
     Some([
         format!("`berth_{name}{unit}{suffix}`"),

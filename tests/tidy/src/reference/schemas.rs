@@ -63,9 +63,10 @@ fn object(definition: &Value) -> String {
         fields("status.", &status),
     ];
     let rows = all.into_iter().flatten().map(|(path, field, is_required)| {
-        let default = match is_required {
-            true => "required".to_owned(),
-            false => code_list(field.get("default").map(plain)),
+        let default = if is_required {
+            "required".to_owned()
+        } else {
+            code_list(field.get("default").map(plain))
         };
         [
             format!("`{path}`"),

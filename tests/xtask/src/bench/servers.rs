@@ -83,9 +83,10 @@ impl Servers {
         let (mut gone, mut endpoints) = (Vec::new(), std::mem::take(&mut self.endpoints));
         self.processes.retain_mut(|(name, group, _)| {
             let endpoint = endpoints.remove(0);
-            match group.is_running() {
-                true => self.endpoints.push(endpoint),
-                false => gone.push(name.clone()),
+            if group.is_running() {
+                self.endpoints.push(endpoint)
+            } else {
+                gone.push(name.clone())
             }
             group.is_running()
         });

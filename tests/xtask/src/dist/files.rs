@@ -56,9 +56,10 @@ pub fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
         Ok(output)
     });
     let output = output.map_err(cannot)?;
-    match output.status.success() {
-        true => Ok(output.stdout),
-        false => Err(Error::new("gzip failed; see above")),
+    if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(Error::new("gzip failed; see above"))
     }
 }
 

@@ -37,9 +37,10 @@ pub fn files(architecture: Architecture, programs: &Paths) -> Result<Files> {
              on a machine with a static glibc (Debian's libc6-dev, or glibc-static)"
         )));
     }
-    let root = match architecture.is_native() {
-        true => PathBuf::from("/"),
-        false => foreign::unpacked(architecture)?,
+    let root = if architecture.is_native() {
+        PathBuf::from("/")
+    } else {
+        foreign::unpacked(architecture)?
     };
     let taken = needed(&root, &architecture.triplet(), programs)?;
     let mut files = Files::default();
@@ -50,9 +51,10 @@ pub fn files(architecture: Architecture, programs: &Paths) -> Result<Files> {
         files.file(&path[1..], 0o755, read(source)?);
     }
     let mut of_this_machine = BTreeSet::from([AUTHORITIES.to_owned()]);
-    match architecture.is_native() {
-        true => of_this_machine.extend(taken.into_keys()),
-        false => add_licences(&mut files, &root, names_in(&root.join(DOCUMENTS))?)?,
+    if architecture.is_native() {
+        of_this_machine.extend(taken.into_keys())
+    } else {
+        add_licences(&mut files, &root, names_in(&root.join(DOCUMENTS))?)?
     }
     add_licences(&mut files, Path::new("/"), packages(&of_this_machine)?)?;
     Ok(files)

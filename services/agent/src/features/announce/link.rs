@@ -88,11 +88,12 @@ impl Schedule {
             return false;
         }
         self.sent = self.sent.saturating_add(1);
-        self.due_ms = match self.sent < BURST_COUNT {
-            true => now_ms + BURST_EVERY_MS,
+        self.due_ms = if self.sent < BURST_COUNT {
+            now_ms + BURST_EVERY_MS
+        } else {
             // Round up to a full minute, so that all addresses are announced again at the same
             // time.
-            false => (now_ms + 1).next_multiple_of(REFRESH_EVERY_MS),
+            (now_ms + 1).next_multiple_of(REFRESH_EVERY_MS)
         };
         true
     }

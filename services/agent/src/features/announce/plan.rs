@@ -189,9 +189,10 @@ impl Plan {
         let is_whole =
             assigned.carried.contains(&subnet) && !is_in_networks(subnet, &observed.networks);
         if is_whole && (assigned.is_confirmed || !live.is_empty()) {
-            let med = match observed.is_stream_current {
-                true => SUBNET_MED,
-                false => STALE_SUBNET_MED,
+            let med = if observed.is_stream_current {
+                SUBNET_MED
+            } else {
+                STALE_SUBNET_MED
             };
             self.bgp.insert(subnet, med);
         }

@@ -172,9 +172,10 @@ impl Rounds {
 
     fn apply(&mut self, input: &Input, observed: &Observed) -> Status {
         let (plan, mut status) = (Plan::new(&input.assigned, observed), Status::default());
-        let limit_ms = match self.has_trouble() {
-            true => OFFLINE_START_MS,
-            false => SLOW_START_MS,
+        let limit_ms = if self.has_trouble() {
+            OFFLINE_START_MS
+        } else {
+            SLOW_START_MS
         };
         // Also delay the first BGP routes until the leases of all static addresses are valid, so
         // that none of those addresses is left out. A lease that expired while the agent was down

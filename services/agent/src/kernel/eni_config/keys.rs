@@ -165,11 +165,12 @@ fn words(value: &Value) -> Vec<String> {
 
 /// Quotes a word for the shell if necessary, because users paste the suggested commands into one.
 fn quoted(word: &str) -> String {
-    match word
+    if word
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "-_.=/:".contains(c))
     {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }

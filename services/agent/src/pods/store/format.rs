@@ -108,9 +108,10 @@ impl Contents {
         }
         let Some(key) = &entry.key else { return };
         let record = self.records.entry(Key::from(key)).or_default();
-        match entry.is_whole {
-            true => record.link = link(&entry.link),
-            false => self.has_old_entries = true,
+        if entry.is_whole {
+            record.link = link(&entry.link);
+        } else {
+            self.has_old_entries = true;
         }
         (record.allocation, record.former_sandbox) = match entry.bind {
             Some(bind) => (Some(bind.into_allocation(entry.sandbox)), None),

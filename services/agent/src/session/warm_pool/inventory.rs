@@ -187,9 +187,10 @@ impl Inventory {
             texts(&set).iter().for_each(|at| {
                 self.reserved.remove(at);
             });
-            match is_saved {
-                true => self.open.push_back(set),
-                false => self.locked.push_back(set),
+            if is_saved {
+                self.open.push_back(set)
+            } else {
+                self.locked.push_back(set)
             }
         }
     }

@@ -167,9 +167,10 @@ impl Listing {
     /// Formats `document` for printing, applying the filters, the sort order and the limit.
     pub fn render(&self, document: &dyn Document, format: Format) -> Result<Rendered, Error> {
         let mut left_out = document.left_out();
-        let text = match document.is_printed() {
-            true => String::new(),
-            false => self.text(document, format, &mut left_out)?,
+        let text = if document.is_printed() {
+            String::new()
+        } else {
+            self.text(document, format, &mut left_out)?
         };
         left_out.extend_from_slice(document.hints());
         Ok(Rendered { text, left_out })
@@ -218,13 +219,14 @@ impl Listing {
                 "only the first {limit} items are shown; raise --limit, or omit it"
             ));
         }
-        match is_data {
-            true => data(
+        if is_data {
+            data(
                 &with_left_out(sheet.into_json(), left_out),
                 format,
                 document.is_one_of_many(),
-            ),
-            false => Ok(sheet.text(format, !self.no_headers)),
+            )
+        } else {
+            Ok(sheet.text(format, !self.no_headers))
         }
     }
 

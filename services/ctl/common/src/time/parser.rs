@@ -49,11 +49,10 @@ fn distance(text: &str) -> Result<std::time::Duration, String> {
     let is_number = |c: char| c.is_ascii_digit() || matches!(c, '.' | ' ');
     let unit = length.trim_start_matches(is_number);
     let is_length = unit.len() < length.len() && unit.starts_with(char::is_alphabetic);
-    match is_length {
-        true => {
-            parse_duration(length).map_err(|why| format!("{why}; for a point in time, {FORMS}"))
-        }
-        false => Err(format!("{text:?} is not a valid time; {FORMS}")),
+    if is_length {
+        parse_duration(length).map_err(|why| format!("{why}; for a point in time, {FORMS}"))
+    } else {
+        Err(format!("{text:?} is not a valid time; {FORMS}"))
     }
 }
 
@@ -136,9 +135,10 @@ impl TimeParts {
         if rest.eq_ignore_ascii_case("am") || rest.eq_ignore_ascii_case("pm") {
             return Some(half.replace(rest.eq_ignore_ascii_case("pm")).is_none());
         }
-        match rest.is_empty() {
-            true => Some(true),
-            false => Some(self.zone.replace(zone(rest)?).is_none()),
+        if rest.is_empty() {
+            Some(true)
+        } else {
+            Some(self.zone.replace(zone(rest)?).is_none())
         }
     }
 

@@ -40,8 +40,11 @@ pub(super) fn tags(text: &str) -> Result<impl Iterator<Item = (String, String)>,
     let tags: Vec<Tag> = serde_json::from_str(text)
         .or_else(|_| serde_json::from_str(&text.replace('\'', "\"")))
         .map_err(|_| "the tags are not a list of Key and Value; correct them, or add --column tags=ignore")?;
-    Ok(tags.into_iter().map(|tag| match tag.value.is_empty() {
-        true => (tag.key, "true".into()),
-        false => (tag.key, tag.value),
+    Ok(tags.into_iter().map(|tag| {
+        if tag.value.is_empty() {
+            (tag.key, "true".into())
+        } else {
+            (tag.key, tag.value)
+        }
     }))
 }

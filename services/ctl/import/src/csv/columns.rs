@@ -252,9 +252,10 @@ pub(super) fn header(
 impl Heading {
     fn new(text: &str) -> Self {
         let lower = text.to_lowercase();
-        match lower.starts_with("tags.") || lower.starts_with("tag:") {
-            true => Self::of(Column::Tag, text),
-            false => Self::of(named(NAMES, text).unwrap_or(Column::Unknown), text),
+        if lower.starts_with("tags.") || lower.starts_with("tag:") {
+            Self::of(Column::Tag, text)
+        } else {
+            Self::of(named(NAMES, text).unwrap_or(Column::Unknown), text)
         }
     }
 

@@ -77,9 +77,10 @@ impl ImpliedValues {
     /// Records the CIDR, gateway and zone that an address row states. Returns the approximate
     /// memory used for that, which is 0 if they were already recorded.
     pub fn add(&mut self, row: &Row, settings: &v1::CreateVSwitchRequest) -> usize {
-        let key = match settings.ipv4_cidr.is_empty() {
-            false => [&settings.ipv4_cidr, &settings.ipv4_gateway, &settings.zone],
-            true => [&settings.ipv6_cidr, &settings.ipv6_gateway, &settings.zone],
+        let key = if settings.ipv4_cidr.is_empty() {
+            [&settings.ipv6_cidr, &settings.ipv6_gateway, &settings.zone]
+        } else {
+            [&settings.ipv4_cidr, &settings.ipv4_gateway, &settings.zone]
         };
         let mut bytes = 0;
         self.0.entry(key.map(String::clone)).or_insert_with(|| {

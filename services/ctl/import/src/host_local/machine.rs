@@ -68,16 +68,17 @@ impl Machine {
         let is_other = |allocation: &v1::Allocation| {
             !allocation.boot_id.is_empty() && allocation.boot_id != self.boot_id
         };
-        match known.allocations.iter().any(is_other) {
-            false => Ok(()),
-            true => Err(Error::NothingFound {
+        if known.allocations.iter().any(is_other) {
+            Err(Error::NothingFound {
                 what: format!(
                     "Berth has pods on node {} with a boot id other than this machine's: either this is a different machine, or it has \
                      rebooted and no pod has started since",
                     self.node
                 ),
                 next: "run the command on the node itself; after a reboot, first let a pod start there".to_owned(),
-            }),
+            })
+        } else {
+            Ok(())
         }
     }
 }

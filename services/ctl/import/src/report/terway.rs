@@ -122,12 +122,13 @@ impl Document for TerwayImport {
                 format!("{:?}", report.state).to_lowercase(),
             ]
         };
-        let findings = match self.findings.is_empty() {
-            true => "no conflicts found".to_owned(),
-            false => table::columns(
+        let findings = if self.findings.is_empty() {
+            "no conflicts found".to_owned()
+        } else {
+            table::columns(
                 &["FINDING", "NODE", "WHY"],
                 self.findings.iter().map(finding),
-            ),
+            )
         };
         let nodes = table::columns(
             &["NODE", "ENIS", "PODS", "FIXED ADDRESSES", "STATE"],

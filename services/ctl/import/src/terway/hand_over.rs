@@ -37,9 +37,10 @@ impl Wait {
 
     pub async fn pause(&self, what: &str, next: &str) -> Result<(), Error> {
         tokio::time::sleep(POLL_INTERVAL).await;
-        match self.0.elapsed() < WAIT_TIMEOUT {
-            true => Ok(()),
-            false => Err(Error::with_remedy(what, next)),
+        if self.0.elapsed() < WAIT_TIMEOUT {
+            Ok(())
+        } else {
+            Err(Error::with_remedy(what, next))
         }
     }
 }

@@ -386,17 +386,18 @@ impl Range {
 
 /// Parses an `exclude` entry, which is an address or a CIDR. Host bits in a CIDR are ignored.
 fn excluded(text: &str) -> Result<AddressRange, String> {
-    let range = match text.contains('/') {
-        true => parse::network(text).map(|cidr| {
+    let range = if text.contains('/') {
+        parse::network(text).map(|cidr| {
             span(&Subnet {
                 cidr,
                 gateway: None,
             })
-        }),
-        false => parse::address(text).map(|at| AddressRange {
+        })
+    } else {
+        parse::address(text).map(|at| AddressRange {
             first: at,
             last: at,
-        }),
+        })
     };
     range.map_err(|error| format!("exclude: {error}"))
 }

@@ -140,9 +140,10 @@ impl Group {
             last: *at,
         }));
         let mut plan = Plan {
-            vswitch: match is_taken(first.short_name()) {
-                true => first.name.replace('/', "-"),
-                false => first.short_name().to_owned(),
+            vswitch: if is_taken(first.short_name()) {
+                first.name.replace('/', "-")
+            } else {
+                first.short_name().to_owned()
             },
             subnets: first.subnets.iter().map(with_gateway).collect(),
             outside_ranges: merge(outside),

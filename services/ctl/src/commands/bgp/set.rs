@@ -166,15 +166,16 @@ impl Set {
             self.peer_address.is_none().then_some("--peer-address"),
         ];
         let missing: Vec<&str> = missing.into_iter().flatten().collect();
-        match missing.is_empty() {
-            true => Ok(()),
-            false => Err(Error::with_remedy(
+        if missing.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::with_remedy(
                 format!("BGP peer {} does not exist", self.name),
                 format!(
                     "add {} to create it, or see `berthctl bgp list`",
                     missing.join(", ")
                 ),
-            )),
+            ))
         }
     }
 
@@ -194,13 +195,15 @@ impl Set {
             password: password.unwrap_or_default(),
             has_password: false,
             ebgp_multi_hop: given_or(self.ebgp_multi_hop, old.ebgp_multi_hop),
-            nodes: match self.nodes.is_empty() {
-                true => old.nodes,
-                false => (!names.is_empty()).then_some(v1::NodeNames { names }),
+            nodes: if self.nodes.is_empty() {
+                old.nodes
+            } else {
+                (!names.is_empty()).then_some(v1::NodeNames { names })
             },
-            communities: match self.communities.is_empty() {
-                true => old.communities,
-                false => field_mask::trimmed(&self.communities),
+            communities: if self.communities.is_empty() {
+                old.communities
+            } else {
+                field_mask::trimmed(&self.communities)
             },
             vswitches: if self.vswitches.is_empty() {
                 old.vswitches

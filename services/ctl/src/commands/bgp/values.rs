@@ -80,12 +80,13 @@ pub(super) fn seconds(text: &str) -> Result<u32, String> {
 }
 
 pub(super) fn password(path: &Path) -> Result<String, Error> {
-    let text = match path == Path::new("-") {
-        true => stdin().map_err(Error::Input)?,
-        false => input::text_file(path).map_err(|source| Error::Unreadable {
+    let text = if path == Path::new("-") {
+        stdin().map_err(Error::Input)?
+    } else {
+        input::text_file(path).map_err(|source| Error::Unreadable {
             path: path.to_owned(),
             source,
-        })?,
+        })?
     };
     // Trim only newlines, because spaces may be part of the password.
     let password = text.trim_matches('\n');

@@ -215,11 +215,12 @@ impl Document for Plan {
 
 impl Document for Done {
     fn text(&self) -> String {
-        match self.released {
-            true => format!(
+        if self.released {
+            format!(
                 "the cloud shows no ENI of this cluster, and pools create none; uninstall Berth now, or, {UNDO}"
-            ),
-            false => "pools create ENIs again".to_owned(),
+            )
+        } else {
+            "pools create ENIs again".to_owned()
         }
     }
 

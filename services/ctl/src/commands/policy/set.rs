@@ -101,9 +101,10 @@ impl Set {
             session.check_masks().await?;
         }
         let made = session.client().set_pod_networking(request).await?;
-        Ok(match is_dry_run {
-            true => Box::new(DryRun(made)),
-            false => Box::new(made),
+        Ok(if is_dry_run {
+            Box::new(DryRun(made))
+        } else {
+            Box::new(made)
         })
     }
 

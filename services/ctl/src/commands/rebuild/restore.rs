@@ -93,12 +93,13 @@ impl Restore {
     }
 
     fn check_needed(&self, servers: &Servers) -> Result<(), Error> {
-        match servers.have_leader() && !self.force {
-            false => Ok(()),
-            true => Err(Error::with_remedy(
+        if servers.have_leader() && !self.force {
+            Err(Error::with_remedy(
                 "the servers have a working leader, and a restore would discard all changes since the backup",
                 "if you have just restored, check the progress with `kubectl berth recover status`; to restore anyway, add --force",
-            )),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -153,12 +154,11 @@ impl Restore {
             .map(|other| format!("{}{}", other.name, node_suffix(&other.node)))
             .collect();
         let recovery = task.run(servers)?.map_err(|reason| {
-            let next = match others.is_empty() {
-                true => {
-                    "copy another backup file to the backup location, and name it with --backup"
-                        .to_owned()
-                }
-                false => format!("choose another backup with --backup: {}", others.join(", ")),
+            let next = if others.is_empty() {
+                "copy another backup file to the backup location, and name it with --backup"
+                    .to_owned()
+            } else {
+                format!("choose another backup with --backup: {}", others.join(", "))
             };
             Error::with_remedy(reason, next)
         })?;
@@ -233,14 +233,15 @@ impl Restore {
     fn places(&self, servers: &Servers, location: &str) -> Result<Vec<Option<String>>, Error> {
         let mut mounted = items(&servers.stateful_set["spec"]["template"]["spec"]["volumes"]);
         if !mounted.any(|volume| volume["name"] == "backups" && volume["hostPath"].is_object()) {
-            return match self.nodes.is_empty() {
-                true => Ok(vec![None]),
-                false => Err(Error::with_remedy(
+            return if self.nodes.is_empty() {
+                Ok(vec![None])
+            } else {
+                Err(Error::with_remedy(
                     format!(
                         "--node does not apply, because the backups in {location} are not stored on individual nodes"
                     ),
                     "omit --node",
-                )),
+                ))
             };
         }
         let is_known = |name: &&String| servers.nodes.iter().any(|node| node.name == **name);
@@ -252,9 +253,8 @@ impl Restore {
         }
         let volumes = volumes::all(servers)?;
         let folders = Published::read(servers)?.folders();
-        let is_wanted = |node: &&Node| match self.nodes.is_empty() {
-            false => self.nodes.contains(&node.name),
-            true => {
+        let is_wanted = |node: &&Node| {
+            if self.nodes.is_empty() {
                 servers
                     .pods
                     .iter()
@@ -263,17 +263,20 @@ impl Restore {
                     || volumes
                         .iter()
                         .any(|volume| volume.hostname.as_ref() == Some(&node.hostname))
+            } else {
+                self.nodes.contains(&node.name)
             }
         };
         let mut places = Vec::new();
         for node in servers.nodes.iter().filter(is_wanted) {
-            match node.is_reachable && !node.is_cordoned {
-                true => places.push(Some(node.hostname.clone())),
-                false => note(&format!(
+            if node.is_reachable && !node.is_cordoned {
+                places.push(Some(node.hostname.clone()))
+            } else {
+                note(&format!(
                     "skipping the backups on node {}, which is cordoned or unreachable; to include them, uncordon the node or bring \
                      it back, and run this command again",
                     node.name
-                )),
+                ))
             }
         }
         Ok(places)

@@ -132,12 +132,13 @@ fn outcome(servers: &Servers, name: &str) -> Result<Outcome, Error> {
                     "run this command again",
                 )
             })?;
-            Ok(match phases.contains(&text(&pod["status"]["phase"])) {
-                true => StepStatus::Waiting(format!(
+            Ok(if phases.contains(&text(&pod["status"]["phase"])) {
+                StepStatus::Waiting(format!(
                     "the helper pod {name} has not finished: {}",
                     obstacle(&pod)
-                )),
-                false => StepStatus::Done(pod),
+                ))
+            } else {
+                StepStatus::Done(pod)
             })
         })
     };

@@ -683,18 +683,17 @@ pub fn check(holds: bool) -> impl Document {
         "http://10.0.0.1:7400",
         answer("0011223344556677889900", Vec::new()),
     );
-    match holds {
-        true => seen.record_digest(
+    if holds {
+        seen.record_digest(
             "http://10.0.0.2:7400",
             answer("0011223344556677889900", Vec::new()),
-        ),
-        false => {
-            seen.record_digest(
-                "http://10.0.0.2:7400",
-                answer("ff", vec![word("A1: 10.0.3.7 has two live holders")]),
-            );
-            seen.record_no_answer("http://10.0.0.3:7400", word("connection refused"));
-        }
+        )
+    } else {
+        seen.record_digest(
+            "http://10.0.0.2:7400",
+            answer("ff", vec![word("A1: 10.0.3.7 has two live holders")]),
+        );
+        seen.record_no_answer("http://10.0.0.3:7400", word("connection refused"));
     }
     seen.report()
 }

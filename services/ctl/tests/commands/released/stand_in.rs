@@ -88,9 +88,12 @@ impl StandIn {
                 true if matches!(field.kind(), Kind::Message(_)) => Some(self.value(&field)),
                 _ => None,
             });
-            let value = value.map(|value| match field.is_list() {
-                true => Value::List(vec![value]),
-                false => value,
+            let value = value.map(|value| {
+                if field.is_list() {
+                    Value::List(vec![value])
+                } else {
+                    value
+                }
             });
             if let Some(value) = value {
                 message.set_field(&field, value);

@@ -119,9 +119,10 @@ fn table(is_ipv6: bool) -> Table {
         kind: SetKind::Plain,
         elements: Default::default(),
     };
-    let hook = match is_ipv6 {
-        true => Hook::Output,
-        false => Hook::ArpOutput,
+    let hook = if is_ipv6 {
+        Hook::Output
+    } else {
+        Hook::ArpOutput
     };
     Table {
         id: id(is_ipv6),

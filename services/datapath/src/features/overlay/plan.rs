@@ -367,9 +367,10 @@ impl Plan {
     ) -> Hop {
         // The gateway address only serves as the key of the neighbour entry. An IPv6 link-local
         // address also works for IPv4 pods, because IPv4 routes can have an IPv6 gateway.
-        let gateway = match node.is_ipv4() && !is_ipv6 {
-            true => node,
-            false => link_local(mac),
+        let gateway = if node.is_ipv4() && !is_ipv6 {
+            node
+        } else {
+            link_local(mac)
         };
         let (path, address) = (Path::Tunnel(mac), gateway);
         let hop = Hop {

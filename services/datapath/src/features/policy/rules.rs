@@ -73,9 +73,10 @@ pub fn shape(set: &Set) -> u8 {
 
 impl Layout {
     pub fn peer(self, is_ipv6: bool) -> Field {
-        match self.peer_is_source {
-            true => Field::Source { is_ipv6 },
-            false => Field::Destination { is_ipv6 },
+        if self.peer_is_source {
+            Field::Source { is_ipv6 }
+        } else {
+            Field::Destination { is_ipv6 }
         }
     }
 }
@@ -147,9 +148,10 @@ pub fn peer_sets(id: u64, peers: &PeerSet) -> [Set; 2] {
         let members = members.filter(|member| member.address.is_ipv6() == is_ipv6);
         Set {
             name: format!("pods{}_{id:016x}", if is_ipv6 { 6 } else { 4 }),
-            key: match peers.has_ports {
-                true => Key::AddressAndPort { is_ipv6 },
-                false => Key::Address { is_ipv6 },
+            key: if peers.has_ports {
+                Key::AddressAndPort { is_ipv6 }
+            } else {
+                Key::Address { is_ipv6 }
             },
             kind: SetKind::Plain,
             elements: Arc::new(members.map(element).collect()),

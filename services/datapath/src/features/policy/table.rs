@@ -156,18 +156,20 @@ impl Flow {
     fn layout(self) -> Layout {
         Layout {
             peer_is_source: self.goes_to_pod(),
-            port: match self.is_reply {
-                true => Field::SourcePort,
-                false => Field::DestinationPort,
+            port: if self.is_reply {
+                Field::SourcePort
+            } else {
+                Field::DestinationPort
             },
         }
     }
 
     /// Returns the packet field that identifies the pod's interface for this class of packets.
     fn link(self, place: Place) -> Field {
-        match self.goes_to_pod() == (place == Place::Node) {
-            true => Field::OutputName,
-            false => Field::InputName,
+        if self.goes_to_pod() == (place == Place::Node) {
+            Field::OutputName
+        } else {
+            Field::InputName
         }
     }
 

@@ -47,9 +47,10 @@ impl Backends {
         page.slots[place as usize] = backend.map_or(BackendValue::UNUSED, |backend| {
             BackendValue::new(key, backend)
         });
-        match page == EMPTY {
-            true => self.0.remove(&first),
-            false => self.0.insert(&first, &page),
+        if page == EMPTY {
+            self.0.remove(&first)
+        } else {
+            self.0.insert(&first, &page)
         }
     }
 

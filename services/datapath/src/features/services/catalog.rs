@@ -110,9 +110,10 @@ impl Catalog {
             for pod in update.opt_outs {
                 changes.opt_outs = true;
                 let name = format!("{}/{}", pod.namespace, pod.name);
-                match pod.reason.is_empty() {
-                    true => self.opt_outs.remove(&name),
-                    false => self.opt_outs.insert(name),
+                if pod.reason.is_empty() {
+                    self.opt_outs.remove(&name)
+                } else {
+                    self.opt_outs.insert(name)
                 };
             }
         }
@@ -182,9 +183,10 @@ impl Catalog {
     }
 
     fn set_service(&mut self, name: Name, fact: Option<&ServiceFact>) -> Name {
-        match fact.is_some_and(|fact| fact.external_local) {
-            true => self.external_local.insert(name.clone()),
-            false => self.external_local.remove(&name),
+        if fact.is_some_and(|fact| fact.external_local) {
+            self.external_local.insert(name.clone())
+        } else {
+            self.external_local.remove(&name)
         };
         store(&mut self.services, name.clone(), fact.map(Encoded::new));
         name
@@ -225,9 +227,10 @@ impl Catalog {
             let addresses = node.addresses.iter().filter_map(|text| parse_address(text));
             topology.addresses.insert(node.name, addresses.collect());
         }
-        match topology.zone == former_zone {
-            true => self.external_local.iter().cloned().collect(),
-            false => self.services.keys().cloned().collect(),
+        if topology.zone == former_zone {
+            self.external_local.iter().cloned().collect()
+        } else {
+            self.services.keys().cloned().collect()
         }
     }
 

@@ -59,9 +59,10 @@ impl fmt::Display for Frontend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let protocol = if self.is_udp { "UDP" } else { "TCP" };
         let family = if self.address.is_ipv6() { 6 } else { 4 };
-        match self.address.is_unspecified() {
-            true => write!(f, "{protocol} node port {} (IPv{family})", self.port),
-            false => write!(f, "{protocol} {}", SocketAddr::new(self.address, self.port)),
+        if self.address.is_unspecified() {
+            write!(f, "{protocol} node port {} (IPv{family})", self.port)
+        } else {
+            write!(f, "{protocol} {}", SocketAddr::new(self.address, self.port))
         }
     }
 }

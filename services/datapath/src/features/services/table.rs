@@ -59,9 +59,10 @@ impl Table {
     pub fn record(&mut self, frontend: Frontend, writes: impl IntoIterator<Item = Write>) {
         let mut entries = self.entries(frontend);
         writes.into_iter().for_each(|write| entries.record(write));
-        match entries == Entries::default() {
-            true => self.0.remove(&frontend),
-            false => self.0.insert(frontend, entries.pack()),
+        if entries == Entries::default() {
+            self.0.remove(&frontend)
+        } else {
+            self.0.insert(frontend, entries.pack())
         };
     }
 

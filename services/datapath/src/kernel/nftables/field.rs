@@ -111,9 +111,10 @@ impl Field {
     /// Matches if the field, which must be a port, is in the range from `first` to `last`
     /// inclusive.
     pub fn is_between(self, first: u16, last: u16) -> Step {
-        match first == last {
-            true => self.is(&first.to_be_bytes()),
-            false => Step::Between(self, first.to_be_bytes().into(), last.to_be_bytes().into()),
+        if first == last {
+            self.is(&first.to_be_bytes())
+        } else {
+            Step::Between(self, first.to_be_bytes().into(), last.to_be_bytes().into())
         }
     }
 

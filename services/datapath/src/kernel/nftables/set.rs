@@ -142,9 +142,10 @@ impl Element {
     /// Encodes only the element's key, which is enough to delete it.
     pub(super) fn encode_key(&self) -> Attributes {
         let key = Attributes::new().nested(1, data(&self.key));
-        match self.ends_range {
-            true => key.number(3, 1),
-            false => key,
+        if self.ends_range {
+            key.number(3, 1)
+        } else {
+            key
         }
     }
 

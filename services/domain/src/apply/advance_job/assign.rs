@@ -87,9 +87,10 @@ fn on_ipv4_assigned(working: &mut JobUpdate, assigned: &[IpAddr], foreign: &[IpA
     let ipv6 = working.partners_first(addresses_of_family(working, Family::V6), assigned);
     let surplus: Vec<IpAddr> = ipv6.iter().skip(assigned.len()).copied().collect();
     working.free(&surplus, &[]);
-    match addresses_of_family(working, Family::V6).is_empty() {
-        true => finish(working),
-        false => working.go_to_step(Step::AssignIpv6),
+    if addresses_of_family(working, Family::V6).is_empty() {
+        finish(working)
+    } else {
+        working.go_to_step(Step::AssignIpv6)
     }
 }
 

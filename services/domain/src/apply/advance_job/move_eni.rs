@@ -38,9 +38,10 @@ fn on_detached(working: &mut JobUpdate) {
     if working.has_late_detach_risk() {
         working.eni.node = NO_NODE;
     }
-    match working.eni.node == NO_NODE {
-        true => keep_or_delete(working),
-        false => working.go_to_step(Step::Attach),
+    if working.eni.node == NO_NODE {
+        keep_or_delete(working)
+    } else {
+        working.go_to_step(Step::Attach)
     }
 }
 

@@ -40,9 +40,10 @@ pub(super) fn unassign<'a>(mut working: JobUpdate<'a>, report: &Report) -> Optio
         }
         (Step::AwaitUnassigned, Report::Refused { cause, .. }) => {
             let has_ipv4 = working.job.addresses.iter().any(IpAddr::is_ipv4);
-            let first = match has_ipv4 {
-                true => Step::UnassignIpv4,
-                false => Step::UnassignIpv6,
+            let first = if has_ipv4 {
+                Step::UnassignIpv4
+            } else {
+                Step::UnassignIpv6
             };
             working.retry_from(first, *cause);
         }

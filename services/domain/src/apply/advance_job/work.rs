@@ -204,11 +204,12 @@ impl<'a> JobUpdate<'a> {
         let is_parking =
             self.eni.node == NO_NODE && !matches!(self.job.work, Work::DeleteEni | Work::MoveEni);
         let node_gone = !is_parking && self.context.ledger.node(self.eni.node).is_none();
-        let after = match node_gone {
-            true => ending::cooling(self.context, self.eni.vswitch, self.eni.node, None),
-            false => AddressState::Free {
+        let after = if node_gone {
+            ending::cooling(self.context, self.eni.vswitch, self.eni.node, None)
+        } else {
+            AddressState::Free {
                 since: self.context.revision,
-            },
+            }
         };
         let held = self.held_state_for(None);
         self.set_states(addresses, |address| match held(address) {

@@ -98,16 +98,17 @@ fn check_static_addresses(
 }
 
 pub(in crate::apply) fn check_zone(node: &nodes::Entry, vswitch: &VSwitch) -> Result<(), Refusal> {
-    match node.row.zone == vswitch.zone {
-        true => Ok(()),
-        false => Err(invalid(
+    if node.row.zone == vswitch.zone {
+        Ok(())
+    } else {
+        Err(invalid(
             "vswitch",
             format!(
                 "{} is in zone {}, but node {} is in zone {}: an ENI cannot be attached across zones; use a vSwitch and a node in the \
                  same zone",
                 vswitch.name, vswitch.zone, node.row.name, node.row.zone
             ),
-        )),
+        ))
     }
 }
 
@@ -129,12 +130,13 @@ fn check_member(context: &Context, row: &Node, addresses: &[IpAddr]) -> Result<(
 pub(in crate::apply) fn check_trunk(context: &Context, row: &Node) -> Result<(), Refusal> {
     let mut enis = context.ledger.enis_of(row.id);
     let is_trunk = |eni: &Arc<Eni>| eni.kind == EniKind::Trunk && eni.state == EniState::InUse;
-    match enis.any(is_trunk) {
-        true => Ok(()),
-        false => Err(Refusal::NotFound {
+    if enis.any(is_trunk) {
+        Ok(())
+    } else {
+        Err(Refusal::NotFound {
             what: "trunk",
             name: format!("of node {}", row.name),
-        }),
+        })
     }
 }
 
@@ -142,13 +144,14 @@ pub(in crate::apply) fn check_trunk(context: &Context, row: &Node) -> Result<(),
 /// cloud has deleted it.
 pub(in crate::apply) fn check_slot(context: &Context, row: &Node) -> Result<(), Refusal> {
     let used = context.ledger.eni_slots_used(row.id);
-    match used < row.eni_slots {
-        true => Ok(()),
-        false => Err(Refusal::NoEniSlot {
+    if used < row.eni_slots {
+        Ok(())
+    } else {
+        Err(Refusal::NoEniSlot {
             node: row.name.clone(),
             used,
             capacity: row.eni_slots,
-        }),
+        })
     }
 }
 

@@ -99,13 +99,14 @@ fn check_target(context: &Context, node: &nodes::Entry, eni: &Eni) -> Result<(),
     create_eni::check_zone(node, vswitch)?;
     let is_member = eni.kind == EniKind::Member;
     if eni.node == row.id || !is_member && row.addresses_per_eni != 1 {
-        let reason = match eni.node == row.id {
-            true => format!("the ENI is already on node {}", row.name),
-            false => format!(
+        let reason = if eni.node == row.id {
+            format!("the ENI is already on node {}", row.name)
+        } else {
+            format!(
                 "an exclusive ENI cannot move to node {}, which uses shared ENIs; Berth retries by itself, but please report this if it \
                  persists",
                 row.name
-            ),
+            )
         };
         return Err(invalid("eni", reason));
     }
@@ -121,9 +122,10 @@ fn check_target(context: &Context, node: &nodes::Entry, eni: &Eni) -> Result<(),
             ),
         });
     }
-    match is_member {
-        true => create_eni::check_trunk(context, row)?,
-        false => create_eni::check_slot(context, row)?,
+    if is_member {
+        create_eni::check_trunk(context, row)?
+    } else {
+        create_eni::check_slot(context, row)?
     }
     super::check_total(context, node, &context.ledger.addresses_on(eni))
 }

@@ -264,9 +264,10 @@ fn check_identity(
 ) -> Result<(), Refusal> {
     let is_secondary =
         matches!(name.identity, ClaimIdentity::Interface(_)) && context.ledger.version() >= V7;
-    match name == own || is_secondary && name.admits(&command.key, &command.pod, V7) {
-        true => Ok(()),
-        false => Err(wrong_claim_error(name, own)),
+    if name == own || is_secondary && name.admits(&command.key, &command.pod, V7) {
+        Ok(())
+    } else {
+        Err(wrong_claim_error(name, own))
     }
 }
 

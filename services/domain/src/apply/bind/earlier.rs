@@ -47,9 +47,10 @@ pub(super) fn check_same_interface(
         // The agent has already given lent addresses to the sandbox. The ledger may have another
         // allocation for it, for example if the reply to an earlier request was lost. The sandbox
         // really uses the lent addresses, so they replace that allocation.
-        return Ok(match same_boot && bound.addresses == command.addresses {
-            true => Earlier::Repeat(bound.clone()),
-            false => Earlier::Ended(bound.clone()),
+        return Ok(if same_boot && bound.addresses == command.addresses {
+            Earlier::Repeat(bound.clone())
+        } else {
+            Earlier::Ended(bound.clone())
         });
     }
     if bound.node == command.node && same_boot && is_same_request(bound, command) {

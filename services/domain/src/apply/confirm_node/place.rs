@@ -81,9 +81,10 @@ impl ReportProcessor<'_, '_> {
                 self.replace_conflicting(fit, live, bound, StrayCause::BoundToAnother)
             }
             Some(AddressState::Held { claim, .. }) => {
-                match fit.claim.as_ref().is_some_and(|own| own.id == claim) {
-                    true => Ok(()),
-                    false => Err(StrayCause::HeldForAnother),
+                if fit.claim.as_ref().is_some_and(|own| own.id == claim) {
+                    Ok(())
+                } else {
+                    Err(StrayCause::HeldForAnother)
                 }
             }
             None

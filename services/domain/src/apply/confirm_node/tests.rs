@@ -330,9 +330,10 @@ fn a_claim_counts_from_its_own_pods_end() {
         leaving.pod.name = name(pod, PodName::new);
         world.release(world.del("later"));
         assert_eq!(confirm(&mut world, 0, vec![leaving]), (0, 0, 1));
-        let expected = match begins_anew {
-            true => world.now_ms + ttl_ms,
-            false => by_backup,
+        let expected = if begins_anew {
+            world.now_ms + ttl_ms
+        } else {
+            by_backup
         };
         assert_eq!(release_at(&world), expected, "{pod}");
     }

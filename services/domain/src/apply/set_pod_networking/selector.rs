@@ -19,15 +19,16 @@ pub(super) fn validated(selector: &PodSelector) -> Result<PodSelector, Refusal> 
     let given = || [&pods, &namespaces].into_iter().flatten();
     let leaves_some_out = given().any(|label_selector| !label_selector.requirements.is_empty());
     if selector.match_all {
-        return match leaves_some_out {
-            true => Err(invalid(
+        return if leaves_some_out {
+            Err(invalid(
                 "match_all",
                 "cannot be combined with a pod or namespace selector; set only one of them",
-            )),
-            false => Ok(PodSelector {
+            ))
+        } else {
+            Ok(PodSelector {
                 match_all: true,
                 ..PodSelector::default()
-            }),
+            })
         };
     }
     if given().next().is_some() && !leaves_some_out {

@@ -153,9 +153,10 @@ fn capacity(limits: &InstanceLimits, mode: NodeMode, stack: Stack) -> Capacity {
 
 fn gives(limits: &InstanceLimits, mode: NodeMode) -> Gives {
     let capacity = capacity(limits, mode, Stack::Ipv4);
-    match capacity.may_join() {
-        true => Joins(capacity.pods),
-        false => Refused(capacity.pods),
+    if capacity.may_join() {
+        Joins(capacity.pods)
+    } else {
+        Refused(capacity.pods)
     }
 }
 

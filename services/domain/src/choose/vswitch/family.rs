@@ -184,9 +184,10 @@ impl FamilyPool {
             self.set_aside.insert(number, Some(since));
             return true;
         }
-        let unused = match walked {
-            true => self.unused.remove(&number),
-            false => self.ahead.insert(number),
+        let unused = if walked {
+            self.unused.remove(&number)
+        } else {
+            self.ahead.insert(number)
         };
         if unused {
             self.set_aside.insert(number, None);

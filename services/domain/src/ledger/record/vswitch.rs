@@ -18,9 +18,10 @@ const EXCLUDED_MAX: usize = 256;
 pub(super) fn records(ledger: &Ledger) -> Vec<Record> {
     let rows = ledger.vswitches().flat_map(|row| {
         let is_large = row.reservations().len() > RESERVATIONS_MAX || !row.networks().is_empty();
-        match is_large && ledger.version() >= V6 {
-            true => parts(row),
-            false => vec![row.clone()],
+        if is_large && ledger.version() >= V6 {
+            parts(row)
+        } else {
+            vec![row.clone()]
         }
     });
     rows.map(Record::VSwitch).collect()

@@ -156,14 +156,15 @@ fn refused(job: &Job, there: Option<&CloudEni>, cause: Cause, taken: &[IpAddr]) 
     let assigns = matches!(job.step, Step::AssignIpv4 | Step::AssignIpv6);
     let asked = of_step(job).into_iter();
     let addresses: Vec<IpAddr> = asked.filter(|at| assigns && on_it(at)).collect();
-    match addresses.is_empty() {
-        true => Report::Refused {
+    if addresses.is_empty() {
+        Report::Refused {
             cause,
             foreign: taken.to_vec(),
             owner: { job.claim }
                 .filter(|_| !taken.is_empty())
                 .map(|_| Owner::new("a stranger").expect("a name")),
-        },
-        false => Report::Assigned { addresses },
+        }
+    } else {
+        Report::Assigned { addresses }
     }
 }

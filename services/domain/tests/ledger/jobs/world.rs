@@ -200,10 +200,7 @@ impl World {
     pub fn begin(&mut self, a: u8, b: u8, c: u8, d: u8) {
         let Some(node) = self.node(a) else { return };
         // One set where an ENI has room for one.
-        let d = match self.is_shared(node) {
-            true => d,
-            false => d - d % 3,
-        };
+        let d = if self.is_shared(node) { d } else { d - d % 3 };
         let enis: Vec<EniNumber> = self.ledger.enis_of(node).map(|eni| eni.number).collect();
         let plan = match (pick(&enis, c), b % 4) {
             (None, _) | (_, 0) => {

@@ -14,9 +14,10 @@ pub fn is_of_its_pod(old: &Bind) -> bool {
 
 /// What was bound ahead is what the first that asks wants.
 pub fn asked_by(old: &Bind, new: &Bind) -> [u8; 16] {
-    match old.parameters == BOUND_AHEAD {
-        true => new.parameters,
-        false => old.parameters,
+    if old.parameters == BOUND_AHEAD {
+        new.parameters
+    } else {
+        old.parameters
     }
 }
 

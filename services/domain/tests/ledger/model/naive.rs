@@ -98,9 +98,10 @@ impl Model {
         if !proposal.request_id.as_str().is_empty()
             && let Some((command, said, _)) = self.requests.get(&proposal.request_id)
         {
-            return match asked(command) == asked(&proposal.command) {
-                true => said.clone(),
-                false => Said::Refused("Invalid"),
+            return if asked(command) == asked(&proposal.command) {
+                said.clone()
+            } else {
+                Said::Refused("Invalid")
             };
         }
         let before = self.clone();
@@ -351,9 +352,10 @@ impl Model {
     pub fn cool(&mut self, vswitch: u64, addresses: &[IpAddr]) {
         let until = self.now + self.vswitches[&vswitch].cooling_ms;
         for address in addresses {
-            let place = match self.contested(*address) {
-                true => Place::Quarantined,
-                false => Place::Cooling(until),
+            let place = if self.contested(*address) {
+                Place::Quarantined
+            } else {
+                Place::Cooling(until)
             };
             self.places.insert(*address, place);
         }
@@ -604,9 +606,10 @@ impl Model {
             _ => None,
         };
         for address in addresses {
-            let place = match self.contested(address) {
-                true => Place::Disputed(id),
-                false => Place::Held(id),
+            let place = if self.contested(address) {
+                Place::Disputed(id)
+            } else {
+                Place::Held(id)
             };
             self.places.insert(address, place);
         }
@@ -789,8 +792,9 @@ fn reduced(state: AddressState) -> Place {
 
 /// A repeat asks for the same; of what was adopted nobody knows more than the pod.
 fn asked_for(old: &Bind, new: &Bind) -> bool {
-    match is_of_its_pod(old) {
-        true => old.pod == new.pod,
-        false => old.parameters == new.parameters,
+    if is_of_its_pod(old) {
+        old.pod == new.pod
+    } else {
+        old.parameters == new.parameters
     }
 }

@@ -30,9 +30,10 @@ impl Model {
     }
 
     pub fn available(&self) -> Result<(), &'static str> {
-        match self.is_recovering() {
-            true => Err("Recovering"),
-            false => Ok(()),
+        if self.is_recovering() {
+            Err("Recovering")
+        } else {
+            Ok(())
         }
     }
 

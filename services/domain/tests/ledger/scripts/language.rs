@@ -151,9 +151,10 @@ pub fn command(words: &Words, now_ms: u64, ledger: &Ledger) -> Command {
         }),
         "recover" => Command::Recover(Recover {
             cluster: name(first, ClusterId::new),
-            kind: match words.flag("forced") {
-                true => RecoveryKind::Forced,
-                false => RecoveryKind::Restored,
+            kind: if words.flag("forced") {
+                RecoveryKind::Forced
+            } else {
+                RecoveryKind::Restored
             },
             revision_jump: words.number("jump", 1 << 40),
             unknown_nodes: words.flag("unknown"),
@@ -163,9 +164,10 @@ pub fn command(words: &Words, now_ms: u64, ledger: &Ledger) -> Command {
                 "unknown" => UNKNOWN_NODES,
                 first => node(first, ledger),
             },
-            word: match words.flag("admin") {
-                true => Word::Admin,
-                false => Word::Report,
+            word: if words.flag("admin") {
+                Word::Admin
+            } else {
+                Word::Report
             },
             live: words
                 .plain

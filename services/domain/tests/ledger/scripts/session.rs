@@ -308,10 +308,13 @@ fn changed(change: &Change) -> String {
             Some(row) => format!("  recovery {} of {} is closed\n", row.number, row.cluster),
             None => "  no recovery\n".into(),
         },
-        Change::OwedReport { node, after, .. } => match after {
-            true => format!("  node {node} owes a report\n"),
-            false => format!("  node {node} has said its word\n"),
-        },
+        Change::OwedReport { node, after, .. } => {
+            if *after {
+                format!("  node {node} owes a report\n")
+            } else {
+                format!("  node {node} has said its word\n")
+            }
+        }
         Change::Session {
             node,
             before,

@@ -499,15 +499,17 @@ fn vswitches_in_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>
     let anywhere = node.zone.as_str().is_empty();
     let fit = |vswitch: &&Arc<VSwitch>| node.is_in_zone_of(vswitch);
     let found: Vec<Arc<VSwitch>> = view.vswitches().filter(fit).cloned().collect();
-    match found.is_empty() {
-        false => Ok(found),
-        true => Err(Failure::Missing {
+    if found.is_empty() {
+        Err(Failure::Missing {
             what: "vSwitch",
-            name: match anywhere {
-                true => "for pods".into(),
-                false => format!("for zone {} of node {}", node.zone, node.name),
+            name: if anywhere {
+                "for pods".into()
+            } else {
+                format!("for zone {} of node {}", node.zone, node.name)
             },
             advice: "create one with `berthctl vswitch create`".into(),
-        }),
+        })
+    } else {
+        Ok(found)
     }
 }

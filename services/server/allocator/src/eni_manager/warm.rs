@@ -105,9 +105,10 @@ impl Warm {
         home: Option<VSwitchId>,
         now_ms: u64,
     ) -> Option<(VSwitchId, Vec<IpAddr>)> {
-        match now_ms < self.rest_until_ms {
-            true => None,
-            false => self.stock.take_surplus(home),
+        if now_ms < self.rest_until_ms {
+            None
+        } else {
+            self.stock.take_surplus(home)
         }
     }
 

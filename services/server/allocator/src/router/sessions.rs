@@ -147,13 +147,12 @@ impl TermActors {
                 continue;
             }
             let name = &node.name;
-            let reason = match node.joined {
-                true => format!("node {name} was deleted from Kubernetes"),
-                false => {
-                    format!(
-                        "node {name} was deleted from Kubernetes, so its warm addresses are released"
-                    )
-                }
+            let reason = if node.joined {
+                format!("node {name} was deleted from Kubernetes")
+            } else {
+                format!(
+                    "node {name} was deleted from Kubernetes, so its warm addresses are released"
+                )
             };
             tracing::info!(node = %name, stays = !node.joined, "the node's machine is gone; releasing its warm addresses");
             // If the node stays registered, keep its certificate valid, because someone may have
@@ -251,9 +250,10 @@ pub(super) fn node_cleanup_commands(node: &Node) -> Vec<Command> {
         pool: node.pool,
         joined: false,
     });
-    match node.joined {
-        true => vec![remove],
-        false => vec![remove, register],
+    if node.joined {
+        vec![remove]
+    } else {
+        vec![remove, register]
     }
 }
 

@@ -233,14 +233,13 @@ fn place_with_addresses(
     let ranges = &named.ranges;
     let vswitch = place(ledger, names, named)?;
     let is_whole = !leaves_a_choice(ranges) && ranges.len() >= vswitch.families().count();
-    let addresses =
-        match is_whole || ranges.is_empty() && chosen::defined_ranges(&vswitch).is_empty() {
-            true => {
-                let single = ranges.iter().map(|range| range.first.to_string());
-                decode::addresses("addresses", &single.collect::<Vec<_>>())?
-            }
-            false => chosen::set(ledger, &vswitch, "addresses", named)?,
-        };
+    let addresses = if is_whole || ranges.is_empty() && chosen::defined_ranges(&vswitch).is_empty()
+    {
+        let single = ranges.iter().map(|range| range.first.to_string());
+        decode::addresses("addresses", &single.collect::<Vec<_>>())?
+    } else {
+        chosen::set(ledger, &vswitch, "addresses", named)?
+    };
     Ok((vswitch, addresses))
 }
 

@@ -29,9 +29,10 @@ pub(super) async fn status(
         .iter()
         .map(|member| {
             let is_me = member.id == status.member_id;
-            let supported = match is_me {
-                true => Some(supported_versions()),
-                false => versions.supported_by(MemberId(member.id)),
+            let supported = if is_me {
+                Some(supported_versions())
+            } else {
+                versions.supported_by(MemberId(member.id))
             };
             v1::MemberVersions {
                 member_id: member.id,

@@ -254,21 +254,22 @@ pub(super) async fn state(
         });
     };
     // Ignore the last event if it happened in another vSwitch that contained the address earlier.
-    let then = match then.vswitch == Some(vswitch.id) {
-        true => then,
-        false => WhoHas {
+    let then = if then.vswitch == Some(vswitch.id) {
+        then
+    } else {
+        WhoHas {
             revision: then.revision,
             ..WhoHas::default()
-        },
+        }
     };
     // Check the vSwitch's exclusions directly, because excluding a range creates no events for its
     // individual addresses.
-    let state = match vswitch.excludes(address) {
-        true => v1::AddressState::Excluded,
-        false => then
-            .state
+    let state = if vswitch.excludes(address) {
+        v1::AddressState::Excluded
+    } else {
+        then.state
             .as_ref()
-            .map_or(v1::AddressState::Free, event::state),
+            .map_or(v1::AddressState::Free, event::state)
     };
     let last_holding = match state {
         v1::AddressState::Cooling | v1::AddressState::Held => {

@@ -232,9 +232,10 @@ impl Condition {
 
     fn is_met(&self, group: &v1::EventGroup, change: &v1::RowChange) -> bool {
         let cell = (self.field)(group, change).to_lowercase();
-        let is_found = match self.is_part {
-            true => cell.contains(&self.text),
-            false => cell == self.text,
+        let is_found = if self.is_part {
+            cell.contains(&self.text)
+        } else {
+            cell == self.text
         };
         is_found != self.is_negated
     }

@@ -162,14 +162,13 @@ impl AdminService {
         stale: bool,
         query: impl FnOnce(&Ledger) -> R + Send + 'static,
     ) -> Result<R, Failure> {
-        match stale {
-            true => {
-                self.backend
-                    .reads
-                    .read_stale(|ledger, _| query(ledger))
-                    .await
-            }
-            false => self.backend.reads.read(query).await,
+        if stale {
+            self.backend
+                .reads
+                .read_stale(|ledger, _| query(ledger))
+                .await
+        } else {
+            self.backend.reads.read(query).await
         }
     }
 

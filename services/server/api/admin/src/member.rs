@@ -17,9 +17,10 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListMembersRequest,
 ) -> Result<v1::ListMembersResponse, Failure> {
-    let roll = match request.stale {
-        true => service.membership.list_members_stale().await?,
-        false => service.membership.list_members().await?,
+    let roll = if request.stale {
+        service.membership.list_members_stale().await?
+    } else {
+        service.membership.list_members().await?
     };
     let status = &roll.status;
     Ok(v1::ListMembersResponse {

@@ -142,12 +142,13 @@ pub(super) fn tag((text, value): (&String, &String)) -> Decoded<Tag> {
         key: key("set", text)?,
         value: name("set", value.trim(), TagValue::new)?,
     };
-    match tag.key.as_str() == WARN_AT && percent(tag.value.as_str()).is_none() {
-        true => Err(invalid(
+    if tag.key.as_str() == WARN_AT && percent(tag.value.as_str()).is_none() {
+        Err(invalid(
             "set",
             "the tag warn-at must be a whole percentage from 1 to 100, such as warn-at=90",
-        )),
-        false => Ok(tag),
+        ))
+    } else {
+        Ok(tag)
     }
 }
 

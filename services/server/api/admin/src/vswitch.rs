@@ -313,9 +313,10 @@ fn subnet(
         gateway: subnet.gateway.or_else(|| default_gateway(&subnet)),
         ..subnet
     };
-    Ok(match has_none || kind == NetworkKind::Vpc {
-        true => subnet,
-        false => subnet.map(by_rule),
+    Ok(if has_none || kind == NetworkKind::Vpc {
+        subnet
+    } else {
+        subnet.map(by_rule)
     })
 }
 

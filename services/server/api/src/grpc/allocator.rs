@@ -102,9 +102,10 @@ impl AllocatorService {
             if !omitted::is_ordered(&request.boot, request.invoked_at_ms) {
                 Box::pin(omitted::check_add(&self.backend, &request)).await?;
             }
-            let _kept = match is_import {
-                true => Box::pin(self.backend.auditor.free_for_import(&request)).await,
-                false => Vec::new(),
+            let _kept = if is_import {
+                Box::pin(self.backend.auditor.free_for_import(&request)).await
+            } else {
+                Vec::new()
             };
             let allocated = match self.backend.admission.allocate(Arc::clone(&request)).await {
                 Err(failure) if self.backend.registration.is_first_add(&request, &failure) => {

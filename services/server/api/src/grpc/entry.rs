@@ -294,14 +294,15 @@ impl Call {
         let left = self.protocol.deadline.map(|at| at.duration_since(now));
         let limit = self.row.deadline.into_iter().chain(left).min();
         let limit = limit.unwrap_or(Duration::MAX);
-        let done = match limit.is_zero() {
+        let done = if limit.is_zero() {
             // The caller's deadline has already passed, so do not start the work.
-            true => None,
-            false => tokio::select! {
+            None
+        } else {
+            tokio::select! {
                 biased;
                 done = tokio::time::timeout(limit, work.instrument(self.span.clone())) => done.ok(),
                 _ = poll_fn(|context| self.respond.poll_reset(context)) => return None,
-            },
+            }
         };
         if done.is_none() && self.row.deadline != Some(limit) {
             let refusal = protocol::deadline_exceeded();

@@ -76,11 +76,12 @@ impl Gateway {
                 "this server requires credentials; {SIGN_IN}"
             )));
         }
-        match has_ip_or_localhost_host(request) {
-            true => Ok(Caller::anonymous()),
-            false => Err(Status::unauthenticated(format!(
+        if has_ip_or_localhost_host(request) {
+            Ok(Caller::anonymous())
+        } else {
+            Err(Status::unauthenticated(format!(
                 "without credentials, call this server by its IP address or as localhost; or {SIGN_IN}"
-            ))),
+            )))
         }
     }
 }
@@ -123,15 +124,15 @@ fn has_ip_or_localhost_host(request: &Parts) -> bool {
 impl Backend for Admitted {
     async fn call(&self, call: Call) -> Result<Messages, Status> {
         let (begun, is_anonymous) = (Instant::now(), self.gateway.open_at.is_some());
-        let (_, row) =
-            admit(&Ok(self.caller.clone()), call.path.as_str()).map_err(
-                |denied| match is_anonymous {
-                    true => Status::permission_denied(format!(
-                        "without signing in, the console is read-only; to make changes, {SIGN_IN}"
-                    )),
-                    false => denied,
-                },
-            )?;
+        let (_, row) = admit(&Ok(self.caller.clone()), call.path.as_str()).map_err(|denied| {
+            if is_anonymous {
+                Status::permission_denied(format!(
+                    "without signing in, the console is read-only; to make changes, {SIGN_IN}"
+                ))
+            } else {
+                denied
+            }
+        })?;
         let limit = row.deadline.unwrap_or(Duration::MAX);
         let answer = tokio::time::timeout(limit, self.call_locally(call.clone()))
             .await

@@ -176,12 +176,13 @@ fn first_chunk(request: &FetchSnapshotRequest, meta: &SnapshotMeta) -> Result<u3
         );
         return Err(Status::not_found(message));
     }
-    match first > meta.chunks {
-        true => Err(Status::out_of_range(format!(
+    if first > meta.chunks {
+        Err(Status::out_of_range(format!(
             "cannot resume the download of the raft snapshot at chunk {first}: it has only {} chunks",
             meta.chunks
-        ))),
-        false => Ok(first),
+        )))
+    } else {
+        Ok(first)
     }
 }
 

@@ -52,9 +52,10 @@ impl CallProtocol {
                     || kind.eq_ignore_ascii_case(b"application/grpc+proto")
             }
         };
-        match is_grpc {
-            false => Some(StatusCode::UNSUPPORTED_MEDIA_TYPE),
-            true => (request.method() != Method::POST).then_some(StatusCode::METHOD_NOT_ALLOWED),
+        if is_grpc {
+            (request.method() != Method::POST).then_some(StatusCode::METHOD_NOT_ALLOWED)
+        } else {
+            Some(StatusCode::UNSUPPORTED_MEDIA_TYPE)
         }
     }
 
@@ -97,9 +98,10 @@ impl CallProtocol {
     }
 
     fn status(self, status: Status) -> Status {
-        match self.is_bare {
-            true => status,
-            false => details::standard(status),
+        if self.is_bare {
+            status
+        } else {
+            details::standard(status)
         }
     }
 
@@ -122,9 +124,10 @@ pub(crate) fn deadline_exceeded() -> Status {
 /// Corrects the status code that tonic uses for an oversized message. tonic returns `OUT_OF_RANGE`,
 /// but the gRPC protocol requires `RESOURCE_EXHAUSTED`.
 pub(crate) fn from_tonic(status: Status) -> Status {
-    match status.code() == Code::OutOfRange && status.message().contains("length too large") {
-        true => Status::resource_exhausted(format!("{}; send a smaller request", status.message())),
-        false => status,
+    if status.code() == Code::OutOfRange && status.message().contains("length too large") {
+        Status::resource_exhausted(format!("{}; send a smaller request", status.message()))
+    } else {
+        status
     }
 }
 

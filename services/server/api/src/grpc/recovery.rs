@@ -84,14 +84,13 @@ impl Recovery for RecoveryService {
         request: Request<GetRecoveryRequest>,
     ) -> Result<Response<GetRecoveryResponse>, Status> {
         let (_, request) = split_request(request)?;
-        let state = match request.stale {
-            true => {
-                self.backend
-                    .reads
-                    .read_stale(|ledger, _| state::of(ledger))
-                    .await?
-            }
-            false => self.backend.reads.read(state::of).await?,
+        let state = if request.stale {
+            self.backend
+                .reads
+                .read_stale(|ledger, _| state::of(ledger))
+                .await?
+        } else {
+            self.backend.reads.read(state::of).await?
         };
         Ok(Response::new(state))
     }

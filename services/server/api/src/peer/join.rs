@@ -107,9 +107,10 @@ pub(crate) async fn once(
             }
         }
     }
-    let last = match answers.is_empty() {
-        true => "no leader was found among the other servers".to_owned(),
-        false => answers.join("; "),
+    let last = if answers.is_empty() {
+        "no leader was found among the other servers".to_owned()
+    } else {
+        answers.join("; ")
     };
     Err(Error::Nobody { last })
 }

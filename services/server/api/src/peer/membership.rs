@@ -112,9 +112,10 @@ impl Membership {
         let able = self.backend.reads.versions().admit(id, applies);
         able.map_err(|reason| Answer::permission_denied(reason.to_string()))?;
         let _changing = self.changing.lock().await;
-        let roll = match request.has_begun {
-            true => Some(self.require_still_member(id).await?),
-            false => None,
+        let roll = if request.has_begun {
+            Some(self.require_still_member(id).await?)
+        } else {
+            None
         };
         self.register(member).await.map_err(denied)?;
         if let Some(roll) = roll {
@@ -170,20 +171,22 @@ impl Membership {
     /// know a newer member, and would wrongly reject it.
     async fn require_still_member(&self, id: MemberId) -> Result<MemberList, Answer> {
         let roll = self.list_members().await?;
-        match is_raft_member(&roll.status.membership, id.0) {
-            true => Ok(roll),
-            false => Err(Answer::permission_denied(format!(
+        if is_raft_member(&roll.status.membership, id.0) {
+            Ok(roll)
+        } else {
+            Err(Answer::permission_denied(format!(
                 "member {id} was removed from this cluster, and its id cannot be reused; start it with --rejoin to join as a new member, \
                  or leave it stopped"
-            ))),
+            )))
         }
     }
 
     /// Returns a member's latest health data, or `None` if this replica has received none recently.
     pub fn vitals(&self, status: &Status, member: MemberId) -> Option<super::Vitals> {
-        match status.member == member.0 {
-            true => Some(self.vitals_table.own()),
-            false => self.vitals_table.of(member),
+        if status.member == member.0 {
+            Some(self.vitals_table.own())
+        } else {
+            self.vitals_table.of(member)
         }
     }
 
@@ -312,9 +315,10 @@ fn read(request: &JoinRequest, cluster: &ClusterId) -> Result<RegisterMember, Re
         let reason = reason.to_string();
         Refusal::Invalid { field, reason }
     }
-    let vote = match request.stays_learner {
-        true => Vote::Withheld,
-        false => Vote::AsKnown,
+    let vote = if request.stays_learner {
+        Vote::Withheld
+    } else {
+        Vote::AsKnown
     };
     let store = request.store.as_ref().try_into();
     if request.member_id == 0 {

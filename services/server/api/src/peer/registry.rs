@@ -127,15 +127,17 @@ impl Registry {
         {
             let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
             if let Some(row) = known.registered.get(&member) {
-                return match row.store == store {
-                    true => Ok(row.name.to_string()),
-                    false => Err(Rejection::OtherStore(member)),
+                return if row.store == store {
+                    Ok(row.name.to_string())
+                } else {
+                    Err(Rejection::OtherStore(member))
                 };
             }
             if let Some((address, registered)) = known.from_leader.members.get(&member) {
-                return match *registered == store {
-                    true => Ok(address.name.clone()),
-                    false => Err(Rejection::OtherStore(member)),
+                return if *registered == store {
+                    Ok(address.name.clone())
+                } else {
+                    Err(Rejection::OtherStore(member))
                 };
             }
         }
@@ -143,9 +145,10 @@ impl Registry {
         let Some((address, seen)) = known.listed.get_mut(&member) else {
             return Err(Rejection::NoMember(member));
         };
-        match *seen.get_or_insert(store) == store {
-            true => Ok(address.name.clone()),
-            false => Err(Rejection::OtherStore(member)),
+        if *seen.get_or_insert(store) == store {
+            Ok(address.name.clone())
+        } else {
+            Err(Rejection::OtherStore(member))
         }
     }
 

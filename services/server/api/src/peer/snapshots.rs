@@ -193,13 +193,16 @@ fn check(
     }
     match part.number {
         came if came != expected => Err(Error::OutOfOrder { expected, came }),
-        _ => match part
-            .crc
-            .is_some_and(|crc| crc != crc32c::crc32c(&part.chunk))
-        {
-            true => Err(Error::Damaged(expected)),
-            false => Ok(()),
-        },
+        _ => {
+            if part
+                .crc
+                .is_some_and(|crc| crc != crc32c::crc32c(&part.chunk))
+            {
+                Err(Error::Damaged(expected))
+            } else {
+                Ok(())
+            }
+        }
     }
 }
 

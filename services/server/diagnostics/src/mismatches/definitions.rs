@@ -103,11 +103,10 @@ fn disagreements(ledger: &Ledger, pods: &Pods<'_>) -> Vec<String> {
         found.extend(vswitch_disagreement(pods, row));
     }
     if let Some(first) = definition.subnets.first().filter(|_| pods.outside > 0) {
-        let advice = match pods.is_legacy {
-            true => {
-                "correct or remove these settings. To move the network, name its new vSwitch in ipam.vswitch, and re-create the pods"
-            }
-            false => "re-create these pods, and delete their claims if they have any",
+        let advice = if pods.is_legacy {
+            "correct or remove these settings. To move the network, name its new vSwitch in ipam.vswitch, and re-create the pods"
+        } else {
+            "re-create these pods, and delete their claims if they have any"
         };
         found.push(format!(
             "{} and the related settings of this network allow only {}, but {} of its pods have other addresses, such as pod {}/{}; {advice}",

@@ -183,16 +183,18 @@ impl OutsideView<'_> {
 
 fn seen_as(pod: PodAddress<'_>, report: &OutsideReport) -> String {
     let (address, outside) = (pod.address, &pod.vswitch.outside);
-    let seen = match report.has(&Expected::Masqueraded(address, true)) {
-        true => masqueraded(pod),
-        false => format!("Hosts outside the cluster see the pod's own address, {address}."),
+    let seen = if report.has(&Expected::Masqueraded(address, true)) {
+        masqueraded(pod)
+    } else {
+        format!("Hosts outside the cluster see the pod's own address, {address}.")
     };
-    match masquerading(outside, address).is_none_or(|wanted| report.has(&wanted)) {
-        true => seen,
-        false => format!(
+    if masquerading(outside, address).is_none_or(|wanted| report.has(&wanted)) {
+        seen
+    } else {
+        format!(
             "{seen} That is the node's last report, and vSwitch {} now says otherwise; {IF_IT_LASTS}.",
             pod.vswitch.name
-        ),
+        )
     }
 }
 
@@ -243,12 +245,13 @@ fn in_vpc(pod: PodAddress<'_>, report: Option<&OutsideReport>) -> String {
 }
 
 fn ipam_only(pod: PodAddress<'_>) -> String {
-    let ignored = match pod.vswitch.outside.is_set() {
-        true => format!(
+    let ignored = if pod.vswitch.outside.is_set() {
+        format!(
             ", and the settings of vSwitch {} have no effect",
             pod.vswitch.name
-        ),
-        false => String::new(),
+        )
+    } else {
+        String::new()
     };
     format!(
         "Berth does not forward {} on node {}: {IPAM_ONLY}. So the network's main plugin decides what hosts outside the cluster see{ignored}.",

@@ -124,9 +124,10 @@ fn levels(now: f64, growth: &[f64]) -> Vec<f64> {
 }
 
 fn days(room: f64, per_day: f64) -> Option<f64> {
-    match room <= 0.0 {
-        true => Some(0.0),
-        false => Some(room / per_day).filter(|days| (0.0..=HORIZON_DAYS).contains(days)),
+    if room <= 0.0 {
+        Some(0.0)
+    } else {
+        Some(room / per_day).filter(|days| (0.0..=HORIZON_DAYS).contains(days))
     }
 }
 

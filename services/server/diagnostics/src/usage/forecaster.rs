@@ -121,9 +121,12 @@ impl Forecaster {
     /// in between, so that other queries can use it.
     async fn refresh(&self) -> Result<(), Failure> {
         // Make no forecasts during a recovery, because no address counts as free then.
-        let fills = |ledger: &Ledger| match ledger.is_recovering() {
-            true => Vec::new(),
-            false => SubnetUsage::all(ledger),
+        let fills = |ledger: &Ledger| {
+            if ledger.is_recovering() {
+                Vec::new()
+            } else {
+                SubnetUsage::all(ledger)
+            }
         };
         loop {
             let index = self.index().await;

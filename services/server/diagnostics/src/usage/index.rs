@@ -86,9 +86,10 @@ impl Index {
             if begun.elapsed() > SLICE {
                 return Ok(false);
             }
-            match self.covers.1 < until {
-                true => self.forwards(store, until)?,
-                false => self.backwards(store)?,
+            if self.covers.1 < until {
+                self.forwards(store, until)?
+            } else {
+                self.backwards(store)?
             }
         }
         Ok(true)

@@ -117,15 +117,15 @@ impl Case<'_> {
     /// Pods are compared by name, not by UID. For a static pod of the kubelet, the UID is taken
     /// from an annotation, and any pod could forge that annotation.
     fn is_holder(&self, pod: &Pod) -> bool {
-        self.holder
-            .is_some_and(|row| match row.pod.name.as_str().is_empty() {
-                true => self.is_node(row.node, &pod.report.node),
-                false => {
-                    row.pod.name == pod.key.name
-                        && row.pod.namespace == pod.key.namespace
-                        && row.key.cluster == pod.key.cluster
-                }
-            })
+        self.holder.is_some_and(|row| {
+            if row.pod.name.as_str().is_empty() {
+                self.is_node(row.node, &pod.report.node)
+            } else {
+                row.pod.name == pod.key.name
+                    && row.pod.namespace == pod.key.namespace
+                    && row.key.cluster == pod.key.cluster
+            }
+        })
     }
 
     fn sandbox_agrees(&self, node: &NodeName, seen: &Sighting, all: &[Use]) -> bool {

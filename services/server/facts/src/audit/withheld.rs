@@ -363,17 +363,18 @@ impl<'a> Round<'a> {
         let mut commands = Vec::new();
         for (&vswitch, addresses) in &self.withhold {
             commands.extend(addresses.chunks(ADDRESSES_MAX).map(|part| {
-                match self.ledger.version() >= V7 {
-                    true => Command::Withhold(Withhold {
+                if self.ledger.version() >= V7 {
+                    Command::Withhold(Withhold {
                         addresses: part.to_vec(),
                         returned_by: NO_NODE,
                         returned_at: Revision(0),
-                    }),
-                    false => Command::NoteForeign(NoteForeign {
+                    })
+                } else {
+                    Command::NoteForeign(NoteForeign {
                         vswitch,
                         come: part.to_vec(),
                         gone: Vec::new(),
-                    }),
+                    })
                 }
             }));
         }

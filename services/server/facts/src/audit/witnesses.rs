@@ -196,11 +196,10 @@ impl Reporters {
     fn kubernetes_gaps(&self, ledger: &Ledger, now_ms: u64) -> Vec<Gap> {
         let gap = |what: String, source: &ReporterStatus| {
             let for_ms = self.age_ms(source.heard_ms.filter(|_| !source.lacks_addresses), now_ms);
-            let why = match source.lacks_addresses {
-                true => "berth-operator is too old to report their addresses; upgrade it",
-                false => {
-                    "berth-operator does not report; check that it runs, and reaches the API server and Berth's servers"
-                }
+            let why = if source.lacks_addresses {
+                "berth-operator is too old to report their addresses; upgrade it"
+            } else {
+                "berth-operator does not report; check that it runs, and reaches the API server and Berth's servers"
             };
             (for_ms > UNRESPONSIVE_AFTER_MS).then(|| Gap {
                 node: None,

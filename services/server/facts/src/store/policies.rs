@@ -336,14 +336,14 @@ fn select<K: Clone + Eq + std::hash::Hash, V: Clone>(
     keys: HashSet<K>,
     all: bool,
 ) -> Vec<(K, Option<V>)> {
-    match all {
-        true => facts
+    if all {
+        facts
             .iter()
             .map(|(key, fact)| (key.clone(), Some(fact.clone())))
-            .collect(),
-        false => keys
-            .iter()
+            .collect()
+    } else {
+        keys.iter()
             .map(|key| (key.clone(), facts.get(key).cloned()))
-            .collect(),
+            .collect()
     }
 }

@@ -82,9 +82,10 @@ impl Limiter {
         };
         let before = self.in_flight.fetch_add(1, Ordering::AcqRel);
         let admitted = Admitted(&self.in_flight);
-        match before < limit {
-            true => Ok(admitted),
-            false => Err(busy("too many requests are in progress")),
+        if before < limit {
+            Ok(admitted)
+        } else {
+            Err(busy("too many requests are in progress"))
         }
     }
 }

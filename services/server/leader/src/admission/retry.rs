@@ -32,9 +32,10 @@ impl AdmissionGate {
             return Ok(answer);
         }
         let again = self.with_addresses(proposal.clone()).await?;
-        match again == proposal {
-            true => Ok(answer),
-            false => self.propose_requested(again, timeout_ms).await,
+        if again == proposal {
+            Ok(answer)
+        } else {
+            self.propose_requested(again, timeout_ms).await
         }
     }
 

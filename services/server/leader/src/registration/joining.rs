@@ -269,9 +269,10 @@ pub(super) fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, Re
     }
     let zones: BTreeSet<&str> = rows.iter().map(|row| row.zone.as_str()).collect();
     let zones = zones.into_iter().collect::<Vec<_>>().join(", ");
-    let zones = match zones.is_empty() {
-        true => "there are no vSwitches yet".to_owned(),
-        false => format!("zones with vSwitches: {zones}"),
+    let zones = if zones.is_empty() {
+        "there are no vSwitches yet".to_owned()
+    } else {
+        format!("zones with vSwitches: {zones}")
     };
     let Some(zone) = zone else {
         return Err(Box::new(move |node| {
@@ -290,13 +291,14 @@ pub(super) fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, Re
             )
         }));
     }
-    match here.any(is_open) {
-        true => Ok(zone),
-        false => Err(Box::new(move |node| {
+    if here.any(is_open) {
+        Ok(zone)
+    } else {
+        Err(Box::new(move |node| {
             format!(
                 "its zone {zone} has only cloud vSwitches, which only nodes in a pool can use; run `kubectl label node {node} {POOL_LABEL}=POOL`"
             )
-        })),
+        }))
     }
 }
 

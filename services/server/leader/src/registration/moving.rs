@@ -106,12 +106,12 @@ impl Registration {
             .is_some_and(|before| before.change == relabelled.change && before.obstacle.is_none());
         // While the node waits to be drained, check its target zone or pool only once. The check
         // calls the cloud, and many nodes may wait for days.
-        let obstacle = match was_checked && !is_drained {
-            true => None,
-            false => self
-                .check_target(&ledger, &node, &relabelled.place)
+        let obstacle = if was_checked && !is_drained {
+            None
+        } else {
+            self.check_target(&ledger, &node, &relabelled.place)
                 .await
-                .err(),
+                .err()
         };
         let is_pending = obstacle.is_none() && !relabelled.needs_reboot;
         if is_pending && is_drained {

@@ -103,15 +103,16 @@ impl Registration {
         let wanted = pool.to_owned();
         let found = self.reads.read(move |ledger| Pool::named(ledger, &wanted));
         found.await?.map_err(|pools| {
-            let why = match place.has_pool_label {
-                true => format!(
+            let why = if place.has_pool_label {
+                format!(
                     "its label {POOL_LABEL} names pool {pool}, which does not exist ({pools}); create the pool, or run `kubectl label node \
                      {name} {POOL_LABEL}=POOL --overwrite`"
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "it waits for the default pool, {pool}, which does not exist yet ({pools}); create the pool, or see why it is not \
                      ready with `kubectl describe vswitches.berth.io,nodepools.berth.io`"
-                ),
+                )
             };
             unregistered(name, why)
         })
@@ -231,9 +232,10 @@ impl Pool {
         let name = NodePoolName::new(name).ok();
         let Some(row) = name.and_then(|name| ledger.node_pool_named(&name)) else {
             let names: Vec<&str> = ledger.node_pools().map(|row| row.name.as_str()).collect();
-            return Err(match names.is_empty() {
-                true => "there are no pools yet".to_owned(),
-                false => format!("existing pools: {}", names.join(", ")),
+            return Err(if names.is_empty() {
+                "there are no pools yet".to_owned()
+            } else {
+                format!("existing pools: {}", names.join(", "))
             });
         };
         let vswitches = row.vswitches.iter().filter_map(|id| ledger.vswitch(*id));

@@ -185,16 +185,15 @@ impl OldMachineState {
         }
         let row = self.allocations.iter().find(|row| !has_left(row))?;
         let (namespace, name) = (&row.pod.namespace, &row.pod.name);
-        Some(match row.pod.uid.as_str().is_empty() {
-            true => format!(
+        Some(if row.pod.uid.as_str().is_empty() {
+            format!(
                 "the old machine's container {}, which is not a Kubernetes pod, has released its address; see `berthctl allocation release --help`",
                 row.key.container
-            ),
-            false => {
-                format!(
-                    "the old machine's pods are deleted; run `kubectl delete pod --namespace {namespace} {name}`"
-                )
-            }
+            )
+        } else {
+            format!(
+                "the old machine's pods are deleted; run `kubectl delete pod --namespace {namespace} {name}`"
+            )
         })
     }
 }

@@ -39,16 +39,16 @@ impl NodeSessions {
         session: SessionEpoch,
         seen: Vec<ReportedDifference>,
     ) {
-        let differences = match seen.is_empty() {
-            true => Vec::new(), // as nearly always: the replica's thread has other things to do
-            false => {
-                let compared = self
-                    .reads
-                    .read_stale(move |ledger, _| compare(ledger, &node, seen));
-                // The read fails if the replica is shutting down. Store no differences in that
-                // case.
-                compared.await.unwrap_or_default()
-            }
+        let differences = if seen.is_empty() {
+            Vec::new()
+        } else {
+            // as nearly always: the replica's thread has other things to do
+            let compared = self
+                .reads
+                .read_stale(move |ledger, _| compare(ledger, &node, seen));
+            // The read fails if the replica is shutting down. Store no differences in that
+            // case.
+            compared.await.unwrap_or_default()
         };
         self.sessions.report_differences(session, differences);
     }

@@ -189,9 +189,10 @@ impl fmt::Display for Contents {
             "last change  {changed} (the cluster's internal clock: {} ms)",
             self.ledger_time_ms
         )?;
-        let checked = match self.replayed {
-            true => "replayed, and consistent with the ledger",
-            false => "hashes verified; not replayed, because the oldest changes have expired",
+        let checked = if self.replayed {
+            "replayed, and consistent with the ledger"
+        } else {
+            "hashes verified; not replayed, because the oldest changes have expired"
         };
         let (groups, first) = (self.history_groups, self.history_first_revision);
         if groups == 0 {

@@ -176,9 +176,10 @@ fn check_end_frame(end: &Frame) -> Result<u64, Error> {
     let fits = recorded.digest[..] == end.digest_before[..]
         && recorded.frames == end.frames_before
         && recorded.bytes == end.at;
-    match fits {
-        true => Ok(end.at + super::frame::encode(Kind::End, &end.payload).len() as u64),
-        false => Err(Error::Digest),
+    if fits {
+        Ok(end.at + super::frame::encode(Kind::End, &end.payload).len() as u64)
+    } else {
+        Err(Error::Digest)
     }
 }
 

@@ -130,9 +130,10 @@ impl Reader {
                 let vswitch_change = |change| containing_vswitch_change(change, address);
                 // One revision can contain several changes. When searching for the latest change,
                 // go through them backwards too.
-                match is_last {
-                    true => changes.rev().find_map(vswitch_change),
-                    false => changes.find_map(vswitch_change),
+                if is_last {
+                    changes.rev().find_map(vswitch_change)
+                } else {
+                    changes.find_map(vswitch_change)
                 }
             });
             if let Some((before, after)) = found {

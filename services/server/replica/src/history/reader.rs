@@ -157,9 +157,10 @@ impl Reader {
     /// Returns the revision up to which the history is durable, or 0 if it has a gap that this
     /// replica must still fetch.
     pub fn complete_through(&self) -> Revision {
-        match self.store.gaps().is_empty() {
-            true => self.through(),
-            false => Revision(0),
+        if self.store.gaps().is_empty() {
+            self.through()
+        } else {
+            Revision(0)
         }
     }
 

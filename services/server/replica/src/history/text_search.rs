@@ -40,9 +40,12 @@ impl Words {
 
     /// Returns true if every search word occurs in at least one of the texts.
     pub fn are_in(&self, texts: &[&str]) -> bool {
-        let has = |text: &str, word: &str| match word.is_ascii() {
-            true => contains(text.as_bytes(), word),
-            false => text.to_lowercase().contains(word),
+        let has = |text: &str, word: &str| {
+            if word.is_ascii() {
+                contains(text.as_bytes(), word)
+            } else {
+                text.to_lowercase().contains(word)
+            }
         };
         self.0
             .iter()

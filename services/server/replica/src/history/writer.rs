@@ -185,9 +185,10 @@ impl Work {
         let Some(since) = self.since else {
             return false;
         };
-        let patience = match self.progress.is_awaited() {
-            true => COMMIT_AWAITED_EVERY,
-            false => COMMIT_EVERY,
+        let patience = if self.progress.is_awaited() {
+            COMMIT_AWAITED_EVERY
+        } else {
+            COMMIT_EVERY
         };
         since.elapsed() >= patience || self.uncommitted >= COMMIT_RECORDS
     }
@@ -198,9 +199,12 @@ impl Work {
                 // After a restart, replaying the log produces events that are already stored. Do
                 // not encode those again, because the store only compares their hashes.
                 let through = self.store.through().revision;
-                let needed = |group: &EventGroup| match group.revision.0 <= through {
-                    true => record_without_body(index, group),
-                    false => record(index, group),
+                let needed = |group: &EventGroup| {
+                    if group.revision.0 <= through {
+                        record_without_body(index, group)
+                    } else {
+                        record(index, group)
+                    }
                 };
                 self.uncommitted += groups.len();
                 for group in groups.iter() {

@@ -205,9 +205,10 @@ impl JournalState {
         }
         let term = self.term.as_ref()?;
         let header = Header {
-            ledger_time_ms: match planted::has(Planted::WallClock) {
-                true => term.clock.ledger_ms(now_ms) + planted::wall_jump_ms(wall_ms, now_ms),
-                false => term.clock.ledger_ms(now_ms),
+            ledger_time_ms: if planted::has(Planted::WallClock) {
+                term.clock.ledger_ms(now_ms) + planted::wall_jump_ms(wall_ms, now_ms)
+            } else {
+                term.clock.ledger_ms(now_ms)
             },
             wall_time_ms: wall_ms,
         };
@@ -378,11 +379,12 @@ fn estimated_live_bytes(live: &Live) -> usize {
 }
 
 fn leadership_lost() -> Failure {
-    match planted::has(Planted::UnknownIsFailure) {
-        true => not_leader(),
-        false => Failure::Unknown {
+    if planted::has(Planted::UnknownIsFailure) {
+        not_leader()
+    } else {
+        Failure::Unknown {
             reason: "the leader changed during the request",
-        },
+        }
     }
 }
 

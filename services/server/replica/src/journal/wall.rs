@@ -59,18 +59,20 @@ impl SteadyClock {
             since_ms: other.map_or(now_ms, |other| other.since_ms),
         };
         let is_behind = ahead_ms < right.ahead_ms;
-        let patience_ms = match is_behind {
-            true => ACCEPT_AFTER_MS.min(other.since_ms.saturating_sub(right.since_ms)),
-            false => ACCEPT_AFTER_MS,
+        let patience_ms = if is_behind {
+            ACCEPT_AFTER_MS.min(other.since_ms.saturating_sub(right.since_ms))
+        } else {
+            ACCEPT_AFTER_MS
         };
         if now_ms.saturating_sub(other.since_ms) >= patience_ms {
             (self.accepted, self.pending) = (Some(other), None);
             return wall_ms;
         }
         self.pending = Some(other);
-        match is_behind {
-            true => u64::try_from(signed(now_ms).saturating_add(right.ahead_ms)).unwrap_or(0),
-            false => wall_ms,
+        if is_behind {
+            u64::try_from(signed(now_ms).saturating_add(right.ahead_ms)).unwrap_or(0)
+        } else {
+            wall_ms
         }
     }
 }

@@ -259,9 +259,12 @@ impl StateMachine for LedgerMachine {
             let compresses = image.ledger.version() >= V5;
             // Leave the first chunk uncompressed. An older program can then still read the cluster
             // version from it, and report that it does not support that version.
-            let stored = move |(number, chunk)| match compresses && number > 0 {
-                true => codec::compress_chunk(chunk),
-                false => chunk,
+            let stored = move |(number, chunk)| {
+                if compresses && number > 0 {
+                    codec::compress_chunk(chunk)
+                } else {
+                    chunk
+                }
             };
             SnapshotChunks::new(image.ledger.compact_records())
                 .enumerate()
@@ -319,12 +322,13 @@ fn restore(
     own: &ClusterId,
 ) -> Result<(Ledger, BTreeSet<ClusterName>), RestoreError> {
     let (ledger, with_facts) = ledger_from_chunks(chunks)?;
-    match ledger.cluster() == own {
-        true => Ok((ledger, with_facts)),
-        false => Err(RestoreError::Cluster {
+    if ledger.cluster() == own {
+        Ok((ledger, with_facts))
+    } else {
+        Err(RestoreError::Cluster {
             found: ledger.cluster().clone(),
             own: own.clone(),
-        }),
+        })
     }
 }
 

@@ -233,9 +233,10 @@ impl Generator {
     }
 
     fn number(&mut self) -> u64 {
-        match self.one_in(2) {
-            true => *self.of(&NUMBERS[..8]),
-            false => *self.of(&NUMBERS),
+        if self.one_in(2) {
+            *self.of(&NUMBERS[..8])
+        } else {
+            *self.of(&NUMBERS)
         }
     }
 
@@ -296,9 +297,10 @@ impl Generator {
     }
 
     fn field(&mut self, field: &FieldDescriptor, depth: usize) -> Value {
-        let count = match self.one_in(50) {
-            true => 300,
-            false => self.numbers.any() % 3,
+        let count = if self.one_in(50) {
+            300
+        } else {
+            self.numbers.any() % 3
         };
         let count = if depth > 4 { 0 } else { count };
         if let (true, Kind::Message(entry)) = (field.is_map(), field.kind()) {
@@ -311,9 +313,10 @@ impl Generator {
             });
             return Value::Map(values.collect::<HashMap<_, _>>());
         }
-        match field.is_list() {
-            true => Value::List((0..count).map(|_| self.value(field, depth)).collect()),
-            false => self.value(field, depth),
+        if field.is_list() {
+            Value::List((0..count).map(|_| self.value(field, depth)).collect())
+        } else {
+            self.value(field, depth)
         }
     }
 

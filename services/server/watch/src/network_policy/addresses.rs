@@ -242,9 +242,10 @@ impl Addresses {
 
     /// Records whether a pool is exempt from NetworkPolicies. Returns true if that has changed.
     fn set_pool(&mut self, id: NodePoolId, row: Option<&NodePool>) -> bool {
-        match row.is_some_and(|row| row.network_policy_exempt) {
-            true => self.exempt_pools.insert(id),
-            false => self.exempt_pools.remove(&id),
+        if row.is_some_and(|row| row.network_policy_exempt) {
+            self.exempt_pools.insert(id)
+        } else {
+            self.exempt_pools.remove(&id)
         }
     }
 }

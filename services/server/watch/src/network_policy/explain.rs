@@ -70,12 +70,15 @@ impl Enforcement<'_> {
                 vec![other_network_note(pod, "ingress and egress")],
             );
         }
-        let sentence = |(direction, names): (Direction, &Vec<String>)| match names.is_empty() {
-            true => format!("No NetworkPolicy limits its {direction}."),
-            false => format!(
-                "NetworkPolicies limit its {direction}: {}. `berthctl trace` shows what they allow.",
-                names.join(", ")
-            ),
+        let sentence = |(direction, names): (Direction, &Vec<String>)| {
+            if names.is_empty() {
+                format!("No NetworkPolicy limits its {direction}.")
+            } else {
+                format!(
+                    "NetworkPolicies limit its {direction}: {}. `berthctl trace` shows what they allow.",
+                    names.join(", ")
+                )
+            }
         };
         let sentences = Direction::ALL.into_iter().zip(&selecting).map(sentence);
         let findings = sentences

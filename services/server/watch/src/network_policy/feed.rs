@@ -157,11 +157,12 @@ impl Feed<'_> {
     fn step(&mut self) -> Instant {
         let (facts, now) = (self.shared.reads.facts(), Instant::now());
         let mut hub = lock(&self.shared.hub);
-        match self.shared.reads.role().leads() {
-            true => self.needs_reload |= !hub.stale_peers.has_taken_over(),
+        if self.shared.reads.role().leads() {
+            self.needs_reload |= !hub.stale_peers.has_taken_over();
+        } else {
             // On a follower, forget which addresses the nodes' rules allow, because another leader
             // is now changing those rules.
-            false => hub.stale_peers = StalePeers::default(),
+            hub.stale_peers = StalePeers::default();
         }
         for _ in 0..self.applied.len() {
             match self.applied.try_recv() {
@@ -196,9 +197,10 @@ impl Feed<'_> {
         if hub.stale_peers.entries_len() > 0 {
             next = next.min(self.next_review);
         }
-        match admits && !self.needs_check || self.needs_reload {
-            true => next,
-            false => next.min(self.next_admission),
+        if admits && !self.needs_check || self.needs_reload {
+            next
+        } else {
+            next.min(self.next_admission)
         }
     }
 

@@ -176,9 +176,10 @@ impl Hub {
     }
 
     pub(crate) fn apply_changes(&mut self, changes: PolicyChanges) {
-        match changes.is_switched_off {
-            true => self.switched_off.insert(changes.cluster.clone()),
-            false => self.switched_off.remove(&changes.cluster),
+        if changes.is_switched_off {
+            self.switched_off.insert(changes.cluster.clone())
+        } else {
+            self.switched_off.remove(&changes.cluster)
         };
         let model = self.models.of(&changes.cluster);
         let mut pods = Vec::new();

@@ -162,20 +162,22 @@ impl Partial {
 
     fn check_count(&self) -> Result<(), FetchError> {
         let (came, announced) = (self.chunks.len() as u32, self.meta.chunks);
-        match came == announced {
-            true => Ok(()),
-            false => Err(fetch_error(FetchFailure::ChunksMissing {
+        if came == announced {
+            Ok(())
+        } else {
+            Err(fetch_error(FetchFailure::ChunksMissing {
                 received: came,
                 announced,
-            })),
+            }))
         }
     }
 
     fn verify_checksum(&self) -> Result<(), FetchError> {
         let append = |sum, chunk: &Bytes| crc32c::crc32c_append(sum, chunk);
-        match self.chunks.iter().fold(0, append) == self.meta.crc {
-            true => Ok(()),
-            false => Err(fetch_error(FetchFailure::Checksum)),
+        if self.chunks.iter().fold(0, append) == self.meta.crc {
+            Ok(())
+        } else {
+            Err(fetch_error(FetchFailure::Checksum))
         }
     }
 }

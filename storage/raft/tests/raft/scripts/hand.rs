@@ -426,9 +426,10 @@ impl Hand {
     fn fetch(&mut self, member: u64, from: u64, meta: SnapshotMeta) {
         let node = self.node(member);
         node.fetches += 1;
-        match node.slow_fetch {
-            true => node.fetching = Some((from, meta)),
-            false => self.finish_fetch(member, from, meta),
+        if node.slow_fetch {
+            node.fetching = Some((from, meta));
+        } else {
+            self.finish_fetch(member, from, meta)
         }
     }
 

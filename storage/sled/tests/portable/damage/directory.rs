@@ -107,9 +107,10 @@ fn whatever_is_missing_is_named_and_refused() {
         let path = place.path().join(missing.replace('/', "-"));
         drop(create(&path));
         let victim = path.join(missing);
-        match victim.is_dir() {
-            true => fs::remove_dir_all(victim).unwrap(),
-            false => fs::remove_file(victim).unwrap(),
+        if victim.is_dir() {
+            fs::remove_dir_all(victim).unwrap()
+        } else {
+            fs::remove_file(victim).unwrap()
         }
         let error = refusal(&path);
         assert!(

@@ -215,9 +215,10 @@ fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(root.join(below)).unwrap() {
         let name = below.join(entry.unwrap().file_name());
-        match root.join(&name).is_dir() {
-            true => found.extend(files(root, &name)),
-            false => found.push(name),
+        if root.join(&name).is_dir() {
+            found.extend(files(root, &name))
+        } else {
+            found.push(name)
         }
     }
     found

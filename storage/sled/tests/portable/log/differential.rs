@@ -198,9 +198,10 @@ impl Pair {
             } => {
                 // A leader's snapshot may lie before, in or after what is there.
                 let within = floor + (last - floor) * u64::from(share) / 255;
-                let index = match reset && share % 2 == 0 {
-                    true => last + u64::from(beyond),
-                    false => within,
+                let index = if reset && share % 2 == 0 {
+                    last + u64::from(beyond)
+                } else {
+                    within
                 };
                 self.snapshot(index, &chunks, reset, staged_twice);
             }

@@ -530,9 +530,10 @@ impl World {
         let moment = self.moment();
         let jobs: Vec<_> = self.ledger.jobs().cloned().collect();
         let ledger = &self.ledger;
-        let take = match self.next_leader_is_hasty {
-            true => Conductor::begun,
-            false => Conductor::resumed,
+        let take = if self.next_leader_is_hasty {
+            Conductor::begun
+        } else {
+            Conductor::resumed
         };
         let resumed = jobs.into_iter().map(|job| {
             let eni = ledger.eni(job.eni).expect("its ENI").clone();
@@ -683,12 +684,13 @@ impl World {
             )
         });
         let rows: BTreeMap<String, BTreeSet<IpAddr>> = rows.collect();
-        match jobs.is_empty() && rows == self.truth() {
-            true => Ok(()),
-            false => Err(format!(
+        if jobs.is_empty() && rows == self.truth() {
+            Ok(())
+        } else {
+            Err(format!(
                 "ledger {rows:#?}\ncloud {:#?}\njobs {jobs:#?}",
                 self.truth()
-            )),
+            ))
         }
     }
 

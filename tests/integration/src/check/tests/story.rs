@@ -179,12 +179,13 @@ impl Story {
             ("allocation", key.as_str(), ""),
             ("tombstone", &key, "kept for 5m"),
         ];
-        match self.rows.contains_key(&("claim".to_owned(), claim.clone())) {
-            true => rows.extend([
+        if self.rows.contains_key(&("claim".to_owned(), claim.clone())) {
+            rows.extend([
                 ("address", address, "held for claim 2"),
                 ("claim", &claim, &held),
-            ]),
-            false => rows.push(("address", address, &rest)),
+            ])
+        } else {
+            rows.push(("address", address, &rest))
         }
         let revision = self.group("release", "", &rows);
         let call = Call::Delete {

@@ -195,11 +195,12 @@ fn ip(holder: &Group, words: &str) -> Result<String> {
     let output = command
         .output()
         .map_err(|error| Error::system("cannot run nsenter; install util-linux", &error))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(Error::new(format!(
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    } else {
+        Err(Error::new(format!(
             "`ip {words}` failed ({}): check that iproute2 is installed",
             String::from_utf8_lossy(&output.stderr).trim()
-        ))),
+        )))
     }
 }

@@ -93,9 +93,10 @@ impl<'a> Churn<'a> {
     }
 
     fn pod_object(&self, pod: Pod) -> Value {
-        let annotations = match pod.is_static() {
-            true => json!({"berth.io/static-address": "never"}),
-            false => json!({}),
+        let annotations = if pod.is_static() {
+            json!({"berth.io/static-address": "never"})
+        } else {
+            json!({})
         };
         let offset_ms = self.cluster.record.clock.offset_ms;
         json!({
@@ -133,9 +134,10 @@ fn is_same_object(change: Change, other: Change) -> bool {
 
 fn policy_object(policy: Policy, admits: Role) -> Value {
     let peers = json!([{"podSelector": {"matchLabels": {"role": admits}}}]);
-    let mut spec = match policy.is_ingress() {
-        true => json!({"policyTypes": ["Ingress"], "ingress": [{"from": peers}]}),
-        false => json!({"policyTypes": ["Egress"], "egress": [{"to": peers}]}),
+    let mut spec = if policy.is_ingress() {
+        json!({"policyTypes": ["Ingress"], "ingress": [{"from": peers}]})
+    } else {
+        json!({"policyTypes": ["Egress"], "egress": [{"to": peers}]})
     };
     spec["podSelector"] = json!({"matchLabels": {"role": policy.selects()}});
     json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "spec": spec})

@@ -139,12 +139,13 @@ impl Cluster {
         ] {
             self.retry(|| {
                 let object = self.api.get(&format!("{WORKLOADS}/{workload}"))?;
-                match is_rolled_out(&object) {
-                    true => Ok(()),
-                    false => Err(Error::new(format!(
+                if is_rolled_out(&object) {
+                    Ok(())
+                } else {
+                    Err(Error::new(format!(
                         "{workload} is not rolled out: {}",
                         object["status"]
-                    ))),
+                    )))
                 }
             })?;
         }
@@ -212,17 +213,18 @@ impl Cluster {
 
     fn wait(&self, command: &mut Command, what: &str) -> Result<()> {
         self.log(&format!("$ {what}"))?;
-        match command
+        if command
             .stdout(self.log.try_clone()?)
             .stderr(self.log.try_clone()?)
             .status()?
             .success()
         {
-            true => Ok(()),
-            false => Err(Error::new(format!(
+            Ok(())
+        } else {
+            Err(Error::new(format!(
                 "`{what}` failed; see {}/commands.log",
                 self.folder.display()
-            ))),
+            )))
         }
     }
 }
@@ -245,15 +247,16 @@ impl Drop for Cluster {
 
 fn is_rolled_out(object: &Value) -> bool {
     let status = &object["status"];
-    let (wanted, counts) = match object["kind"] == "DaemonSet" {
-        true => (
+    let (wanted, counts) = if object["kind"] == "DaemonSet" {
+        (
             &status["desiredNumberScheduled"],
             ["updatedNumberScheduled", "numberReady"],
-        ),
-        false => (
+        )
+    } else {
+        (
             &object["spec"]["replicas"],
             ["updatedReplicas", "readyReplicas"],
-        ),
+        )
     };
     status["observedGeneration"] == object["metadata"]["generation"]
         && counts.iter().all(|count| status[count] == *wanted)

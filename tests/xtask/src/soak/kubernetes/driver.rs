@@ -126,10 +126,11 @@ fn first_pods_run(reader: &mut Reader) -> Result<()> {
             Event::Report(report) => Some(report.pod),
             _ => None,
         });
-    match pods.collect::<BTreeSet<_>>().len() >= SLOTS.len() {
-        true => Ok(()),
-        false => Err(Error::new(
+    if pods.collect::<BTreeSet<_>>().len() >= SLOTS.len() {
+        Ok(())
+    } else {
+        Err(Error::new(
             "the first pods do not start; read the saved events",
-        )),
+        ))
     }
 }

@@ -65,9 +65,10 @@ impl Pod {
 
     /// A static address follows the name, so all pods of a static slot have the same.
     pub fn name(&self) -> String {
-        match self.is_static() {
-            true => format!("static-{}", self.slot),
-            false => format!("pod-{}", self.id),
+        if self.is_static() {
+            format!("static-{}", self.slot)
+        } else {
+            format!("pod-{}", self.id)
         }
     }
 }

@@ -129,12 +129,14 @@ impl Filter {
         if self.operator.contains(['<', '>']) {
             return self.evaluate_ordering(cells);
         }
-        let is_match = |cell: &&str| match self.operator.contains('~') {
-            true => cell.to_lowercase().contains(&self.value),
-            false => cell
-                .to_lowercase()
-                .split(',')
-                .any(|part| self.equals(part.trim())),
+        let is_match = |cell: &&str| {
+            if self.operator.contains('~') {
+                cell.to_lowercase().contains(&self.value)
+            } else {
+                cell.to_lowercase()
+                    .split(',')
+                    .any(|part| self.equals(part.trim()))
+            }
         };
         Ok(cells
             .iter()

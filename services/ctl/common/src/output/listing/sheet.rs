@@ -268,8 +268,9 @@ fn csv(cell: &str) -> String {
         format!("{}{part}", if is_formula && !is_number { "'" } else { "" })
     };
     let text: String = cell.split_inclusive(';').map(harmless).collect();
-    match text.contains([',', ';', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text,
+    if text.contains([',', ';', '"', '\n', '\r']) {
+        format!("\"{}\"", text.replace('"', "\"\""))
+    } else {
+        text
     }
 }

@@ -9,9 +9,10 @@ use crate::output::table;
 /// either part is unknown.
 pub fn pod_name(allocation: &v1::Allocation) -> String {
     let pod = allocation.pod.clone().unwrap_or_default();
-    match pod.namespace.is_empty() || pod.name.is_empty() {
-        true => pod.name,
-        false => format!("{}/{}", pod.namespace, pod.name),
+    if pod.namespace.is_empty() || pod.name.is_empty() {
+        pod.name
+    } else {
+        format!("{}/{}", pod.namespace, pod.name)
     }
 }
 

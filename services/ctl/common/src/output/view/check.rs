@@ -147,9 +147,12 @@ impl Document for CheckReport {
         let short = |hex: &str| hex.chars().take(16).collect::<String>();
         let rows = self.replicas.iter().map(|check| {
             let ledger = &check.ledger;
-            let format_number = |number: u64| match check.answered {
-                true => number.to_string(),
-                false => String::new(),
+            let format_number = |number: u64| {
+                if check.answered {
+                    number.to_string()
+                } else {
+                    String::new()
+                }
             };
             vec![
                 check.endpoint.clone(),

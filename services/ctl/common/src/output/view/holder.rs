@@ -131,9 +131,10 @@ impl Document for Holder {
             ),
             ("pod uid", allocation.pod.unwrap_or_default().uid),
         ]);
-        match fields.is_empty() {
-            true => self.sentence(),
-            false => format!("{}\n{fields}", self.sentence()),
+        if fields.is_empty() {
+            self.sentence()
+        } else {
+            format!("{}\n{fields}", self.sentence())
         }
     }
 

@@ -95,9 +95,10 @@ impl Item for v1::Denial {
 
 impl Document for DenialList {
     fn text(&self) -> String {
-        match self.items.is_empty() {
-            true => v1::Denial::NONE.to_owned(),
-            false => table::columns(v1::Denial::HEADER, self.items.iter().flat_map(Item::rows)),
+        if self.items.is_empty() {
+            v1::Denial::NONE.to_owned()
+        } else {
+            table::columns(v1::Denial::HEADER, self.items.iter().flat_map(Item::rows))
         }
     }
 

@@ -13,9 +13,10 @@ fn limit(node: &v1::Node, count: u32) -> String {
 }
 
 fn format_joined(by_itself: bool) -> String {
-    match by_itself {
-        true => "automatically; Berth removes it after its Kubernetes Node is deleted".to_owned(),
-        false => String::new(),
+    if by_itself {
+        "automatically; Berth removes it after its Kubernetes Node is deleted".to_owned()
+    } else {
+        String::new()
     }
 }
 

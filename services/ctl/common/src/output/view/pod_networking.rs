@@ -61,13 +61,15 @@ fn format_reach(reach: &v1::PodReach) -> String {
         some,
         ..
     } = reach;
-    let more = match *applies > some.len() as u64 {
-        true => ", ...",
-        false => "",
+    let more = if *applies > some.len() as u64 {
+        ", ..."
+    } else {
+        ""
     };
-    let named = match some.is_empty() {
-        true => String::new(),
-        false => format!(": {}{more}", some.join(", ")),
+    let named = if some.is_empty() {
+        String::new()
+    } else {
+        format!(": {}{more}", some.join(", "))
     };
     format!("{applies} of {pods} pods (its selectors match {selected}){named}")
 }

@@ -11,9 +11,12 @@ use crate::output::table;
 /// Formats the pool's vSwitches and marks those that are draining, such as "pods-h, pods-i
 /// (draining)".
 fn format_vswitches(pool: &v1::NodePool) -> String {
-    let shown = |name: &String| match pool.draining.contains(name) {
-        true => format!("{name} (draining)"),
-        false => name.clone(),
+    let shown = |name: &String| {
+        if pool.draining.contains(name) {
+            format!("{name} (draining)")
+        } else {
+            name.clone()
+        }
     };
     let names: Vec<String> = pool.vswitches.iter().map(shown).collect();
     names.join(", ")
@@ -96,9 +99,10 @@ impl Item for v1::NodePool {
             ("choice", self.choice.clone()),
             (
                 "security groups",
-                match self.security_groups.is_empty() {
-                    true => "those of each node's instance".to_owned(),
-                    false => self.security_groups.join(", "),
+                if self.security_groups.is_empty() {
+                    "those of each node's instance".to_owned()
+                } else {
+                    self.security_groups.join(", ")
                 },
             ),
             ("idle per node", idle(self)),

@@ -148,9 +148,10 @@ impl Document for Preflight {
         let findings = self.findings.iter();
         let findings =
             findings.map(|finding| vec![finding.severity.clone(), finding.message.clone()]);
-        parts.push(match self.findings.is_empty() {
-            true => "The checks found nothing missing.".to_owned(),
-            false => table::columns(&["SEVERITY", "FINDING"], findings),
+        parts.push(if self.findings.is_empty() {
+            "The checks found nothing missing.".to_owned()
+        } else {
+            table::columns(&["SEVERITY", "FINDING"], findings)
         });
         parts.join("\n\n")
     }

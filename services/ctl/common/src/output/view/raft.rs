@@ -116,9 +116,10 @@ impl RaftStatus {
     fn members_text(&self) -> String {
         let rows = self.members.iter().map(|member| {
             let said = &member.said;
-            let role = match self.leader_id == Some(said.id) {
-                true => "leader",
-                false => &said.role,
+            let role = if self.leader_id == Some(said.id) {
+                "leader"
+            } else {
+                &said.role
             };
             let matched = member.matched_index.map(|index| index.to_string());
             vec![

@@ -50,10 +50,11 @@ impl Document for v1::GetRecoveryResponse {
             Some(recovery) => in_full(recovery),
         };
         if !self.strays.is_empty() {
-            text.push_str(match self.is_success() {
-                false => "\n\nThese pods keep their addresses, and Berth records them when all nodes have reported:\n",
-                true => "\n\nThese pods run with addresses that Berth could not record as theirs, and gives to no other pod. Create \
-                         their vSwitch again if the backup lacks it; otherwise re-create them when you can:\n",
+            text.push_str(if self.is_success() {
+                "\n\nThese pods run with addresses that Berth could not record as theirs, and gives to no other pod. Create \
+                         their vSwitch again if the backup lacks it; otherwise re-create them when you can:\n"
+            } else {
+                "\n\nThese pods keep their addresses, and Berth records them when all nodes have reported:\n"
             });
             let header = &["NODE", "POD", "ADDRESSES", "WHY", "SINCE REVISION"];
             text.push_str(&table::columns(header, self.strays.iter().map(stray)));

@@ -39,12 +39,13 @@ impl Item for v1::RefusedPod {
 
 impl Document for RefusalList {
     fn text(&self) -> String {
-        match self.items.is_empty() {
-            true => v1::RefusedPod::NONE.to_owned(),
-            false => table::columns(
+        if self.items.is_empty() {
+            v1::RefusedPod::NONE.to_owned()
+        } else {
+            table::columns(
                 v1::RefusedPod::HEADER,
                 self.items.iter().flat_map(Item::rows),
-            ),
+            )
         }
     }
 

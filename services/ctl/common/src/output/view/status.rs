@@ -168,9 +168,12 @@ impl Overview {
 
 impl Document for Overview {
     fn text(&self) -> String {
-        let server = |name: &String| match self.leader.as_ref() == Some(name) {
-            true => format!("{name} (leader)"),
-            false => name.clone(),
+        let server = |name: &String| {
+            if self.leader.as_ref() == Some(name) {
+                format!("{name} (leader)")
+            } else {
+                name.clone()
+            }
         };
         let servers: Vec<String> = self.servers.iter().map(server).collect();
         let mut servers = servers.join(", ");

@@ -147,9 +147,10 @@ impl Verification {
                 .iter()
                 .map(|why| format!("The run ended early, so repeat it: {why}.")),
         );
-        lines.push(match self.left.is_empty() {
-            true => "No ENI of this run is left.".to_owned(),
-            false => format!("Run the command again, or delete the ENIs with the tag {TAG} in the cloud console:\n  {}", self.left.join("\n  ")),
+        lines.push(if self.left.is_empty() {
+            "No ENI of this run is left.".to_owned()
+        } else {
+            format!("Run the command again, or delete the ENIs with the tag {TAG} in the cloud console:\n  {}", self.left.join("\n  "))
         });
         lines.join("\n")
     }

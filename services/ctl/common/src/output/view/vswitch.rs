@@ -168,9 +168,10 @@ impl Item for v1::VSwitch {
                 .map(|warning| ("warning", warning.clone())),
         );
         let fields = table::fields(&fields);
-        match self.counts.is_empty() {
-            true => fields,
-            false => format!("{fields}\n\n{}", states(&self.counts)),
+        if self.counts.is_empty() {
+            fields
+        } else {
+            format!("{fields}\n\n{}", states(&self.counts))
         }
     }
 }

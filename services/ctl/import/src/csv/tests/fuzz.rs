@@ -85,9 +85,12 @@ prop_compose! {
 
 impl Dialect {
     fn write(&self, rows: &[[&str; 4]]) -> Vec<u8> {
-        let cell = |text: &str| match self.quotes_all || text.contains([self.separator, '"']) {
-            true => format!("\"{}\"", text.replace('"', "\"\"")),
-            false => text.to_owned(),
+        let cell = |text: &str| {
+            if self.quotes_all || text.contains([self.separator, '"']) {
+                format!("\"{}\"", text.replace('"', "\"\""))
+            } else {
+                text.to_owned()
+            }
         };
         let line = |row: &[&str; 4]| row.map(cell).join(&self.separator.to_string()) + self.newline;
         self.encode(&String::from_iter(rows.iter().map(line)))

@@ -244,9 +244,10 @@ fn after_a_restore_it_is_where_its_pod_is() {
         }
         let node = if lives { new } else { NO_NODE };
         assert_eq!(own.row().node, node);
-        let job = match lives {
-            true => own.begin(own.nodes[0], own.come(Some(own.claim_generation()))),
-            false => own.begin(own.nodes[0], own.come(None)),
+        let job = if lives {
+            own.begin(own.nodes[0], own.come(Some(own.claim_generation())))
+        } else {
+            own.begin(own.nodes[0], own.come(None))
         };
         let from = own.cloud.job(job).from.clone().map(|from| from.node);
         assert_eq!(from, lives.then_some(new));

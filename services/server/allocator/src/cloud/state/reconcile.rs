@@ -144,11 +144,12 @@ impl CloudState {
             troubles.drift.missing.remove(address);
             self.withdraw_repair(job.eni, *address);
         }
-        match changes_eni(job) {
-            true => self.audits.record_change(job.eni, now_ms),
+        if changes_eni(job) {
+            self.audits.record_change(job.eni, now_ms)
+        } else {
             // A job that only changes addresses may finish as soon as the cloud answers, before
             // listings show its effect. So distrust listings of those addresses for a while longer.
-            false => self.audits.record_address_job(job, now_ms + SETTLE_MS),
+            self.audits.record_address_job(job, now_ms + SETTLE_MS)
         }
     }
 

@@ -331,13 +331,14 @@ fn take_over(
     // older report could describe a pod that existed before the one that now holds the address.
     let bound_at_ms = world.clock.monotonic_ms(world.view.bound_at_ms(claim.id));
     let facts = world.facts;
-    let since_ms = match facts.has_reported_since(&name.cluster, bound_at_ms + FACTS_LAG_MS) {
-        true => add.came_at_ms,
-        false => world.now_ms,
+    let since_ms = if facts.has_reported_since(&name.cluster, bound_at_ms + FACTS_LAG_MS) {
+        add.came_at_ms
+    } else {
+        world.now_ms
     };
     let due_ms = since_ms + TAKE_OVER_AFTER_MS;
-    Some(match world.now_ms < due_ms {
-        true => Decision::Park {
+    Some(if world.now_ms < due_ms {
+        Decision::Park {
             until_ms: Some(due_ms),
             claim: Some(name.clone()),
             failure: Failure::HandOverPending {
@@ -348,8 +349,9 @@ fn take_over(
                 ),
                 retry_after_ms: due_ms - world.now_ms,
             },
-        },
-        false => ready,
+        }
+    } else {
+        ready
     })
 }
 

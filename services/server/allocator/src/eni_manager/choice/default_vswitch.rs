@@ -202,9 +202,10 @@ fn used_by_other_nodes(counts: &Counts, node: &Node, found: &[Arc<VSwitch>]) -> 
     let used = (0..found.len()).filter(is_used).count();
     // The remainder is less than the length, so the cast cannot truncate.
     let own = (node.id.0 % found.len() as u64) as usize;
-    match used > 1 && is_used(&own) {
-        true => Some(own),
-        false => most_used(counts, found),
+    if used > 1 && is_used(&own) {
+        Some(own)
+    } else {
+        most_used(counts, found)
     }
 }
 

@@ -81,15 +81,16 @@ pub(super) fn apply(add: &mut Add, node: &Node, world: &World<'_>) -> Result<(),
     if !definition.refused.is_empty() && !exceptions.keys {
         return Err(refused(definition.refused.join(". ")));
     }
-    let is_honoured = match definition.subnets.is_empty() {
-        true => definition.is_minimal,
-        false => apply_subnets(add, &definition, &exceptions, node, world)?,
+    let is_honoured = if definition.subnets.is_empty() {
+        definition.is_minimal
+    } else {
+        apply_subnets(add, &definition, &exceptions, node, world)?
     };
-    add.provenance =
-        match is_honoured && definition.refused.is_empty() && world.view.version() >= V7 {
-            true => Provenance::Defined,
-            false => Provenance::Legacy,
-        };
+    add.provenance = if is_honoured && definition.refused.is_empty() && world.view.version() >= V7 {
+        Provenance::Defined
+    } else {
+        Provenance::Legacy
+    };
     Ok(())
 }
 
@@ -234,12 +235,13 @@ fn check<'a>(
     }
     let Some(row) = found else {
         let may_create = definition.subnets.iter().all(|defined| defined.may_create);
-        return Err(match may_create && node.pool.is_none() {
-            true => missing(definition),
-            false => refused(format!(
+        return Err(if may_create && node.pool.is_none() {
+            missing(definition)
+        } else {
+            refused(format!(
                 "{key} is {cidr}, but no vSwitch has that subnet. If Whereabouts has assigned addresses there, run `berthctl import \
                  whereabouts`; for a new network, run `berthctl vswitch create`, or use the key subnet instead of range"
-            )),
+            ))
         });
     };
     if node.pool.is_some() && definition.limits().is_some() {

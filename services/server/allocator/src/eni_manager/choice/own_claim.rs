@@ -110,14 +110,13 @@ fn has_moved_to_interface(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
                 .is_none_or(|network| *network == key.network)
     });
     !is_kept
-        && match is_of_network(claim, &add.key) {
-            true => is_there != Some(false) && !is_for_namesake(add, claim),
-            false => {
-                claim.network().is_none()
-                    && is_there == Some(true)
-                    && is_in_range(add, claim)
-                    && !is_for_later(add, claim, world)
-            }
+        && if is_of_network(claim, &add.key) {
+            is_there != Some(false) && !is_for_namesake(add, claim)
+        } else {
+            claim.network().is_none()
+                && is_there == Some(true)
+                && is_in_range(add, claim)
+                && !is_for_later(add, claim, world)
         }
 }
 

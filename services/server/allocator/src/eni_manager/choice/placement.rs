@@ -94,9 +94,10 @@ impl StartingInterface<'_> {
         let is_unclaimed =
             !vswitch.zone.as_str().is_empty() && !view.uses().of_all().contains_key(&vswitch.id);
         let namesake = { view.vswitches() }.find(|row| row.name.as_str() == key.network.as_str());
-        match key.is_of_cluster_network() {
-            true => is_unclaimed,
-            false => used.is_empty() && namesake.is_none_or(|row| row.id == vswitch.id),
+        if key.is_of_cluster_network() {
+            is_unclaimed
+        } else {
+            used.is_empty() && namesake.is_none_or(|row| row.id == vswitch.id)
         }
     }
 }

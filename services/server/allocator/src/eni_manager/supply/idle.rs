@@ -48,9 +48,10 @@ impl Idle {
     pub fn wanted(&mut self, settings: &IdleSettings, counts: Counts) -> u32 {
         let usual = settings.min.saturating_add(counts.expected);
         self.is_warmed_up |= counts.idle + counts.others >= settings.warm_up;
-        match self.is_warmed_up {
-            true => usual,
-            false => usual.max(settings.warm_up.saturating_sub(counts.others)),
+        if self.is_warmed_up {
+            usual
+        } else {
+            usual.max(settings.warm_up.saturating_sub(counts.others))
         }
     }
 
@@ -65,9 +66,10 @@ impl Idle {
     ) -> u32 {
         let least = settings.min.saturating_add(counts.expected);
         let most = settings.max.max(least);
-        let above = match self.is_warmed_up {
-            true => counts.idle.saturating_sub(most),
-            false => 0,
+        let above = if self.is_warmed_up {
+            counts.idle.saturating_sub(most)
+        } else {
+            0
         };
         let above = self.for_long_enough(above, now_ms);
         let old = self.long_unused(settings, counts.idle.saturating_sub(least), warm, now_ms);
@@ -119,10 +121,7 @@ impl Idle {
         self.old_at_ms = due_ms
             .filter(|_| spare > 0)
             .map(|due_ms| due_ms.max(next_ms));
-        match now_ms >= next_ms {
-            true => goes,
-            false => 0,
-        }
+        if now_ms >= next_ms { goes } else { 0 }
     }
 
     /// Records that a batch of addresses was released at `now_ms`.

@@ -45,9 +45,10 @@ fn pod(name: &str, annotations: &[(&str, &str)]) -> Report {
         namespace: "web".into(),
         name: name.into(),
         // Those that are named after their sandbox have its uid.
-        uid: match name.starts_with('c') {
-            true => format!("uid-{name}"),
-            false => String::new(),
+        uid: if name.starts_with('c') {
+            format!("uid-{name}")
+        } else {
+            String::new()
         },
         annotations: annotations.collect(),
         ..v1::PodFact::default()

@@ -281,9 +281,10 @@ fn whoever_comes_after_a_failure_begins_anew() {
         let asks = play.asks();
         assert_eq!(asks.len(), 2, "both interfaces are wanted");
         play.grant(asks[1].0, &["10.0.1.1"]);
-        match fails {
-            true => play.refuse(asks[0].0, Failure::Unknown { reason: "a test" }),
-            false => play.grant(asks[0].0, &["10.0.0.1"]),
+        if fails {
+            play.refuse(asks[0].0, Failure::Unknown { reason: "a test" })
+        } else {
+            play.grant(asks[0].0, &["10.0.0.1"])
         }
     }
     assert!(told(&mut first).expect("told").is_err());

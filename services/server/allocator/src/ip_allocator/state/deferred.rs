@@ -93,9 +93,10 @@ impl Deferred {
                 return Some(set);
             }
             for address in set {
-                match self.is_stale(&address) {
-                    true => self.set_aside(address),
-                    false => pool.give_back(&[address]),
+                if self.is_stale(&address) {
+                    self.set_aside(address)
+                } else {
+                    pool.give_back(&[address])
                 }
             }
         };

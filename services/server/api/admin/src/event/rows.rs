@@ -53,12 +53,13 @@ pub(super) fn bgp_peer(row: &BgpPeer) -> String {
 }
 
 pub(super) fn recovery(row: &Recovery) -> String {
-    match row.is_open() {
-        true => format!(
+    if row.is_open() {
+        format!(
             "open, waiting for {} nodes to report the addresses they use",
             row.waiting.len()
-        ),
-        false => "closed".into(),
+        )
+    } else {
+        "closed".into()
     }
 }
 

@@ -63,14 +63,13 @@ fn changes(
         // Leave out addresses that the vSwitch already excludes, because other IPAM tools list the
         // gateway as a reserved address.
         let free = without(vec![range], &exclusions);
-        let remainder = match free.is_empty() {
-            true => Ok(Remainder::Covered(format!(
+        let remainder = if free.is_empty() {
+            Ok(Remainder::Covered(format!(
                 "the address is already excluded in vSwitch {}",
                 vswitch.name
-            ))),
-            false => {
-                wanted(range).and_then(|whole| remainder(vswitch, &taken, &whole.reservation, free))
-            }
+            )))
+        } else {
+            wanted(range).and_then(|whole| remainder(vswitch, &taken, &whole.reservation, free))
         };
         let parts: Decoded<Vec<PlannedReservation>> =
             remainder.and_then(|remainder| match remainder {

@@ -197,15 +197,14 @@ impl Plan {
                     "pod {pod} has the primary address of ENI {}, which cannot be static on a node with shared ENIs",
                     eni.id
                 );
-                match fixed.eni.is_empty() {
-                    true => self
-                        .response
+                if fixed.eni.is_empty() {
+                    self.response
                         .notes
-                        .push(format!("{why}; its next pod gets another address")),
-                    false => self
-                        .response
+                        .push(format!("{why}; its next pod gets another address"))
+                } else {
+                    self.response
                         .conflicts
-                        .push(format!("{why}; move the pod to an exclusive node first")),
+                        .push(format!("{why}; move the pod to an exclusive node first"))
                 }
                 continue;
             }

@@ -44,9 +44,10 @@ pub(crate) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::ExplainPodResponse {
     findings.push(claim.map_or_else(
         // If the pod is still waiting, do not call its addresses dynamic. Its rule or annotations
         // may yet give it a static one.
-        || match rows.is_empty() {
-            true => "No claim keeps a static address for the pod.".into(),
-            false => {
+        || {
+            if rows.is_empty() {
+                "No claim keeps a static address for the pod.".into()
+            } else {
                 "No claim keeps a static address for the pod, so its addresses are dynamic.".into()
             }
         },

@@ -99,13 +99,14 @@ pub(crate) fn destination(field: &'static str, text: &str) -> Decoded<IpNet> {
         network => network.map_err(|error| invalid(field, error))?,
     };
     let (whole, host) = (network.trunc(), network.addr());
-    match whole == network {
-        true => Ok(network),
-        false => Err(invalid(
+    if whole == network {
+        Ok(network)
+    } else {
+        Err(invalid(
             field,
             format_args!(
                 "{network} has host bits set; write {whole} for the network, or {host} for one host"
             ),
-        )),
+        ))
     }
 }

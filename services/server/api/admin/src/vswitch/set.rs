@@ -34,9 +34,10 @@ pub(super) fn masked(
     let mask = Mask::new(paths, &[&FIELDS[..], &outside::FIELDS].concat())?;
     let ipv4 = family(&mask, request, row, Family::V4, has_pods)?;
     let ipv6 = family(&mask, request, row, Family::V6, has_pods)?;
-    let mut exclusions = match mask.contains("exclusions") {
-        true => decode::ranges("exclusions", &request.exclusions)?,
-        false => own_exclusions(row, [ipv4, ipv6]),
+    let mut exclusions = if mask.contains("exclusions") {
+        decode::ranges("exclusions", &request.exclusions)?
+    } else {
+        own_exclusions(row, [ipv4, ipv6])
     };
     exclusions.extend(decode::ranges("add_exclusions", &request.add_exclusions)?);
     let removed = decode::ranges("remove_exclusions", &request.remove_exclusions)?;
@@ -85,9 +86,10 @@ fn family(
     };
     let before = row.subnet(family);
     let or_empty = |value: Option<String>| value.unwrap_or_default();
-    let cidr = match mask.contains(fields[0]) && !requested[0].is_empty() {
-        true => requested[0].clone(),
-        false => or_empty(before.map(|subnet| subnet.cidr.to_string())),
+    let cidr = if mask.contains(fields[0]) && !requested[0].is_empty() {
+        requested[0].clone()
+    } else {
+        or_empty(before.map(|subnet| subnet.cidr.to_string()))
     };
     let is_left_behind = |gateway: IpAddr| {
         parse::network(&cidr).is_ok_and(|new| {

@@ -50,23 +50,25 @@ pub(super) async fn check_add(backend: &Backend, request: &Allocate) -> Result<(
         let row = ledger.allocation(&key);
         row.is_some_and(|row| !row.boot.as_bytes().is_empty())
     });
-    match had_boot.await? {
-        true => Err(needs_boot().into()),
-        false => Ok(()),
+    if had_boot.await? {
+        Err(needs_boot().into())
+    } else {
+        Ok(())
     }
 }
 
 /// Checks that each optional field is set either on all interfaces of an `AllocateAll` or on none,
 /// because the interfaces do not inherit values from each other.
 pub(super) fn check_interfaces(requests: &[Allocate]) -> Decoded<()> {
-    let check = |field, is_missing: fn(&Allocate) -> bool| match requests.iter().any(is_missing)
-        && !requests.iter().all(is_missing)
-    {
-        true => Err(invalid(
-            field,
-            "is missing from some of the interfaces; set it in each",
-        )),
-        false => Ok(()),
+    let check = |field, is_missing: fn(&Allocate) -> bool| {
+        if requests.iter().any(is_missing) && !requests.iter().all(is_missing) {
+            Err(invalid(
+                field,
+                "is missing from some of the interfaces; set it in each",
+            ))
+        } else {
+            Ok(())
+        }
     };
     check("boot_id", |request| request.boot.as_bytes().is_empty())?;
     check("invoked_at_ms", |request| request.invoked_at_ms == 0)?;

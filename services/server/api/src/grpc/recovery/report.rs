@@ -80,9 +80,10 @@ fn bind(sandbox: &v1::LiveSandbox) -> ReportedBind {
         .flat_map(|text| parse::network(text));
     ReportedBind {
         generation: Generation(sandbox.generation),
-        policy: match claim.as_ref().is_some_and(ClaimName::has_owner) {
-            true => Policy::Delete,
-            false => Policy::Never,
+        policy: if claim.as_ref().is_some_and(ClaimName::has_owner) {
+            Policy::Delete
+        } else {
+            Policy::Never
         },
         claim,
         is_standby: sandbox.standby,

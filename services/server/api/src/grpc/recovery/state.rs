@@ -46,9 +46,10 @@ fn waiting(ledger: &Ledger, node: &Node) -> v1::WaitingNode {
         name: node.name.to_string(),
         identity: node.identity.to_string(),
         allocations: ledger.usage(node.id).map_or(0, |usage| usage.allocations),
-        command: match has_agents(ledger) {
-            true => String::new(),
-            false => format!("berthctl recover confirm --node {}", node.name),
+        command: if has_agents(ledger) {
+            String::new()
+        } else {
+            format!("berthctl recover confirm --node {}", node.name)
         },
     }
 }

@@ -154,9 +154,10 @@ impl Membership {
             store: row.store,
             // Only use `Vote::Given` if the member had asked to stay a learner. Otherwise it would
             // change nothing, and the current cluster version may not support it yet.
-            vote: match row.stays_learner {
-                true => Vote::Given,
-                false => Vote::AsKnown,
+            vote: if row.stays_learner {
+                Vote::Given
+            } else {
+                Vote::AsKnown
             },
         });
         let old = old.map(|id| Command::RemoveMember(RemoveMember { id: MemberId(id) }));
@@ -297,9 +298,10 @@ impl Membership {
 impl UnderWay {
     fn check_repeat(&self, audit: &Audit) -> Result<(), Failure> {
         let is_named = !audit.request_id.as_str().is_empty();
-        match is_named && self.request_id.as_ref() == Some(&audit.request_id) {
-            true => Ok(()),
-            false => Err(under_way(&self.what)),
+        if is_named && self.request_id.as_ref() == Some(&audit.request_id) {
+            Ok(())
+        } else {
+            Err(under_way(&self.what))
         }
     }
 }

@@ -247,9 +247,10 @@ mod tests {
             let update = ServiceUpdate::decode(&message[PREFIX_BYTES..]).expect("an update");
             for node in update.nodes {
                 let name = node.name.parse().expect("a number");
-                match node.gone {
-                    true => nodes.remove(&name),
-                    false => nodes.insert(name, node.zone.as_bytes()[0] - b'0'),
+                if node.gone {
+                    nodes.remove(&name)
+                } else {
+                    nodes.insert(name, node.zone.as_bytes()[0] - b'0')
                 };
             }
         }

@@ -22,9 +22,12 @@ pub struct HistoryCheck {
 impl HistoryCheck {
     pub(super) fn findings(&self) -> Vec<String> {
         let endpoint = &self.endpoint;
-        let of_history = |what: &String| match self.finished {
-            true => format!("{endpoint}, history: {what}; {IF_DAMAGED}"),
-            false => format!("{endpoint}, history: {what}"),
+        let of_history = |what: &String| {
+            if self.finished {
+                format!("{endpoint}, history: {what}; {IF_DAMAGED}")
+            } else {
+                format!("{endpoint}, history: {what}")
+            }
         };
         self.verdict.violations.iter().map(of_history).collect()
     }

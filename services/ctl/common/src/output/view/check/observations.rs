@@ -146,15 +146,16 @@ impl Observations {
             "delete the pod, and set the gateway to {address}: in the Helm value `subnets` or the VSwitch object if one defines \
              the vSwitch, or else with `berthctl vswitch set {vswitch} --gateway {address}`"
         );
-        match taken.is_certain {
-            true => self.differing.push(format!(
+        if taken.is_certain {
+            self.differing.push(format!(
                 "{whose} and the node's bridge both use {address}, because vSwitch {vswitch} has no gateway and the bridge takes its \
                  first address; {remedy}"
-            )),
-            false => self.notes.push(format!(
+            ))
+        } else {
+            self.notes.push(format!(
                 "{whose} has {address}, the first address of vSwitch {vswitch}, which has no gateway. A bridge with isGateway would \
                  use the same address; if the network has one, {remedy}"
-            )),
+            ))
         }
     }
 

@@ -31,9 +31,10 @@ pub(super) fn lists_pod(instance: &VmInstanceFact, pod: &PodIdentity) -> bool {
         .migration
         .iter()
         .flat_map(|state| [&state.source_pod, &state.target_pod]);
-    match instance.pod_uids.is_empty() {
-        false => instance.pod_uids.iter().any(|uid| uid == pod.uid.as_str()),
-        true => named.any(|name| name == pod.name.as_str()),
+    if instance.pod_uids.is_empty() {
+        named.any(|name| name == pod.name.as_str())
+    } else {
+        instance.pod_uids.iter().any(|uid| uid == pod.uid.as_str())
     }
 }
 
