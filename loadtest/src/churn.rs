@@ -95,7 +95,8 @@ pub(crate) async fn play(
     ));
     let monitor = Rc::new(Monitor::new(Duration::from_secs(churn.seconds.into())));
     let player = Rc::new(Player::new(churn, Rc::clone(&driver), Rc::clone(&monitor)));
-    let (sample, begun) = (Sample::take(watched)?, Instant::now());
+    let sample = Sample::take(watched)?;
+    let begun = Instant::now();
     let initial = plan.initial.len() as u64;
     // Run the pods' tasks in their own `LocalSet`, so that dropping this future cancels them.
     let load = async { LocalSet::new().run_until(player.play(plan)).await };

@@ -22,7 +22,8 @@ pub fn clean(cluster: &Cluster, is_dry_run: bool, print_line: impl Fn(&str)) -> 
     cluster.run(async {
         let client = cluster.client()?;
         let found = Inventory::read(&client).await?;
-        let (all, mut outcome) = (found.prefixes(), Ok(()));
+        let all = found.prefixes();
+        let mut outcome = Ok(());
         if all.is_empty() {
             print_line("No load test has left anything on this cluster.");
         }

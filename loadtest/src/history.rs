@@ -193,7 +193,8 @@ struct Pods {
 
 impl Target for Pods {
     async fn perform(&self, number: u64) -> Result<(), String> {
-        let (client, add) = (&self.prepared.client, request(&self.prepared, number));
+        let client = &self.prepared.client;
+        let add = request(&self.prepared, number);
         if self.adds {
             return client
                 .allocate(add)

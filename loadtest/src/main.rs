@@ -160,7 +160,8 @@ fn run_plugins(arguments: &PluginsArguments) -> Result<ExitCode, Error> {
 
 fn run_ready(arguments: &ReadyArguments) -> Result<ExitCode, Error> {
     let ready = ready::ready(&arguments.cluster.open()?, arguments.within())?;
-    let (bound, revision) = (ready.bound, ready.revision);
+    let bound = ready.bound;
+    let revision = ready.revision;
     let line = format!("serving; {bound} addresses are bound at revision {revision}\n");
     write(&ready, &line, arguments.json.as_deref())?;
     Ok(ExitCode::SUCCESS)

@@ -98,10 +98,8 @@ async fn run_measurement(plan: &Plan) -> Result<Report, Error> {
     let identities = Identities::new(plan.authority.as_ref(), plan.cluster.options().tls)?;
     let (prepared, spare_node) = prepare(plan, &identities).await?;
     let (clients, nodes) = nodes::join(&prepared, &identities).await?;
-    let (adds, next) = (
-        BerthAdd::connect(Arc::clone(&prepared)).await?,
-        Rc::new(Cell::new(0)),
-    );
+    let adds = BerthAdd::connect(Arc::clone(&prepared)).await?;
+    let next = Rc::new(Cell::new(0));
     let filled = load::counted(adds.clone(), IN_FLIGHT, plan.pods, Rc::clone(&next)).await;
     let mut report = Report {
         nodes: plan.nodes,
@@ -124,7 +122,8 @@ async fn run_measurement(plan: &Plan) -> Result<Report, Error> {
         .servers
         .iter()
         .find(|server| server.name == prepared.leader);
-    let (before_ns, first) = (leader.and_then(main_thread_ns), next.get());
+    let before_ns = leader.and_then(main_thread_ns);
+    let first = next.get();
     let measured = run(plan, (adds, changes.clone()), Rc::clone(&next)).await;
     let used = before_ns.zip(leader.and_then(main_thread_ns));
     report.main_thread_us =
@@ -224,7 +223,8 @@ impl Report {
     /// Formats the report as text for a terminal.
     pub fn text(&self) -> String {
         let reached = self.reached_all.as_ref().map(|took| {
-            let (p50, p99) = (took.p50_us / 1_000, took.p99_us / 1_000);
+            let p50 = took.p50_us / 1_000;
+            let p99 = took.p99_us / 1_000;
             format!("; a change reached every node after {p50} ms (p50), {p99} ms (p99)")
         });
         let faults: String = self

@@ -55,7 +55,8 @@ impl Watched {
 
     /// Returns the load tester's own process.
     pub fn ourselves() -> Self {
-        let (name, id) = ("client".to_owned(), std::process::id());
+        let name = "client".to_owned();
+        let id = std::process::id();
         Self { name, id }
     }
 

@@ -313,7 +313,8 @@ impl Round {
         let measured = self.latency.iter().filter(|(_, latency)| latency.count > 0);
         let latencies = measured.map(|(request, latency)| {
             let ms = |us: u64| us as f64 / 1_000.0;
-            let (p50, p99) = (ms(latency.p50_us), ms(latency.p99_us));
+            let p50 = ms(latency.p50_us);
+            let p99 = ms(latency.p99_us);
             format!(", {request} p50 {p50:.2} ms p99 {p99:.2} ms")
         });
         let latencies = latencies.collect::<String>();

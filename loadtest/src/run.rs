@@ -320,7 +320,8 @@ async fn add_audit(
         book.faults().to_vec(),
         audit,
     ));
-    (report.version, report.replicas) = (prepared.version.clone(), prepared.members);
+    report.version = prepared.version.clone();
+    report.replicas = prepared.members;
     if let Some(tester) = &mut report.tester {
         // Read the peak memory again, because the comparison needs more memory than the load did.
         tester.resident_peak_bytes = Watched::ourselves().peak_bytes().unwrap_or(0);

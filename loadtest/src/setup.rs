@@ -145,7 +145,8 @@ pub(crate) async fn prepare_in_zones(
     wanted: Requirements<'_>,
     zones: Vec<usize>,
 ) -> Result<Prepared, Error> {
-    let (client, options) = (cluster.client()?, cluster.options());
+    let client = cluster.client()?;
+    let options = cluster.options();
     let (leader, status) = leader(&client, &options.endpoints).await?;
     let plan = begin(cluster, &client, &wanted, (&leader, &status)).await?;
     let mut subnets = Vec::new();
@@ -222,7 +223,8 @@ pub(crate) async fn leader(
     given: &[String],
 ) -> Result<(String, ClusterStatusResponse), Error> {
     let until = Instant::now() + SETUP_DEADLINE;
-    let (mut reason, mut named) = ("none of these servers is the leader".to_owned(), None);
+    let mut reason = "none of these servers is the leader".to_owned();
+    let mut named = None;
     while Instant::now() < until {
         for endpoint in given.iter().cloned().chain(named.take()) {
             let asked = async {

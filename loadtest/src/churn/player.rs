@@ -81,7 +81,8 @@ impl<D: Driver> Player<D> {
         self.end.set(begun + plan.steps.length);
         let mut tasks = JoinSet::new();
         for (at, step) in plan.steps {
-            let (due, player) = (begun + at, Rc::clone(self));
+            let due = begun + at;
+            let player = Rc::clone(self);
             if due > Instant::now() {
                 sleep_until(due).await;
             }

@@ -193,7 +193,9 @@ impl Server {
         command.arg(format!("--listen-peer={}", own.peer.address));
         command.arg(format!("--listen-metrics={}", own.metrics.address));
         for member in members {
-            let (name, client, peer) = (&member.name, member.client.url(), member.peer.url());
+            let name = &member.name;
+            let client = member.client.url();
+            let peer = member.peer.url();
             command.arg(format!("--member=name={name},client={client},peer={peer}"));
         }
         let log = folder.join(format!("{}.log", own.name));

@@ -102,7 +102,8 @@ fn round_figures(round: &Round) -> Vec<KeyFigure> {
 }
 
 fn changes(first: &Report, second: &Report) -> Vec<[Html; 4]> {
-    let (first, second) = (key_figures(first), key_figures(second));
+    let first = key_figures(first);
+    let second = key_figures(second);
     let value = |all: &[KeyFigure], name: &str| {
         all.iter()
             .find(|figure| figure.0 == name)
@@ -112,7 +113,8 @@ fn changes(first: &Report, second: &Report) -> Vec<[Html; 4]> {
         .iter()
         .filter(|figure| value(&first, &figure.0).is_none());
     let rows = first.iter().chain(new).map(|(name, unit, _)| {
-        let (before, after) = (value(&first, name), value(&second, name));
+        let before = value(&first, name);
+        let after = value(&second, name);
         [
             text(name),
             unit.show(before),

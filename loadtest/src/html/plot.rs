@@ -140,7 +140,8 @@ impl<'a> Scales<'a> {
             ])
         });
         let points = text(points.collect::<serde_json::Value>().to_string());
-        let (title, legend) = (text(&self.figure.title), self.legend(chart));
+        let title = text(&self.figure.title);
+        let legend = self.legend(chart);
         Ok(trusted(format!(
             r#"<figure data-points="{points}"><div class="plot" role="img" aria-label="{title}, over time">{svg}</div>{legend}</figure>"#
         )))

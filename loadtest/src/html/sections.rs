@@ -115,7 +115,8 @@ pub(super) fn requests(report: &Report) -> Option<Html> {
 
 pub(super) fn correctness(report: &Report) -> Option<Html> {
     let correctness = report.correctness.as_ref()?;
-    let (counts, audit) = (&correctness.counts, &correctness.audit);
+    let counts = &correctness.counts;
+    let audit = &correctness.audit;
     let changed = counts.statics_recreated.saturating_sub(counts.statics_kept);
     let rows = [
         (

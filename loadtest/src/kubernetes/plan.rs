@@ -50,7 +50,8 @@ impl Plan {
         ]
         .concat();
         let limits = usable.iter().map(|node| pod_limit(node));
-        let (capacity, initial) = (limits.sum(), initial_pods(&churn));
+        let capacity = limits.sum();
+        let initial = initial_pods(&churn);
         if initial > capacity {
             return Err(format!(
                 "the scenario begins with {initial} pods, and its nodes take {capacity}; make it smaller with --scale"
@@ -86,7 +87,8 @@ impl Plan {
 }
 
 fn is_usable(node: &Value) -> bool {
-    let (spec, status) = (&node["spec"], &node["status"]);
+    let spec = &node["spec"];
+    let status = &node["status"];
     items(&status["conditions"])
         .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
         && status["nodeInfo"]["operatingSystem"] != "windows"

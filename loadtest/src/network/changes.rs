@@ -54,10 +54,8 @@ impl Target for Changes {
         let turn = number - self.pods;
         let is_add = turn.is_multiple_of(2);
         let pod = turn / 2 + if is_add { self.pods } else { 0 };
-        let (add, client) = (
-            request(&self.prepared, pod),
-            &self.clients[pod as usize % self.clients.len()],
-        );
+        let add = request(&self.prepared, pod);
+        let client = &self.clients[pod as usize % self.clients.len()];
         let revision = if is_add {
             client.allocate(add).await.map(|answer| answer.revision)
         } else {

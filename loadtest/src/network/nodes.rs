@@ -134,7 +134,8 @@ impl Watchers {
         }));
         let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_NODES));
         for (place, node) in nodes.into_iter().enumerate() {
-            let (seen, turns) = (Arc::clone(&seen), Arc::clone(&turns));
+            let seen = Arc::clone(&seen);
+            let turns = Arc::clone(&turns);
             runtime.spawn(async move {
                 let source = watch(&node, place, &seen, &turns).await;
                 lock(&seen).failure = Some(setup::failed(
@@ -225,7 +226,8 @@ async fn watch(
             }
             if head.synced {
                 lock(seen).arrivals[place].push((head.revision, Instant::now()));
-                (request.origin, request.revision) = (head.origin, head.revision);
+                request.origin = head.origin;
+                request.revision = head.revision;
                 drop(turn.take());
             }
         }

@@ -126,7 +126,8 @@ impl Pool {
         let until = Instant::now() + SETTLED_WITHIN;
         loop {
             let counts = self.counts().await?;
-            let (bound, free) = (number(&counts.bound), number(&counts.free));
+            let bound = number(&counts.bound);
+            let free = number(&counts.free);
             if bound == in_use && bound + free == self.size {
                 return Ok(());
             }

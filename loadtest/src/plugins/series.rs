@@ -47,7 +47,8 @@ impl Series {
         next: &mut u64,
         turns: &mut PluginSamples,
     ) -> Result<(), Error> {
-        let (first, begun) = (*next, Instant::now());
+        let first = *next;
+        let begun = Instant::now();
         for at in 0..self.calls {
             if at >= MIN_ADDS && begun.elapsed() > self.time_limit {
                 break;

@@ -220,7 +220,8 @@ impl Monitor {
     }
 
     fn end_interval(&self) {
-        let (now, cpu) = (Instant::now(), cpu_time());
+        let now = Instant::now();
+        let cpu = cpu_time();
         let (since, cpu_before) = self.since.replace((now, cpu));
         let seconds = (now - since).as_secs_f64();
         // Divide by at least a quarter of a second. The last interval can be so short that its

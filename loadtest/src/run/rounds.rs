@@ -34,7 +34,8 @@ pub(super) async fn rounds<T: Target>(
     let mut rounds = Vec::new();
     for in_flight in &scenario.in_flight {
         let (sample, measuring) = sampling(watched);
-        let (target, next) = (target.clone(), Rc::clone(&next));
+        let target = target.clone();
+        let next = Rc::clone(&next);
         let measured = load::closed(target, *in_flight, length, next, measuring).await;
         let Some(mut round) = build_round("closed loop", request, measured, sample, watched) else {
             break;
@@ -45,7 +46,8 @@ pub(super) async fn rounds<T: Target>(
     }
     for per_second in &scenario.open_loop_per_second {
         let (sample, measuring) = sampling(watched);
-        let (target, next) = (target.clone(), Rc::clone(&next));
+        let target = target.clone();
+        let next = Rc::clone(&next);
         let measured = load::open(
             target,
             (*per_second, scenario.seed),
@@ -70,7 +72,8 @@ type SampleSlot = Rc<RefCell<Option<Result<Sample, Error>>>>;
 /// when the warm-up ends.
 fn sampling(watched: &[Watched]) -> (SampleSlot, impl FnOnce() + use<>) {
     let taken = SampleSlot::default();
-    let (for_load, watched) = (Rc::clone(&taken), watched.to_vec());
+    let for_load = Rc::clone(&taken);
+    let watched = watched.to_vec();
     let take = move || *for_load.borrow_mut() = Some(Sample::take(&watched));
     (taken, take)
 }

@@ -48,7 +48,8 @@ impl Plan {
                 "an earlier run's subnets are in the way; run `berth-loadtest clean` first".into()
             }));
         }
-        let (mut taken, mut note) = (ranges::taken(&found.vswitches), None);
+        let mut taken = ranges::taken(&found.vswitches);
+        let mut note = None;
         if found.is_shared() || !ranges::are_free(&subnets.concat(), &taken) {
             for subnet in &mut subnets {
                 *subnet = ranges::spare(subnet, &mut taken)?;
@@ -139,11 +140,9 @@ fn format_ranges(subnets: &[Ranges]) -> String {
 
 fn history(status: &GetLoadTestStatusResponse, calls: u64) -> String {
     let mib = |bytes: u64| format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20));
-    let (size, limit, events) = (
-        status.history_bytes,
-        status.history_limit_bytes,
-        status.history_events,
-    );
+    let size = status.history_bytes;
+    let limit = status.history_limit_bytes;
+    let events = status.history_events;
     let added = calls.saturating_mul(BYTES_PER_CALL);
     let excess = size.saturating_add(added).saturating_sub(limit).min(added);
     let share = (excess as f64 / size.max(1) as f64).min(1.0);

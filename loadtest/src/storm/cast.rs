@@ -197,7 +197,8 @@ impl Simulation {
                 let at = Instant::now();
                 let addresses = answer.addresses.into_iter();
                 let addresses: Vec<String> = addresses.map(|given| given.address).collect();
-                let (name, holder) = (&pod.name, &pod.container_id);
+                let name = &pod.name;
+                let holder = &pod.container_id;
                 let mut book = self.book.borrow_mut();
                 book.record_static_add(name, holder, &addresses);
                 let given = (addresses, setup::now_ms());

@@ -45,7 +45,8 @@ struct EtcdInfo {
 
 impl EtcdCreate {
     pub(crate) async fn connect(servers: Options, run: u64) -> Result<Self, Error> {
-        let (endpoints, pem) = (&servers.endpoints, certificates(&servers)?);
+        let endpoints = &servers.endpoints;
+        let pem = certificates(&servers)?;
         let until = Instant::now() + ELECTED_WITHIN;
         loop {
             match leader(endpoints, pem.as_deref()).await {

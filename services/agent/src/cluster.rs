@@ -260,7 +260,8 @@ impl Cluster {
             .as_ref()
             .map(|report| report.off_link.clone());
         let node_cidrs = std::fs::read_to_string(&self.node_cidrs_file).unwrap_or_default();
-        let (overlay, ranges) = (self.overlay_subnets(), self.ranges());
+        let overlay = self.overlay_subnets();
+        let ranges = self.ranges();
         let mirror = self.mirror();
         ClusterSubnets {
             services: node_cidrs.lines().flat_map(parse::network).collect(),

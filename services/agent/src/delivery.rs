@@ -149,10 +149,8 @@ async fn report_offline_add(session: &Session, pods: &Pods, given: &OfflineAdd) 
         ));
     };
     request.session_epoch = epoch;
-    let (key, invoked_at_ms) = (
-        request.attachment.as_ref().map(Key::from),
-        request.invoked_at_ms,
-    );
+    let key = request.attachment.as_ref().map(Key::from);
+    let invoked_at_ms = request.invoked_at_ms;
     let delivered = |generation| {
         if let Some(key) = &key {
             pods.update(|all| all.delivered(key, invoked_at_ms, generation));
@@ -211,7 +209,8 @@ pub async fn send_release(session: &Session, pending: &Pending, link_gone: bool)
     if release.session_epoch > 0 && matches!(outcome, Err(Error::Refused(_))) {
         // The session may have ended while the request was in flight. Retry without it, because a
         // DEL is also valid without a session.
-        (release.session_epoch, release.link_gone) = (0, false);
+        release.session_epoch = 0;
+        release.link_gone = false;
         outcome = client.release(release).await;
     }
     match outcome {
@@ -279,7 +278,8 @@ async fn block_addresses(
     if release.boot_id != session.identity.boot_id {
         return false;
     }
-    let (addresses, container) = (pending.static_addresses(), key.container_id.clone());
+    let addresses = pending.static_addresses();
+    let container = key.container_id.clone();
     let sandbox = sandbox.clone();
     let invoked_at_ms = release.invoked_at_ms;
     let silenced = spawn_blocking(move || {

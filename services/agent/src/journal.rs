@@ -146,7 +146,8 @@ impl Journal {
         fs::rename(&temporary, &self.path)?;
         // Switch to the new file even if the folder sync below fails, because the rename has
         // already made it the current one.
-        (self.file, self.length) = (file, length);
+        self.file = file;
+        self.length = length;
         sync_folder(&self.path)
     }
 

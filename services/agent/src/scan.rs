@@ -73,7 +73,8 @@ impl Scanner {
     /// `other_bytes` is the size of the rest of the renewal. The scan is shortened if the total
     /// would be too large.
     pub fn for_renewal(&self, other_bytes: usize) -> Option<AddressScan> {
-        let (mut latest, now_ms) = (self.latest.lock(), boot_time_ms());
+        let mut latest = self.latest.lock();
+        let now_ms = boot_time_ms();
         latest.is_missed = now_ms > latest.ended_ms + AGE_MAX_MS;
         let is_due = now_ms >= latest.send_at_ms && !latest.is_missed;
         if !is_due && !latest.scan.is_urgent {
@@ -196,7 +197,8 @@ impl Scanner {
         if has_news {
             latest.send_at_ms = 0;
         }
-        (latest.scan.addresses, latest.ended_ms) = (addresses, boot_time_ms());
+        latest.scan.addresses = addresses;
+        latest.ended_ms = boot_time_ms();
         latest.scan.incomplete = outcome.err().map_or_else(String::new, |reason| {
             format!(
                 "its berth-agent cannot read all network namespaces ({reason}); run it as root, and mount the node's /run into its container with \

@@ -243,11 +243,13 @@ fn leak<T>(part: T) -> &'static T {
 }
 
 fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Error> {
-    let (state_dir, settings) = (&arguments.state_dir, arguments.settings());
+    let state_dir = &arguments.state_dir;
+    let settings = arguments.settings();
     let host = leak(Host::open()?);
     let identity = Identity::of_this_node(arguments)?;
     let (session, renewal_requests) = Session::open(state_dir, identity, client(arguments)?)?;
-    let (session, streams) = (leak(session), leak(Streams::default()));
+    let session = leak(session);
+    let streams = leak(Streams::default());
     let Identity { node, boot_id, .. } = &session.identity;
     let pods = Pods::open(state_dir, boot_id, session.boot.is_copy());
     let pods = leak(pods.map_err(at(state_dir))?);
@@ -324,7 +326,8 @@ fn spawn_streams(
     } = *parts;
     let mut certificates = Vec::from_iter(session.client.certificates());
     let mut connect = || client(arguments).inspect(|new| certificates.extend(new.certificates()));
-    let (handler, client) = (RouteHandler { cluster, links }, connect()?);
+    let handler = RouteHandler { cluster, links };
+    let client = connect()?;
     tokio::spawn(async move {
         cluster.wait_until_needed(links).await;
         watch::run(handler, client, session, streams).await;

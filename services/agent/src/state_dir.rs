@@ -16,7 +16,8 @@ pub fn lock_for_agent(folder: &Path) -> Result<Option<File>, FileError> {
     if !is_cleaning_up(folder) {
         return try_lock(folder);
     }
-    let (file, marker) = (open(folder)?, folder.join(CLEANING_UP));
+    let file = open(folder)?;
+    let marker = folder.join(CLEANING_UP);
     file.lock().map_err(at(folder))?;
     fs::remove_file(&marker).map_err(at(&marker))?;
     Ok(Some(file))
@@ -25,7 +26,8 @@ pub fn lock_for_agent(folder: &Path) -> Result<Option<File>, FileError> {
 /// Locks the state folder, and marks a clean-up as in progress. Returns `None` if an agent is
 /// running.
 pub fn begin_clean_up(folder: &Path) -> Result<Option<File>, FileError> {
-    let (lock, marker) = (try_lock(folder)?, folder.join(CLEANING_UP));
+    let lock = try_lock(folder)?;
+    let marker = folder.join(CLEANING_UP);
     if lock.is_some() {
         File::create(&marker).map_err(at(&marker))?;
     }

@@ -220,7 +220,8 @@ fn known_capabilities(bytes: &[u8]) -> Option<Vec<&[u8]>> {
         [1..=255, 255, extended @ ..] => (extended, 2),
         _ => (bytes, 1),
     };
-    let (mut options, mut known) = (field(&mut bytes, length_bytes)?, Vec::new());
+    let mut options = field(&mut bytes, length_bytes)?;
+    let mut known = Vec::new();
     while let Some(&kind) = options.split_off_first() {
         let mut list = field(&mut options, length_bytes)?;
         while kind == CAPABILITIES && !list.is_empty() {
@@ -281,10 +282,8 @@ impl Encoder {
             return Err(Error::Encode("it is too long".into()));
         }
         prefixes.chunks(PREFIXES_MAX).try_for_each(|prefixes| {
-            let (mut update, addrs) = (
-                BgpUpdateMessage::new(),
-                nlri(Family::of(path.next_hop), prefixes),
-            );
+            let mut update = BgpUpdateMessage::new();
+            let addrs = nlri(Family::of(path.next_hop), prefixes);
             match path.next_hop {
                 IpAddr::V4(_) => update.updates = addrs,
                 IpAddr::V6(hop) => update.attrs.push(BgpAttrItem::MPUpdates(BgpMPUpdates {
@@ -308,7 +307,8 @@ impl Encoder {
     }
 
     fn unreachable(&mut self, family: Family, prefixes: &[IpNet]) -> Result<(), Error> {
-        let (mut update, addrs) = (BgpUpdateMessage::new(), nlri(family, prefixes));
+        let mut update = BgpUpdateMessage::new();
+        let addrs = nlri(family, prefixes);
         match family {
             Family::Ipv4 => update.withdraws = addrs,
             Family::Ipv6 => update.attrs.push(BgpAttrItem::MPWithdraws(addrs.into())),
@@ -335,7 +335,8 @@ impl Encoder {
 }
 
 fn nlri(family: Family, prefixes: &[IpNet]) -> BgpAddrs {
-    let (mut ipv4, mut ipv6) = (Vec::new(), Vec::new());
+    let mut ipv4 = Vec::new();
+    let mut ipv6 = Vec::new();
     for prefix in prefixes {
         match prefix.network() {
             IpAddr::V4(address) => ipv4.push(BgpAddrV4::new(address, prefix.prefix_len())),
@@ -350,7 +351,8 @@ fn nlri(family: Family, prefixes: &[IpNet]) -> BgpAddrs {
 
 /// Builds the path attributes of an UPDATE, in the order of their type codes.
 fn attributes(path: &Path<'_>) -> impl Iterator<Item = BgpAttrItem> {
-    let (mut standard, mut large) = (Vec::new(), Vec::new());
+    let mut standard = Vec::new();
+    let mut large = Vec::new();
     for community in path.communities {
         match *community {
             Community::Standard([high, low]) => standard.push(BgpCommunity::from(high, low)),

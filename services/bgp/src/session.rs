@@ -161,7 +161,8 @@ impl Session {
     }
 
     fn accept(&mut self, mut open: Open) -> Result<(), Error> {
-        let (expected, found) = (self.peer.peer_asn, open.asn);
+        let expected = self.peer.peer_asn;
+        let found = open.asn;
         if found != expected {
             return Err(Error::PeerAsn { expected, found });
         }
@@ -179,7 +180,8 @@ impl Session {
         }
         open.families.retain(|family| self.offered.contains(family));
         self.hold_time = seconds(open.hold_time_s.min(self.peer.hold_time_s));
-        (self.state, self.remote) = (State::OpenConfirm, Some(open));
+        self.state = State::OpenConfirm;
+        self.remote = Some(open);
         self.output.keepalive();
         Ok(())
     }
@@ -248,7 +250,8 @@ impl Session {
         else {
             return Ok(());
         };
-        let (before, is_refresh) = (self.announced.remove(&family), self.refresh.remove(&family));
+        let before = self.announced.remove(&family);
+        let is_refresh = self.refresh.remove(&family);
         let mut by_med = BTreeMap::<u32, Vec<IpNet>>::new();
         for (prefix, med) in &wanted {
             if is_refresh || before.as_ref().and_then(|routes| routes.get(prefix)) != Some(med) {
@@ -256,7 +259,8 @@ impl Session {
             }
         }
         if let Some(next_hop) = self.export.next_hop(family) {
-            let (attributes, is_internal) = (&self.export.attributes, self.peer.is_internal());
+            let attributes = &self.export.attributes;
+            let is_internal = self.peer.is_internal();
             for (med, prefixes) in by_med {
                 let path = Path {
                     next_hop,

@@ -47,7 +47,8 @@ const READ_BYTES: usize = 16 * 1024;
 /// The speaker sends no Cease notification when it returns or is dropped. Routers therefore treat
 /// its exit as a graceful restart.
 pub async fn run(mut config: Receiver<Config>, host: Arc<dyn Host>) {
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeSet::new();
     while !config.borrow_and_update().is_final {
         let names = BTreeSet::from_iter(config.borrow().peers.keys().cloned());
         host.retain(&names);
@@ -131,7 +132,8 @@ impl PeerTask {
     /// Connects to the peer, and reconnects with backoff after each failure, until its settings
     /// change or it is removed.
     async fn keep_connected(&mut self, peer: &Peer) {
-        let (host, name) = (self.host.clone(), self.name.clone());
+        let host = self.host.clone();
+        let name = self.name.clone();
         let mut reporter = Reporter::new(&name, |status| host.report(&name, Some(status)));
         let mut backoff = RETRY_MIN;
         loop {
@@ -314,7 +316,8 @@ impl Connection {
     /// Performs one non-blocking write and one non-blocking read, and then runs the session's
     /// timers.
     fn exchange(&mut self) -> Result<(), Error> {
-        let (now, mut buffer) = (Instant::now(), [0; READ_BYTES]);
+        let now = Instant::now();
+        let mut buffer = [0; READ_BYTES];
         // Ignore a write error. Reading will fail too, but only after it has returned any
         // NOTIFICATION that gives the reason.
         if !self.session.output().is_empty()

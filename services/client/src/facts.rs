@@ -424,7 +424,8 @@ impl Feed {
 
     fn send(&mut self, report: Report) {
         self.version += 1;
-        let (version, report) = (self.version, Some(report));
+        let version = self.version;
+        let report = Some(report);
         let report = FactsReport { version, report };
         // An error means that the stream has ended. That is detected when the acknowledgements end
         // too.

@@ -190,7 +190,8 @@ impl Budget {
             return None;
         }
         self.probed_at_ms = Some(now_ms);
-        let (first, count) = (self.lanes(action).next(), self.lanes(action).count());
+        let first = self.lanes(action).next();
+        let count = self.lanes(action).count();
         let turns = self.turns.entry(action).or_default();
         if first != Some(lane) {
             turns.last = Some(lane);

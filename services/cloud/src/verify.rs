@@ -43,7 +43,8 @@ pub async fn run(
     is_interrupted: &dyn Fn() -> bool,
     begins: &dyn Fn(&Behaviour),
 ) -> Report {
-    let (trial, mut report) = (Trial::new(api, plan, is_interrupted), Report::default());
+    let trial = Trial::new(api, plan, is_interrupted);
+    let mut report = Report::default();
     if let Err(problem) = trial.check_permissions().await {
         report.failure = Some(problem.to_string());
         return report;

@@ -45,7 +45,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         // came before or after an ADD.
         ..ReleaseRequest::default()
     };
-    let (container, interface) = (&environment.container_id, &environment.interface);
+    let container = &environment.container_id;
+    let interface = &environment.interface;
     match client.release(release.clone()).await {
         Ok(response) if response.released => {}
         Ok(_) => note(&format!(

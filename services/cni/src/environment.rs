@@ -151,7 +151,8 @@ impl Environment {
         if !absent.is_empty() {
             return Err(missing(&absent));
         }
-        let (container_id, interface) = (text("CNI_CONTAINERID")?, text("CNI_IFNAME")?);
+        let container_id = text("CNI_CONTAINERID")?;
+        let interface = text("CNI_IFNAME")?;
         let names_attachment = verb.required().contains(&"CNI_CONTAINERID");
         let mut beyond_limits = None;
         if names_attachment {

@@ -37,10 +37,8 @@ pub fn leases(request: &Request) -> Option<HostLocalLeases> {
 /// Berth has replaced `host-local`, so that plugin no longer receives the DELs and cannot delete
 /// the files itself.
 pub fn release(request: &Request) {
-    let (container, interface) = (
-        &request.environment.container_id,
-        &request.environment.interface,
-    );
+    let container = &request.environment.container_id;
+    let interface = &request.environment.interface;
     for path in files(request).into_iter().flatten().map(|file| file.path()) {
         let text = fs::read_to_string(&path).unwrap_or_default();
         let mut words = text.split_whitespace();

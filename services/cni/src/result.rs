@@ -38,7 +38,8 @@ pub fn success(
 /// Builds the ADD's result when berth-cni is the main plugin. The pod's interfaces, addresses and
 /// routes are appended to the result of the previous plugins.
 pub fn with_link(request: &Request, link: &PodLink) -> Result<Value, Error> {
-    let (version, environment) = (request.config.version, &request.environment);
+    let version = request.config.version;
+    let environment = &request.environment;
     let mut result = request
         .config
         .previous_result

@@ -123,10 +123,8 @@ fn document() -> String {
     let error = schemas.message(&POOL.get_message_by_name("berth.v1.Refusal").expect("known"));
     let body = json!({"schema": {"type": "object", "properties": {"error": error}}});
     let responses = json!({"Refused": {"description": "Why not, and what to do", "content": {"application/json": body}}});
-    let (info, schemas) = (
-        json!({"title": "Berth", "version": "v1"}),
-        lines(&schemas.0),
-    );
+    let info = json!({"title": "Berth", "version": "v1"});
+    let schemas = lines(&schemas.0);
     format!(
         r#"{{"openapi":"3.1.0","info":{info},"paths":{paths},"components":{{"responses":{responses},"schemas":{schemas}}}}}"#
     ) + "\n"

@@ -32,7 +32,8 @@ impl Context {
             self.tls_ca = saved.tls_ca;
         }
         if is_open("tls_cert") {
-            (self.tls_cert, self.tls_key) = (saved.tls_cert, saved.tls_key);
+            self.tls_cert = saved.tls_cert;
+            self.tls_key = saved.tls_key;
         }
         Ok(self)
     }

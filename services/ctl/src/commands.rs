@@ -115,7 +115,8 @@ fn with_checked_names(noun: clap::Command) -> clap::Command {
 fn with_create_and_delete(command: clap::Command) -> clap::Command {
     command.mut_subcommands(|noun| {
         let lacks = |verb| noun.find_subcommand(verb).is_none();
-        let (lacks_create, lacks_delete) = (lacks("create"), lacks("delete"));
+        let lacks_create = lacks("create");
+        let lacks_delete = lacks("delete");
         with_create_and_delete(noun.mut_subcommands(|verb| match verb.get_name() {
             "set" | "register" | "add" | "save" if lacks_create => verb.visible_alias("create"),
             "remove" | "release" if lacks_delete => verb.visible_alias("delete"),

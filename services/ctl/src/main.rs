@@ -169,7 +169,9 @@ async fn watch(
     session: &Session,
     mut document: Box<dyn Document>,
 ) -> Result<bool, Error> {
-    let (listing, format, mut shown) = (session.listing(), session.format(), None);
+    let listing = session.listing();
+    let format = session.format();
+    let mut shown = None;
     loop {
         let mut rendered = listing.render(&*document, format)?;
         // Ignore the revision line when comparing results, because the revision increases with

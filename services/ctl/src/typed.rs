@@ -69,7 +69,8 @@ impl CommandArguments {
         while let Some((name, inner)) = matches.subcommand()
             && let Some(verb) = command.find_subcommand(name)
         {
-            (command, matches) = (verb, inner);
+            command = verb;
+            matches = inner;
         }
         let all = command
             .get_arguments()

@@ -386,7 +386,8 @@ impl Node {
         if self.attachments.contains_key(owner) || !self.is_used() {
             return Ok(());
         }
-        let (kernel, mac) = (&mut Kernel::open()?, owner.node_mac());
+        let kernel = &mut Kernel::open()?;
+        let mac = owner.node_mac();
         for prefix in [MAIN_PREFIX, SIDE_PREFIX] {
             if let Some(link) = kernel
                 .link(&mac.name(prefix))?

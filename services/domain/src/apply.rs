@@ -225,7 +225,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
 /// never propose such a command. If it does, this check makes all replicas refuse the command in
 /// the same way.
 fn check_version(context: &Context, command: &Command) -> Result<(), Refusal> {
-    let (needed, current) = (command.min_version(), context.ledger.version());
+    let needed = command.min_version();
+    let current = context.ledger.version();
     if needed <= current {
         Ok(())
     } else {

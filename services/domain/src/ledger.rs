@@ -303,7 +303,8 @@ impl Ledger {
     /// and matches the hash chain.
     pub fn replay(&mut self, group: &EventGroup) -> Result<(), Error> {
         if !group.follows(self.revision) {
-            let (revision, found) = (self.revision, group.revision);
+            let revision = self.revision;
+            let found = group.revision;
             return Err(Error::Gap { revision, found });
         }
         if next_chain_hash(&self.chain, group, &mut self.scratch) != group.chain {

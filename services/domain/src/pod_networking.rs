@@ -107,7 +107,8 @@ impl PodNetworking {
     /// among the matching rules.
     pub fn mismatch<'a>(&'a self, subject: Subject<'a>) -> Option<Mismatch<'a>> {
         let selector = &self.spec.selector;
-        let (pods, namespaces) = (selector.pods.as_ref(), selector.namespaces.as_ref());
+        let pods = selector.pods.as_ref();
+        let namespaces = selector.namespaces.as_ref();
         if !selector.match_all && pods.is_none() && namespaces.is_none() {
             return Some(Mismatch::NoSelector);
         }

@@ -98,7 +98,8 @@ impl Credential {
         let Some(own) = credential else {
             return pending().await;
         };
-        let (acceptor, certificate) = (&own.acceptor, &*own.certificate);
+        let acceptor = &own.acceptor;
+        let certificate = &*own.certificate;
         let listed = async {
             acceptor.denylist.as_ref()?.until_listed(certificate).await;
             Some("its certificate is revoked")

@@ -96,7 +96,8 @@ async fn serve_connection(connection: Connection, router: Router) {
     if peer.is_some() {
         slot.keep();
     }
-    let (info, (work, working)) = (ConnectInfo { local, peer }, watch::channel(0));
+    let info = ConnectInfo { local, peer };
+    let (work, working) = watch::channel(0);
     let service = service_fn(move |request| {
         slot.touch();
         answer(

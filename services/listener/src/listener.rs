@@ -129,9 +129,11 @@ impl Listener {
         handle: impl Fn(Connection) -> F + Clone + Send + 'static,
     ) {
         let (close, closing) = watch::channel(());
-        let (acceptor, port) = (acceptor.map(Arc::new), self.port);
+        let acceptor = acceptor.map(Arc::new);
+        let port = self.port;
         let accept_all = async move {
-            let (slots, mut warned_at) = (Slots::new(port.capacity()), None);
+            let slots = Slots::new(port.capacity());
+            let mut warned_at = None;
             loop {
                 let stream = self.accept().await;
                 self.warn_if_full(&slots, &mut warned_at);
@@ -173,7 +175,8 @@ impl Listener {
     fn warn_if_full(&self, slots: &Slots, warned_at: &mut Option<Instant>) {
         if slots.is_full() && warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
             *warned_at = Some(Instant::now());
-            let (address, connections) = (self.address, self.port.capacity());
+            let address = self.address;
+            let connections = self.port.capacity();
             warn!(%address, connections, "connection limit reached on this port; closing the least active connections. Run `ss -tn` to see the clients");
         }
     }

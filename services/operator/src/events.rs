@@ -97,7 +97,8 @@ impl Events {
         let (keys, events): (Vec<_>, Vec<_>) = events.into_iter().unzip();
         let mut outcome = Ok(());
         for (index, previous_count) in self.due.select_due(&keys, self.started.elapsed()) {
-            let (event, key) = (&events[index], &keys[index]);
+            let event = &events[index];
+            let key = &keys[index];
             match self.create_or_repeat(event, previous_count).await {
                 Ok(count) => self
                     .due
@@ -158,7 +159,8 @@ impl Events {
         let (namespace, name) = key(event);
         let events: Api<Event> = Api::namespaced(self.kubernetes.clone(), &namespace);
         let patch = async |change: &Event| {
-            let (parameters, change) = (PatchParams::default(), Patch::Merge(change));
+            let parameters = PatchParams::default();
+            let change = Patch::Merge(change);
             with_timeout(events.patch(&name, &parameters, &change)).await
         };
         let before = match previous_count {

@@ -223,10 +223,8 @@ impl Feed {
         kubernetes: &kube::Client,
         sender: &mpsc::Sender<FollowerUpdate>,
     ) {
-        let (known, seen) = (
-            KnownObjects::default(),
-            self.runner.health.kind_metrics(K::KIND),
-        );
+        let known = KnownObjects::default();
+        let seen = self.runner.health.kind_metrics(K::KIND);
         self.objects.add::<K>(&known);
         let follower = Follower::new::<K>(kubernetes.clone(), sender.clone(), known, seen);
         self.followers.spawn(follower.run(self.restores.clone()));
@@ -240,7 +238,8 @@ impl Feed {
             Err(error) => return error,
         };
         info!("listed all Kubernetes objects; sending them to Berth's servers");
-        let (kubernetes, objects) = (self.kubernetes.clone(), self.objects.clone());
+        let kubernetes = self.kubernetes.clone();
+        let objects = self.objects.clone();
         let events = Events::new(kubernetes, &source.cluster, objects);
         let source = source
             .with_policies(self.followed.policies(*self.mode.borrow_and_update()))

@@ -125,7 +125,9 @@ impl Follower {
         self.known.begin_list();
         // All pages of a list come from the same snapshot, so the list is only as fresh as its
         // first request.
-        let (mut rest, mut version, listed_at) = (None, None, Instant::now());
+        let mut rest = None;
+        let mut version = None;
+        let listed_at = Instant::now();
         loop {
             self.last_request_at = Instant::now();
             let page = (self.kind.page)(&self.kubernetes, rest).await?;

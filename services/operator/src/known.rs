@@ -92,7 +92,8 @@ impl KnownObjects {
     /// may replace an older one with the same name but another uid. In that case, the first report
     /// is the older object's deletion.
     pub fn upsert<K: Object>(&mut self, object: K) -> Vec<Report> {
-        let (name, uid) = (object.metadata().key(), object.metadata().uid.clone());
+        let name = object.metadata().key();
+        let uid = object.metadata().uid.clone();
         let list = self.lists;
         let seen = KnownObject {
             uid,
@@ -108,7 +109,8 @@ impl KnownObjects {
     /// Removes a deleted object, and returns its deletion report. Returns `None` if the object is
     /// unknown, or if its name now belongs to an object with another uid.
     pub fn remove<K: Object>(&mut self, object: &K) -> Option<Report> {
-        let (name, uid) = (object.metadata().key(), &object.metadata().uid);
+        let name = object.metadata().key();
+        let uid = &object.metadata().uid;
         let mut objects = lock(&self.objects);
         if objects.get(&name).is_none_or(|seen| seen.uid != *uid) {
             return None;

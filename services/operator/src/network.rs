@@ -205,7 +205,8 @@ impl Network {
             first_install::store(&maps, &source, decision).await?;
             info!(values = ?first_install::chosen_values(&data), "chose the install's values");
         }
-        (self.last, self.is_decided) = (Some(data), true);
+        self.last = Some(data);
+        self.is_decided = true;
         self.publish(policy);
         if let Some(note) = values.unused_value_warning(&choice) {
             let event = warning(source.object_ref(&()), ("Configure", "ValuesUnused"), &note);

@@ -73,7 +73,8 @@ impl Model {
 
     /// Adds a policy, or replaces the policy with the same namespace and name.
     pub fn set_policy(&mut self, policy: Policy) {
-        let (namespace, name) = (policy.namespace.clone(), policy.name.clone());
+        let namespace = policy.namespace.clone();
+        let name = policy.name.clone();
         self.replace_policy(&namespace, &name, Some(policy));
     }
 
@@ -95,10 +96,12 @@ impl Model {
             .iter()
             .map(|policy| (&policy.namespace, &policy.name))
             .collect();
-        let (mut gone_pods, mut gone_policies) = (Vec::new(), Vec::new());
+        let mut gone_pods = Vec::new();
+        let mut gone_policies = Vec::new();
         for (namespace, known) in &self.cluster.namespaces {
             let key = |name: &String| (namespace.clone(), name.clone());
-            let (pods, policies) = (known.pods.keys(), known.policies.keys());
+            let pods = known.pods.keys();
+            let policies = known.policies.keys();
             gone_pods.extend(
                 pods.filter(|name| !listed_pods.contains(&(namespace, *name)))
                     .map(key),

@@ -221,7 +221,8 @@ impl PeerSet {
 
     /// Returns a single change that recreates this set.
     pub fn snapshot(&self, id: u64) -> PeerSetChange {
-        let (mut ipv4, mut ipv6) = (Vec::new(), Vec::new());
+        let mut ipv4 = Vec::new();
+        let mut ipv6 = Vec::new();
         for member in &self.members {
             member.encode(self.has_ports, &mut ipv4, &mut ipv6);
         }

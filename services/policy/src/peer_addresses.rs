@@ -11,7 +11,8 @@ pub fn encode(addresses: impl IntoIterator<Item = IpAddr>) -> PeerAddresses {
     addresses.sort_unstable();
     addresses.dedup();
     let mut list = PeerAddresses::default();
-    let (mut last_ipv4, mut last_ipv6) = (0, 0);
+    let mut last_ipv4 = 0;
+    let mut last_ipv6 = 0;
     for address in addresses {
         match address {
             IpAddr::V4(address) => {

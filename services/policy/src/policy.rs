@@ -174,7 +174,8 @@ impl Policy {
 impl Clause {
     fn new(rule: u32, direction: Direction, peer: &Peer, ports: &Ports) -> Self {
         let (Direction::Egress, Ports::Named(protocol, name)) = (direction, ports) else {
-            let (peer, ports) = (peer.clone(), ports.clone());
+            let peer = peer.clone();
+            let ports = ports.clone();
             return Self { rule, peer, ports };
         };
         let mut definition = match peer {
@@ -293,7 +294,8 @@ fn ports(listed: &[PolicyPort], problems: &mut Vec<String>) -> Vec<Ports> {
     if listed.is_empty() {
         return vec![Ports::All];
     }
-    let (mut ports, mut ranges) = (Vec::new(), Vec::new());
+    let mut ports = Vec::new();
+    let mut ranges = Vec::new();
     for entry in listed {
         match port(entry) {
             Ok(Ports::Ranges(range)) => ranges.extend_from_slice(&range),

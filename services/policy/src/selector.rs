@@ -27,7 +27,8 @@ impl Selector {
     /// Converts a selector, skipping invalid requirements. Also returns the error for the first
     /// invalid requirement, if there is one.
     pub fn new_lenient(selector: Option<&PolicySelector>) -> (Self, Option<String>) {
-        let (mut requirements, mut problem) = (BTreeSet::new(), None);
+        let mut requirements = BTreeSet::new();
+        let mut problem = None;
         for requirement in selector.iter().flat_map(|selector| &selector.requirements) {
             match Requirement::new(requirement) {
                 Ok(requirement) => drop(requirements.insert(requirement)),

@@ -233,10 +233,8 @@ impl Sets {
         {
             return;
         }
-        let (labels, scopes) = (
-            cluster.labels(namespace),
-            [Some(namespace.to_owned()), None],
-        );
+        let labels = cluster.labels(namespace);
+        let scopes = [Some(namespace.to_owned()), None];
         for id in scopes
             .iter()
             .filter_map(|scope| self.by_namespace.get(scope))

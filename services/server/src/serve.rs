@@ -232,16 +232,12 @@ async fn run_replica(
 ) -> Result<(), Error> {
     let client_certificates = standby.certificates.clone();
     let advertised = bound.advertised(config);
-    let (client, peer, metrics) = (
-        bound.client.address,
-        bound.peer.address,
-        bound.metrics.address,
-    );
+    let client = bound.client.address;
+    let peer = bound.peer.address;
+    let metrics = bound.metrics.address;
     let member = begun.local_member.member;
-    let (cluster, tls) = (
-        begun.local_member.cluster_id.clone(),
-        client_certificates.is_some(),
-    );
+    let cluster = begun.local_member.cluster_id.clone();
+    let tls = client_certificates.is_some();
     let cloud = cloud::provision(config, &begun.directory.note()).await?;
     let mut running = Running::start(config, begun, advertised, dialer, cloud)?;
     let scheme = if bound.metrics_secure {

@@ -76,10 +76,8 @@ impl SpanParent {
     /// if spans are not exported.
     pub fn adopt(&self, span: &Span) {
         let flags = TraceFlags::default().with_sampled(self.sampled);
-        let (trace_id, span_id) = (
-            TraceId::from_bytes(self.trace_id),
-            SpanId::from_bytes(self.span_id),
-        );
+        let trace_id = TraceId::from_bytes(self.trace_id);
+        let span_id = SpanId::from_bytes(self.span_id);
         let remote = SpanContext::new(trace_id, span_id, flags, true, TraceState::NONE);
         let context = Context::new().with_remote_span_context(remote);
         if let Err(reason) = span.set_parent(context) {

@@ -102,7 +102,8 @@ impl Content {
             .compact_to
             .filter(|(to, _)| *to > self.truncated_index)
         {
-            let (floor, last) = (self.truncated_index, self.last_index());
+            let floor = self.truncated_index;
+            let last = self.last_index();
             if to > last {
                 return failed("compact the log", Broken::Compact { to, floor, last });
             }

@@ -138,7 +138,9 @@ fn measure_commits(
     records_per_commit: usize,
 ) -> Outcome<()> {
     let begun = Instant::now();
-    let (mut times, mut next, last) = (Vec::new(), *revisions.start(), *revisions.end());
+    let mut times = Vec::new();
+    let mut next = *revisions.start();
+    let last = *revisions.end();
     while next <= last {
         let end = last.min(next + records_per_commit as u64 - 1);
         writer.append((next..=end).map(record).collect())?;
@@ -246,7 +248,8 @@ fn query_speed(
         limit,
         ..Query::default()
     };
-    let (mut count, mut found) = (0, 0);
+    let mut count = 0;
+    let mut found = 0;
     let begun = Instant::now();
     while begun.elapsed() < MEASURE / 3 {
         let random = u64::from_le_bytes(noise(count, 8).try_into().unwrap_or_default());

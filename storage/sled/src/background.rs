@@ -51,7 +51,8 @@ impl Log for FaultLogger {
     }
 
     fn log(&self, record: &Record<'_>) {
-        let (source, message) = (record.target(), record.args());
+        let source = record.target();
+        let message = record.args();
         if is_fault(source, record.level()) {
             FIRST_FAULT.get_or_init(|| format!("{source}: {message}"));
         }

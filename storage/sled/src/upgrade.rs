@@ -82,7 +82,8 @@ impl<F> FormatVersions<F> {
     /// # Errors
     /// Returns `Format` if the version is too old or too new.
     pub(crate) fn steps_from(&self, found: u32, path: &Path) -> Result<&'static [Step<F>], Error> {
-        let (oldest, newest) = (self.oldest(), self.newest);
+        let oldest = self.oldest();
+        let newest = self.newest;
         if !(oldest..=newest).contains(&found) {
             return Err(Error::Format {
                 path: path.to_owned(),

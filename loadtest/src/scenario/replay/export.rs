@@ -213,7 +213,8 @@ fn csv(input: impl BufRead, delimiter: u8) -> Result<Vec<Row>, String> {
         .flexible(true)
         .trim(csv::Trim::All)
         .from_reader(input);
-    let (mut rows, mut places) = (Vec::new(), [0, 1, 2, 3, 4, 5, 6]);
+    let mut rows = Vec::new();
+    let mut places = [0, 1, 2, 3, 4, 5, 6];
     for record in reader.records() {
         let record = record.map_err(text)?;
         check_rows(rows.len())?;
@@ -239,8 +240,10 @@ fn csv(input: impl BufRead, delimiter: u8) -> Result<Vec<Row>, String> {
 /// Reads an export in either table format. The wide table has one line per change. The default
 /// table has one line per event, with its changes indented below.
 fn table(input: impl BufRead) -> Result<Vec<Row>, String> {
-    let (mut rows, mut event) = (Vec::new(), Row::default());
-    let (mut change, mut change_indent) = (String::new(), 0);
+    let mut rows = Vec::new();
+    let mut event = Row::default();
+    let mut change = String::new();
+    let mut change_indent = 0;
     for (at, line) in input.lines().enumerate() {
         let line = line.map_err(text)?;
         check_rows(rows.len())?;

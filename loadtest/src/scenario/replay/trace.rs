@@ -87,7 +87,8 @@ impl Trace {
         changes: &[(Option<IpNet>, &'a Row)],
         nodes: &HashMap<RecordedNode<'a>, usize>,
     ) {
-        let (mut running, mut claims) = (HashMap::new(), HashMap::new());
+        let mut running = HashMap::new();
+        let mut claims = HashMap::new();
         let mut last_ms = None;
         for (subnet, row) in changes {
             let is_event = row.revision != STANDING;

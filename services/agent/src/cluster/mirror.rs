@@ -137,7 +137,8 @@ impl Mirror {
         if is_snapshot || changes.topology {
             self.former.prune(&self.state);
         }
-        (self.origin, self.revision) = (last.origin.clone(), last.revision);
+        self.origin = last.origin.clone();
+        self.revision = last.revision;
     }
 
     /// Copies from `old` the addresses of nodes that have not reported to the servers since a
@@ -224,7 +225,8 @@ impl Mirror {
         changes: &mut Changes,
         is_partial: bool,
     ) {
-        let (node, is_static) = (list.node, list.is_static);
+        let node = list.node;
+        let is_static = list.is_static;
         for address in list.addresses() {
             // A partial update comes from servers that are still recovering their data. Until all
             // nodes have reported, the servers may have an outdated location for this address. So

@@ -297,7 +297,8 @@ async fn finish_add(
         return Ok(response);
     }
     let prepared = {
-        let (key, allocation) = (key.clone(), allocation.clone());
+        let key = key.clone();
+        let allocation = allocation.clone();
         spawn_blocking(move || {
             prepare_static_address(call.pods, call.kernel.fences.as_ref(), &key, &allocation)
         })
@@ -321,7 +322,8 @@ async fn finish_add(
 /// rules that block the pod's static address until then. Returns true if the fence opened before
 /// the call's deadline.
 async fn wait_for_open_fence(call: &Call, key: &Key) -> bool {
-    let (fences, key) = (call.kernel.fences.as_ref(), key.clone());
+    let fences = call.kernel.fences.as_ref();
+    let key = key.clone();
     // Check on a blocking thread, because the fences' lock is held while nftables rules are being
     // changed.
     let is_open = move || fences.is_some_and(|fences| fences.are_open(std::iter::once(&key)));

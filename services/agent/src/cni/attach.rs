@@ -104,7 +104,9 @@ pub(super) async fn run(
 
 /// Runs the checks that can refuse the pod's interface before any address is allocated.
 async fn admit(call: &Call, key: &Key) -> Result<(), Box<Refusal>> {
-    let (owner, network, netns) = (key.owner(), key.network.clone(), call.sandbox.clone());
+    let owner = key.owner();
+    let network = key.network.clone();
+    let netns = call.sandbox.clone();
     let admit = move |node: &mut Node| node.check_before_add(&owner, &network, &netns);
     call.kernel.links.with(admit).await.map_err(from_link_error)
 }
@@ -117,14 +119,16 @@ async fn attach(
     key: &Key,
     request: Request,
 ) -> Result<Attachment, Box<Refusal>> {
-    let (pods, begun) = (call.pods, Instant::now());
+    let pods = call.pods;
+    let begun = Instant::now();
     let has_overlay = request.mode == Mode::Overlay && cluster.settings.overlay.is_some();
     if has_overlay && !request.is_standby && !call.session.is_leader_unreachable() {
         let addresses = Vec::from_iter(request.ips());
         cluster.wait_for_location(&addresses).await;
     }
     let mac = loop {
-        let (request, key) = (request.clone(), key.clone());
+        let request = request.clone();
+        let key = key.clone();
         // Create the interface only if the allocation still exists. A newer sandbox may have taken
         // over the address while this call was waiting.
         let attached = call.kernel.links.with(move |node| {

@@ -51,7 +51,9 @@ pub(super) async fn find_conflict(call: &Call, response: &AllocateResponse) -> O
     if !response.created || response.standby || !is_on_link(&response.fencing) {
         return None;
     }
-    let (dad, cluster, addresses) = (&call.kernel.dad, call.cluster, assigned(response));
+    let dad = &call.kernel.dad;
+    let cluster = call.cluster;
+    let addresses = assigned(response);
     let seems_free = dad.cache.take(&addresses, boot_time_ms()) || dad.wait.is_none();
     // Hosts outside the cluster may share a subnet that Berth masquerades or announces, and they
     // can appear at any time. So probe such an address again, even if an earlier probe found it
@@ -60,7 +62,8 @@ pub(super) async fn find_conflict(call: &Call, response: &AllocateResponse) -> O
     if seems_free && !is_shared {
         return None;
     }
-    let (wait, is_static) = (dad.wait, !response.claim.is_empty());
+    let wait = dad.wait;
+    let is_static = !response.claim.is_empty();
     let conflict = move |address| {
         let answered = wait.and_then(|wait| probe(cluster, address, wait, is_static));
         let Some(host) = is_shared.then(|| known_host(cluster, address)).flatten() else {

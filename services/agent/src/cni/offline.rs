@@ -45,7 +45,8 @@ pub(super) async fn bind(
             ..AllocateResponse::default()
         };
         if let Some(conflict) = find_conflict(call, &response).await {
-            let (address, holder) = (conflict.address, conflict.host);
+            let address = conflict.address;
+            let holder = conflict.host;
             warn!(%address, holder, "another host on the network already uses this warm address; skipping it. Stop that host, or exclude \
                 the address from its vSwitch");
             continue;

@@ -96,7 +96,8 @@ fn check_link(cluster: &Cluster, address: IpAddr) -> Result<(), Error> {
         return Ok(());
     };
     link.check_up()?;
-    let (networks, mirror) = (node_networks()?, cluster.mirror());
+    let networks = node_networks()?;
+    let mirror = cluster.mirror();
     if let Some((subnet, outside)) = mirror.outside_of(address)
         && outside.interface.is_none()
         && !is_in_networks(subnet, &networks)

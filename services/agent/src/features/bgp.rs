@@ -88,7 +88,8 @@ impl Bgp {
     /// Until this is first called, the routers and the exported table keep the routes from the
     /// agent's previous run.
     pub fn set(&self, peers: &[BgpPeer], subnets: &BTreeMap<IpNet, Outside>, routes: Routes) {
-        let (mut own, mut unreadable) = (BTreeMap::new(), Vec::new());
+        let mut own = BTreeMap::new();
+        let mut unreadable = Vec::new();
         for peer in peers.iter().filter(|peer| peers::selects(peer, &self.node)) {
             match peers::read(peer, subnets) {
                 Some(read) => drop(own.insert(peer.name.clone(), read)),

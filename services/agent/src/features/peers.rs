@@ -120,7 +120,8 @@ pub fn probe_nodes(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<Strin
 fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Report) -> Vec<Problem> {
     let cluster = parts.cluster;
     let pods = parts.links.summary();
-    let (settings, ranges) = (&cluster.settings, cluster.ranges());
+    let settings = &cluster.settings;
+    let ranges = cluster.ranges();
     let port = settings.overlay.as_ref().map_or(0, |overlay| overlay.port);
     let networks = parts
         .host

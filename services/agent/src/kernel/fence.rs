@@ -311,7 +311,8 @@ impl Fence {
     }
 
     fn try_arm(&mut self, timeout_ms: u64) -> io::Result<()> {
-        let (rules, side) = (&mut self.rules, self.open.other());
+        let rules = &mut self.rules;
+        let side = self.open.other();
         inside(&self.sandbox.path, || {
             if !rules.sees_frames
                 && interface_exists(&rules.interface)

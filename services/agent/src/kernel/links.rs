@@ -193,7 +193,8 @@ impl Links {
     /// Returns the settings with which Berth created the attachment's interface, or `None` if Berth
     /// did not create one.
     pub async fn find(&self, key: &Key) -> Option<Request> {
-        let (node, owner) = (self.node.lock().await, key.owner());
+        let node = self.node.lock().await;
+        let owner = key.owner();
         node.requests()
             .find(|request| request.owner == owner)
             .cloned()

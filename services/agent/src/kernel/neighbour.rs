@@ -282,7 +282,8 @@ impl Link {
                 format!("interface {interface} does not exist"),
             ));
         };
-        let (family, raw) = (AddressFamily::PACKET, SocketType::RAW);
+        let family = AddressFamily::PACKET;
+        let raw = SocketType::RAW;
         let socket = socket_with(family, raw, SocketFlags::CLOEXEC, Some(kind))?;
         Ok(Self {
             socket,

@@ -250,7 +250,8 @@ impl Attachments {
         for key in &unlisted {
             self.edit(key, Record::release);
         }
-        (self.is_synced, self.is_exhaustive) = (true, true);
+        self.is_synced = true;
+        self.is_exhaustive = true;
     }
 
     /// Stores an allocation from the servers' list. Details that the list lacks, such as the

@@ -112,7 +112,8 @@ impl Inventory {
         // may have exited while others still use the namespace.
         let is_lost = |entry: &Entry| !entry.is_container && !entry.sandbox.is_at_its_path();
         if now_ms >= self.search_at_ms || self.entries.values().any(is_lost) {
-            (self.others, self.search_at_ms) = (namespaces::all()?, now_ms + READ_EVERY_MS);
+            self.others = namespaces::all()?;
+            self.search_at_ms = now_ms + READ_EVERY_MS;
         }
         let (mounted, hidden): (Vec<_>, Vec<_>) =
             namespaces::of_runtimes().partition(Result::is_ok);

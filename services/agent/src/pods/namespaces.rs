@@ -95,7 +95,8 @@ pub fn read(
 
 /// Maps the index of each host interface that leads into a sandbox to that sandbox.
 pub fn by_node_link() -> io::Result<BTreeMap<u32, Sandbox>> {
-    let (node, mut found) = (Namespace::current()?, BTreeMap::new());
+    let node = Namespace::current()?;
+    let mut found = BTreeMap::new();
     for sandbox in of_runtimes().flatten() {
         if let Ok(Some(contents)) = read(&sandbox, &node, &[]) {
             let links = contents.wiring.node_links.into_iter();
@@ -116,7 +117,8 @@ pub fn all_addresses() -> io::Result<BTreeSet<IpAddr>> {
         )));
     }
     of_runtimes().try_for_each(|found| found.map(drop))?;
-    let (node, mut addresses) = (Namespace::current()?, BTreeSet::new());
+    let node = Namespace::current()?;
+    let mut addresses = BTreeSet::new();
     for sandbox in all()? {
         let standing = read(&sandbox, &node, &[])?.unwrap_or_default().standing;
         addresses.extend(standing.into_iter().map(|(_, address)| address));
@@ -128,7 +130,8 @@ pub fn all_addresses() -> io::Result<BTreeSet<IpAddr>> {
 /// in "… 0:4 net:[4026532412] /run/netns/a rw … - nsfs nsfs rw".
 fn mounted_namespace(line: &str) -> Option<PathBuf> {
     let mut fields = line.split(' ').skip(3);
-    let (root, path) = (fields.next()?, fields.next()?);
+    let root = fields.next()?;
+    let path = fields.next()?;
     // mountinfo escapes a space in a path as its octal code.
     root.starts_with("net:[")
         .then(|| PathBuf::from(path.replace("\\040", " ")))

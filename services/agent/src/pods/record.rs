@@ -117,7 +117,8 @@ impl Key {
     /// cluster's name. So we reuse a matching key from `known` if there is one, and otherwise leave
     /// the name empty.
     pub fn of_link<'a>(link: &Link, mut known: impl Iterator<Item = &'a Self>) -> Self {
-        let (owner, network) = (&link.request.owner, &link.request.network);
+        let owner = &link.request.owner;
+        let network = &link.request.network;
         let fitting = known.find(|key| key.is_of(owner) && key.network == *network);
         fitting.cloned().unwrap_or_else(|| Self {
             cluster: String::new(),

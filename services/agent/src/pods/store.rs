@@ -124,7 +124,8 @@ impl Store {
     fn append(&self, file: &mut File) -> io::Result<()> {
         let entries: io::Result<Vec<Vec<u8>>> = {
             let mut attachments = self.attachments();
-            let (keys, removed) = (attachments.take_unsaved(), Record::default());
+            let keys = attachments.take_unsaved();
+            let removed = Record::default();
             let record = |key| attachments.records().get(key).unwrap_or(&removed);
             keys.iter()
                 .map(|key| format::record(key, record(key)))
@@ -158,7 +159,8 @@ impl Store {
 
 impl berth_datapath::Records for LinkRecords {
     fn write(&self, link: &Link) -> io::Result<()> {
-        let (store, owner) = (&self.0, &link.request.owner);
+        let store = &self.0;
+        let owner = &link.request.owner;
         fs::create_dir_all(&store.links_folder)?;
         let before = store.attachments().set_link(owner, Some(link.clone()));
         store.flush().inspect_err(|_| {

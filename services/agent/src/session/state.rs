@@ -259,7 +259,8 @@ impl State {
     /// Also drops any pending confirmation of a list of allocations. The servers may not know that
     /// list's revision, so the next attempt must not name it again.
     pub fn refused(&mut self, why: String, now_ms: u64) {
-        (self.reopen_with, self.unconfirmed_revision) = (None, None);
+        self.reopen_with = None;
+        self.unconfirmed_revision = None;
         self.phase = Phase::None;
         self.next(now_ms + REFUSED_RETRY_MS, now_ms + REFUSED_RETRY_MS);
         self.last_error = Some(why);

@@ -99,7 +99,8 @@ fn has_ebpf(capabilities: &Path) -> io::Result<bool> {
 
 /// Maps each address in this node's containers to its network namespace.
 fn sandboxes_by_address() -> io::Result<BTreeMap<IpAddr, Sandbox>> {
-    let (node, mut places) = (Namespace::current()?, BTreeMap::new());
+    let node = Namespace::current()?;
+    let mut places = BTreeMap::new();
     for sandbox in namespaces::all()?
         .into_iter()
         .filter(|sandbox| sandbox.inode != node.inode)

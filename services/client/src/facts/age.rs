@@ -21,10 +21,8 @@ impl LeaderClock {
         self.0.zip(instant).map(|((clock_ms, read_at), at)| {
             // Compute the difference in both directions, because a `Duration` cannot be negative.
             // One of the two is zero.
-            let (later, earlier) = (
-                at.saturating_duration_since(read_at),
-                read_at.saturating_duration_since(at),
-            );
+            let later = at.saturating_duration_since(read_at);
+            let earlier = read_at.saturating_duration_since(at);
             (clock_ms as i64).saturating_add(later.as_millis() as i64 - earlier.as_millis() as i64)
         })
     }

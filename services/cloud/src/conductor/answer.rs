@@ -35,7 +35,8 @@ impl Conductor {
     /// Builds the progress report from the call's response. Returns `None` if the response is
     /// inconclusive, so that the cloud must be queried.
     fn report_from_response(&self, body: &Body) -> Option<Report> {
-        let (step, asked) = (self.job.step, self.step_addresses());
+        let step = self.job.step;
+        let asked = self.step_addresses();
         let ours = |there: Vec<IpAddr>| there.into_iter().filter(|at| asked.contains(at)).collect();
         match (step, body) {
             (Step::Create, Body::Created(eni)) => {

@@ -133,7 +133,8 @@ impl Conductor {
     /// this cluster's own ENIs.
     fn owner(&self, enis: &[Eni]) -> Option<Owner> {
         self.job.claim?;
-        let (own, asked) = (self.own(enis).map(|own| &own.id), self.step_addresses());
+        let own = self.own(enis).map(|own| &own.id);
+        let asked = self.step_addresses();
         let has_one = |eni: &&Eni| asked.iter().any(|at| occupies(eni, *at));
         let mut others = enis.iter().filter(|eni| Some(&eni.id) != own);
         let description = match others.find(has_one) {

@@ -35,7 +35,8 @@ pub(super) async fn delete_known(trial: &Trial<'_>) -> Vec<String> {
     let deadline_ms = trial.api.timer.now_ms() + PATIENCE_MS;
     let mut deleted = BTreeSet::new();
     loop {
-        let (mut left, mut may_pass) = (Vec::new(), false);
+        let mut left = Vec::new();
+        let mut may_pass = false;
         for id in trial.enis.take() {
             let error = match step(trial, &id, &mut deleted).await {
                 Ok(true) => continue,

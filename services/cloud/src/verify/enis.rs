@@ -61,7 +61,8 @@ pub async fn unknown_ids(trial: &Trial<'_>) -> Checked {
 }
 
 pub async fn instance(trial: &Trial<'_>) -> Checked {
-    let (instance, primary) = (&trial.plan.instance, &trial.plan.primary);
+    let instance = &trial.plan.instance;
+    let primary = &trial.plan.primary;
     ensure(
         instance.vpc.is_some() && has_groups(primary, &instance.security_groups),
         "the instance lacks its primary ENI's VPC or groups",
@@ -121,7 +122,8 @@ pub async fn token_mismatch(trial: &Trial<'_>) -> Checked {
 }
 
 pub async fn search(trial: &Trial<'_>) -> Checked {
-    let (mut spec, mut other) = (trial.spec(&[])?, trial.spec(&[])?);
+    let mut spec = trial.spec(&[])?;
+    let mut other = trial.spec(&[])?;
     spec.tags.insert(SECOND_TAG.to_owned(), "1".to_owned());
     other.tags.insert(SECOND_TAG.to_owned(), "1.2".to_owned());
     trial.create(other).await?;
@@ -229,7 +231,8 @@ pub async fn delete_on_release(trial: &Trial<'_>) -> Checked {
 }
 
 pub async fn attach(trial: &Trial<'_>) -> Checked {
-    let (eni, instance) = (trial.create_attached(&[]).await?, &trial.plan.instance.id);
+    let eni = trial.create_attached(&[]).await?;
+    let instance = &trial.plan.instance.id;
     ensure(
         eni.attachment.is_some_and(|on| on.instance == *instance),
         "the ENI does not name its instance",

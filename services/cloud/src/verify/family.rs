@@ -39,7 +39,8 @@ pub(super) fn ipv6(addresses: &[IpAddr]) -> Vec<Ipv6Addr> {
 
 /// Builds the call that assigns these addresses to the ENI. They must all be of the same IP family.
 pub(super) fn assign(eni: &EniId, addresses: &[IpAddr]) -> Call {
-    let (eni, token) = (eni.clone(), token());
+    let eni = eni.clone();
+    let token = token();
     match addresses {
         [IpAddr::V6(_), ..] => Call::AssignIpv6Addresses {
             eni,

@@ -26,7 +26,8 @@ pub fn check(section: &Section<'_>, known_keys: &[&str]) -> Result<(), Error> {
 /// Returns true if `key` is probably a misspelling of `known`. Differences in case, `_`, `-` and a
 /// plural "s" are ignored. Longer keys may also have one or two typos, or swapped letters.
 pub(super) fn looks_like(key: &str, known: &str) -> bool {
-    let (key, known) = (normalize(key), normalize(known));
+    let key = normalize(key);
+    let known = normalize(known);
     let max_typos = match known.len() {
         length if length >= TWO_TYPOS_MIN_BYTES => 2,
         length if length >= ONE_TYPO_MIN_BYTES => 1,

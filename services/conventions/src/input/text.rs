@@ -16,7 +16,8 @@ pub fn text_file(path: &Path) -> io::Result<String> {
 /// Reads a file, and fails if it is larger than `mib_max` MiB. The limit is enforced while reading,
 /// because a device or a pipe reports no size and may never end.
 pub(super) fn bounded_file(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
-    let (mut bytes, bytes_max) = (Vec::new(), mib_max << 20);
+    let mut bytes = Vec::new();
+    let bytes_max = mib_max << 20;
     let file = std::fs::File::open(path)?;
     if file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
         Err(invalid_data(format!(

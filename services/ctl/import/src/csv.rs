@@ -127,7 +127,8 @@ impl Csv {
         let collected = self.collect()?;
         let subnets = listings::vswitches(session).await?;
         let mut all = collected.finish(&subnets, self.skip_bare_rows);
-        let (reason, request_id) = (self.reason, None);
+        let reason = self.reason;
+        let request_id = None;
         let request = v1::ImportRowsRequest {
             reason: Change { reason, request_id }.reason_or_default(),
             // If a row was already refused locally, send the other rows as a dry run, so that a
@@ -162,7 +163,8 @@ impl Csv {
             .map_err(with_filter_hint)?;
         for result in response.results {
             if let Some(row) = all.rows.get_mut(result.row as usize) {
-                (row.action, row.cause) = (result.action, result.cause);
+                row.action = result.action;
+                row.cause = result.cause;
             }
         }
         Ok(Box::new(Report {

@@ -95,7 +95,8 @@ pub struct Interface {
 /// Lists all objects under an API `path`. Returns `None` if Kubernetes has no such resource type.
 /// It uses `kubectl get --raw`, which is several times faster than `--output json`.
 pub fn list<T: DeserializeOwned>(kubectl: &Kubectl, path: &str) -> Result<Option<Vec<T>>, Error> {
-    let (mut items, mut next_page) = (Vec::new(), String::new());
+    let mut items = Vec::new();
+    let mut next_page = String::new();
     loop {
         let url = format!("{path}?limit={PAGE_SIZE}&continue={next_page}");
         let text = match kubectl.run(&["get", "--raw", &url]) {
@@ -192,7 +193,8 @@ impl Pod {
                 .any(|interface| interface.addresses.contains(at))
         });
         if !addresses.is_empty() {
-            let (network, name) = (String::new(), "eth0".to_owned());
+            let network = String::new();
+            let name = "eth0".to_owned();
             interfaces.push(Interface {
                 network,
                 name,

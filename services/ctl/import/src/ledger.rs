@@ -72,7 +72,8 @@ impl Ledger<'_> {
         };
         for allocation in self.session.client().list_all(request).await?.items {
             let pod = allocation.pod.unwrap_or_default();
-            let (name, uid) = (format!("pod {}/{}", pod.namespace, pod.name), pod.uid);
+            let name = format!("pod {}/{}", pod.namespace, pod.name);
+            let uid = pod.uid;
             hold(&allocation.addresses, Holder { name, uid });
         }
         Ok(known)
@@ -224,10 +225,8 @@ impl Ledger<'_> {
         let mut calls = JoinSet::new();
         loop {
             for attachment in waiting.by_ref().take(CALLS_MAX - calls.len()) {
-                let (client, request) = (
-                    self.session.client_with_long_timeout(),
-                    self.request(&attachment),
-                );
+                let client = self.session.client_with_long_timeout();
+                let request = self.request(&attachment);
                 calls.spawn(async move { (client.adopt_allocation(request).await, attachment) });
             }
             let Some(call) = calls.join_next().await else {

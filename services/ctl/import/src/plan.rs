@@ -80,7 +80,8 @@ pub(super) struct Plan {
 /// Returns a vSwitch's subnets, with IPv4 first.
 pub(super) fn subnets_of(row: &v1::VSwitch) -> Vec<Subnet> {
     let subnet = |(cidr, gateway): (&String, &String)| {
-        let (cidr, gateway) = (parse::network(cidr).ok()?, parse::address(gateway).ok());
+        let cidr = parse::network(cidr).ok()?;
+        let gateway = parse::address(gateway).ok();
         Some(Subnet { cidr, gateway })
     };
     let families = [
@@ -256,13 +257,12 @@ impl Plan {
             }
             return Vec::new();
         };
-        let (planned_cidrs, existing_cidrs) = (cidrs(&self.subnets), cidrs(&subnets_of(row)));
+        let planned_cidrs = cidrs(&self.subnets);
+        let existing_cidrs = cidrs(&subnets_of(row));
         if planned_cidrs != existing_cidrs {
-            let (planned_cidrs, existing_cidrs, name) = (
-                planned_cidrs.join(" and "),
-                existing_cidrs.join(" and "),
-                &row.name,
-            );
+            let planned_cidrs = planned_cidrs.join(" and ");
+            let existing_cidrs = existing_cidrs.join(" and ");
+            let name = &row.name;
             self.refuse(format!("{planned_cidrs} overlaps vSwitch {name}, which has {existing_cidrs}: change that vSwitch to the same CIDRs, or delete it"));
             return Vec::new();
         }
@@ -272,14 +272,12 @@ impl Plan {
             wanted.gateway.filter(|at| existing.gateway != Some(*at))
         };
         if let Some(gateway) = wanted.iter().zip(&self.subnets).find_map(differs) {
-            let (name, flag) = (
-                &row.name,
-                if gateway.is_ipv4() {
-                    "gateway"
-                } else {
-                    "ipv6-gateway"
-                },
-            );
+            let name = &row.name;
+            let flag = if gateway.is_ipv4() {
+                "gateway"
+            } else {
+                "ipv6-gateway"
+            };
             self.refuse(format!("vSwitch {name} does not have the gateway {gateway}: run `berthctl vswitch set {name} --{flag} {gateway}`, or set it in the VSwitch object if there is one"));
         }
         exclusions_of(row)

@@ -169,7 +169,8 @@ impl Whereabouts {
             .filter(|definition| !definition.is_switched)
             .peekable();
         if plan.is_blocked() {
-            let (vswitch, policy) = (&plan.vswitch, freeze::policy_name(plan));
+            let vswitch = &plan.vswitch;
+            let policy = freeze::policy_name(plan);
             next.push(format!(
                 "New pods on vSwitch {vswitch} cannot start yet: resolve its duplicates and conflicts, and import again. To go back to Whereabouts, run: kubectl delete validatingadmissionpolicy,validatingadmissionpolicybinding {policy}"
             ));
@@ -177,7 +178,8 @@ impl Whereabouts {
         }
         if waiting.peek().is_some() && !self.switch {
             for definition in waiting {
-                let (name, ipam) = (&definition.name, definition.ipam_for_berth(&plan.vswitch));
+                let name = &definition.name;
+                let ipam = definition.ipam_for_berth(&plan.vswitch);
                 next.push(format!("New pods on network {name} cannot start yet. Import again with --switch, or set in its NetworkAttachmentDefinition \"ipam\": {ipam}"));
             }
             return Ok("frozen");
@@ -222,7 +224,9 @@ impl Survey {
             .iter()
             .filter(|pool| !is_defined(pool) && !pool.entries.is_empty())
         {
-            let (name, count, cidr) = (&pool.name, pool.entries.len(), pool.subnet.cidr);
+            let name = &pool.name;
+            let count = pool.entries.len();
+            let cidr = pool.subnet.cidr;
             let message = format!(
                 "IPPool {name} has {count} addresses allocated, but no NetworkAttachmentDefinition uses its range: if pods use them, run `berthctl import pods --cidr {cidr}`"
             );

@@ -61,7 +61,8 @@ impl Document for Script {
 impl Completion {
     /// Generates the completion script for the chosen shell. This does not contact a server.
     pub fn run(self) -> Result<Box<dyn Document>, Error> {
-        let (shells, mut script) = (Shells::builtins(), Vec::new());
+        let shells = Shells::builtins();
+        let mut script = Vec::new();
         let unknown = || {
             Error::with_remedy(
                 format!("unsupported shell {:?}", self.shell),

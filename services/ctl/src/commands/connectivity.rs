@@ -71,7 +71,8 @@ impl Connectivity {
         let workload = Workload::new(kubectl, cluster.networks);
         let outcome = match workload.create_namespace() {
             Ok(()) => {
-                let (workload, (done, outcome)) = (workload.clone(), oneshot::channel());
+                let workload = workload.clone();
+                let (done, outcome) = oneshot::channel();
                 // Use a plain thread rather than `spawn_blocking`, because the runtime would wait
                 // for a blocking task even after an interrupt.
                 thread::spawn(move || done.send(self.test(&cluster, &workload, timeout)).is_ok());
@@ -155,7 +156,8 @@ fn clean_up(workload: &Workload) {
         deleted = deleted.or_else(|_| workload.delete_namespace());
     }
     if let Err(error) = deleted {
-        let (reason, namespace) = (error.to_full_message(), &workload.namespace);
+        let reason = error.to_full_message();
+        let namespace = &workload.namespace;
         note(&format!(
             "berthctl: {reason}; if the namespace exists, run: kubectl delete namespace {namespace}"
         ));

@@ -123,8 +123,10 @@ pub fn apply(matches: &ArgMatches, connection: &mut Connection) -> Result<(), Er
         return Ok(());
     }
     let context = connection.to_context().resolve(name, matches)?;
-    (connection.endpoints, connection.tls_ca) = (context.endpoints, context.tls_ca);
-    (connection.tls_cert, connection.tls_key) = (context.tls_cert, context.tls_key);
+    connection.endpoints = context.endpoints;
+    connection.tls_ca = context.tls_ca;
+    connection.tls_cert = context.tls_cert;
+    connection.tls_key = context.tls_key;
     Ok(())
 }
 

@@ -180,7 +180,9 @@ impl History {
         // Ignore errors, because this is only a hint and older servers do not support the call.
         let answer = session.client().list_refused_pods(request).await;
         for refused in answer.unwrap_or_default().pods {
-            let (node, reason, count) = (refused.node, refused.reason, refused.count);
+            let node = refused.node;
+            let reason = refused.reason;
+            let count = refused.count;
             note(&format!(
                 "berthctl: {pod} was refused an address on {node} ({reason}, count {count}); see `berthctl refusals --pod {pod}`"
             ));

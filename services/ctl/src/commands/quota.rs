@@ -79,7 +79,8 @@ impl Command {
                 Ok(Box::new(List::new(all.quotas, all.revision)))
             }
             Self::Delete { namespace, change } => {
-                let (change, name) = (Some(change.to_wire()), namespace.clone());
+                let change = Some(change.to_wire());
+                let name = namespace.clone();
                 let done = client
                     .delete_quota(v1::DeleteQuotaRequest { change, name })
                     .await?;
@@ -91,7 +92,8 @@ impl Command {
 
 impl Set {
     async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let (name, stale) = (self.namespace.clone(), false);
+        let name = self.namespace.clone();
+        let stale = false;
         let is_missing = |refusal: &v1::Refusal| refusal.code() == v1::RefusalCode::NotFound;
         let before = match session
             .client()

@@ -58,7 +58,8 @@ impl Refusals {
             async move { client.list_refused_pods(request).await }
         };
         let replicas = Replicas::discover(session, false).await?;
-        let (mut answers, mut failures) = (Vec::new(), Vec::new());
+        let mut answers = Vec::new();
+        let mut failures = Vec::new();
         for (endpoint, answer) in session.each(&replicas.endpoints, ask).await? {
             match answer {
                 Ok(answer) => answers.push(answer),
@@ -101,7 +102,8 @@ fn merged(answers: Vec<v1::ListRefusedPodsResponse>, since_wall_ms: u64) -> Refu
     });
     let mut all: Vec<_> = answers.into_iter().flat_map(|answer| answer.pods).collect();
     all.sort_by_key(|refused| std::cmp::Reverse(refused.last_wall_ms));
-    let (mut items, mut places) = (Vec::<v1::RefusedPod>::new(), BTreeMap::new());
+    let mut items = Vec::<v1::RefusedPod>::new();
+    let mut places = BTreeMap::new();
     for refused in all {
         let key = [
             &refused.cluster,

@@ -85,7 +85,8 @@ pub fn warn(matches: &ArgMatches, connection: &Connection) {
 
 impl<'a> Change<'a> {
     fn from_matches(matches: &'a ArgMatches) -> Option<Self> {
-        let (mut words, mut options) = (Vec::new(), matches);
+        let mut words = Vec::new();
+        let mut options = matches;
         while let Some((word, inner)) = options.subcommand() {
             words.push(word);
             options = inner;
@@ -108,7 +109,8 @@ impl<'a> Change<'a> {
     /// Returns the warning if the operator will undo the change because of `object`, and `None`
     /// otherwise.
     fn warning(&self, object: &Value) -> Option<String> {
-        let (kind, metadata) = (self.kind, &object["metadata"]);
+        let kind = self.kind;
+        let metadata = &object["metadata"];
         let paused = metadata["annotations"][PAUSED].as_str();
         if paused.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false"))
             || !self.is_about(object)
@@ -152,10 +154,8 @@ impl<'a> Change<'a> {
     /// Kubernetes `object`. Such an entry is a vSwitch or a claim, for example.
     fn is_about(&self, object: &Value) -> bool {
         let text = |value: &'_ Value| value.as_str().unwrap_or_default().to_owned();
-        let (name, namespace) = (
-            text(&object["metadata"]["name"]),
-            text(&object["metadata"]["namespace"]),
-        );
+        let name = text(&object["metadata"]["name"]);
+        let namespace = text(&object["metadata"]["namespace"]);
         if berth_conventions::generated_claim::id(&name).is_some() {
             return false;
         }

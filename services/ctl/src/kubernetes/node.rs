@@ -40,7 +40,8 @@ impl Node {
     }
 
     fn from_json(node: &Value) -> Self {
-        let (labels, status) = (&node["metadata"]["labels"], &node["status"]);
+        let labels = &node["metadata"]["labels"];
+        let status = &node["status"];
         let internal = items(&status["addresses"])
             .filter(|address_entry| address_entry["type"] == "InternalIP");
         Self {

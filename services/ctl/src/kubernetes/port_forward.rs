@@ -53,7 +53,8 @@ impl PortForwards {
                 kubectl.start(&["port-forward", "--namespace", namespace, &pod, PORT])?;
             let stdout = process.stdout.take();
             forwards.processes.push(process);
-            let (sender, endpoint) = (sender.clone(), endpoint.clone());
+            let sender = sender.clone();
+            let endpoint = endpoint.clone();
             thread::spawn(move || {
                 let lines = BufReader::new(stdout?).lines();
                 // Read the local port from kubectl's output, which looks like "Forwarding from

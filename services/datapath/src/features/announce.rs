@@ -76,7 +76,8 @@ fn find_link(
     all: &BTreeMap<IpNet, Outside>,
     subnet: IpNet,
 ) -> Result<Link, Error> {
-    let (own, outside) = (kernel.addresses()?, all.get(&subnet));
+    let own = kernel.addresses()?;
+    let outside = all.get(&subnet);
     let vswitch = outside.map_or("", |config| &config.vswitch);
     if let Some(name) = outside.and_then(|config| config.interface.as_ref()) {
         return uplink::find_by_name(kernel, name, &own)?.ok_or_else(|| {

@@ -242,7 +242,8 @@ impl FastPath {
                     || (),
                 );
             }
-            (self.config, self.is_enabled) = (Some(config), config.is_enabled);
+            self.config = Some(config);
+            self.is_enabled = config.is_enabled;
         }
         written.map(drop)
     }

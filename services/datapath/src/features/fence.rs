@@ -134,7 +134,8 @@ impl Fence {
 
     /// Removes the fence by deleting its nftables tables. Tables that do not exist are skipped.
     pub fn lift(&self) -> io::Result<()> {
-        let (mut nftables, mut changes) = (Nftables::open()?, Transaction::default());
+        let mut nftables = Nftables::open()?;
+        let mut changes = Transaction::default();
         for table in FAMILIES.map(|family| self.id(family)) {
             if nftables.has_table(&table)? {
                 changes.delete_table(&table);

@@ -257,7 +257,8 @@ impl Overlay {
     /// process left behind. Returns true if there was anything to remove.
     pub fn remove() -> Result<bool, Error> {
         let mut kernel = Kernel::open_as(Protocol::Overlay)?;
-        let (device, mut items) = (kernel.link(DEVICE)?, kernel.items()?);
+        let device = kernel.link(DEVICE)?;
+        let mut items = kernel.items()?;
         items.retain(Item::has_protocol);
         if device.is_none() && items.is_empty() {
             return Ok(false);
@@ -334,8 +335,11 @@ impl Overlay {
                 "the uplink {name} has no IP address; choose another interface with the agent's --uplink (Helm value network.plugin.uplink)"
             )));
         };
-        let (vni, port, mac) = (VNI, overlay.port, own_mac(state, local));
-        let (wanted, kernel) = (Vxlan { vni, port, local }, &mut self.kernel);
+        let vni = VNI;
+        let port = overlay.port;
+        let mac = own_mac(state, local);
+        let wanted = Vxlan { vni, port, local };
+        let kernel = &mut self.kernel;
         self.device_problem = None;
         let found = kernel.link(DEVICE)?;
         if found

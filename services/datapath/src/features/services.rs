@@ -230,7 +230,8 @@ impl Services {
         let state = &mut *self.state();
         let pods = Vec::from_iter(pods);
         state.note_departures(&pods);
-        let (catalog, has_kube_proxy) = (&state.catalog, self.has_kube_proxy());
+        let catalog = &state.catalog;
+        let has_kube_proxy = self.has_kube_proxy();
         if !catalog.has_snapshot && state.table.0.is_empty() {
             return Ok(());
         }

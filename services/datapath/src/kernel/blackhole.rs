@@ -20,10 +20,12 @@ impl Kernel {
     /// Returns the blackhole routes that have this socket's routing protocol number, from the given
     /// table or from all tables.
     pub fn blackholes(&mut self, table: Option<u32>) -> Result<Vec<Blackhole>, Error> {
-        let (own, mut all) = (protocol(self.protocol), Vec::new());
+        let own = protocol(self.protocol);
+        let mut all = Vec::new();
         for is_ipv6 in [false, true] {
             let mut question = RouteMessage::default();
-            (question.header.address_family, question.header.protocol) = (family(is_ipv6), own);
+            question.header.address_family = family(is_ipv6);
+            question.header.protocol = own;
             question.attributes.extend(table.map(RouteAttribute::Table));
             all.extend(
                 self.dump(Message::GetRoute(question), |message| match message {
@@ -56,7 +58,8 @@ impl Kernel {
 
 fn encode(route: &Blackhole, own: Protocol) -> RouteMessage {
     let mut message = any_route(route.to, route.table, own);
-    (message.header.kind, message.header.scope) = (RouteType::BlackHole, RouteScope::Universe);
+    message.header.kind = RouteType::BlackHole;
+    message.header.scope = RouteScope::Universe;
     message
         .attributes
         .push(RouteAttribute::Priority(route.metric));
@@ -64,7 +67,9 @@ fn encode(route: &Blackhole, own: Protocol) -> RouteMessage {
 }
 
 fn read(message: RouteMessage) -> Option<Blackhole> {
-    let (mut to, mut table, mut metric) = (None, MAIN, 0);
+    let mut to = None;
+    let mut table = MAIN;
+    let mut metric = 0;
     for attribute in message.attributes {
         match attribute {
             RouteAttribute::Destination(address) => to = ip(address),

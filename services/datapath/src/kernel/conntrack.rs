@@ -159,7 +159,8 @@ fn flow(entry: &[u8]) -> Option<Flow> {
 
 /// Deletes the conntrack entries of all connections in which `address` is the client or the server.
 pub fn delete_address(address: IpAddr) -> io::Result<()> {
-    let (source, bytes) = (if address.is_ipv6() { 3 } else { 1 }, octets(address));
+    let source = if address.is_ipv6() { 3 } else { 1 };
+    let bytes = octets(address);
     let is_meant = |entry: &[u8]| {
         let has = |tuple: &u16| find(entry, &[*tuple, ADDRESSES, source]) == Some(&bytes);
         [ORIGINAL, REPLY].iter().any(has)
@@ -206,10 +207,8 @@ fn delete(
     filter: Attributes,
     mut should_delete: impl FnMut(&[u8]) -> bool,
 ) -> io::Result<()> {
-    let (socket, family) = (
-        &mut Socket::open(NETLINK_NETFILTER)?,
-        (if is_ipv6 { 10 } else { 2 }, 0),
-    );
+    let socket = &mut Socket::open(NETLINK_NETFILTER)?;
+    let family = (if is_ipv6 { 10 } else { 2 }, 0);
     let request = netfilter_message(GET, NLM_F_DUMP, family, &filter.0);
     let found = socket.exchange(&request, |message| {
         let (_, entry) = netfilter_body(message).filter(|(_, entry)| should_delete(entry))?;

@@ -146,7 +146,9 @@ impl Vxlan {
         let LinkInfo::Data(InfoData::Vxlan(infos)) = info else {
             return None;
         };
-        let (mut vni, mut port, mut local) = (0, 0, None);
+        let mut vni = 0;
+        let mut port = 0;
+        let mut local = None;
         for info in infos {
             match *info {
                 InfoVxlan::Id(id) => vni = id,
@@ -226,10 +228,8 @@ impl Kernel {
         pod: &Namespace,
     ) -> Result<(), Error> {
         let end = |name: &str, mac: Mac, more| {
-            let (name, mac) = (
-                Attribute::IfName(name.to_owned()),
-                Attribute::Address(mac.0.to_vec()),
-            );
+            let name = Attribute::IfName(name.to_owned());
+            let mac = Attribute::Address(mac.0.to_vec());
             // Request a single queue explicitly. By default the kernel creates one queue per CPU,
             // and then blocks while it removes all but one.
             message(

@@ -70,7 +70,8 @@ impl Kernel {
 
     /// Returns the proxy neighbour entries that have this socket's routing protocol number.
     pub fn proxies(&mut self) -> Result<BTreeSet<Item>, Error> {
-        let (own, mut question) = (self.protocol, NeighbourMessage::default());
+        let own = self.protocol;
+        let mut question = NeighbourMessage::default();
         question.header.flags = NeighbourFlags::Proxy;
         let found = self.dump(Message::GetNeighbour(question), |message| {
             read(message, own)
@@ -106,10 +107,13 @@ impl Kernel {
 
     /// Returns the permanent neighbour entries and the FDB entries of one interface.
     pub fn neighbours(&mut self, link: u32) -> Result<Vec<Item>, Error> {
-        let (mut neighbours, mut fdb) = (NeighbourMessage::default(), NeighbourMessage::default());
+        let mut neighbours = NeighbourMessage::default();
+        let mut fdb = NeighbourMessage::default();
         neighbours.attributes = vec![NeighbourAttribute::IfIndex(link)];
-        (fdb.header.family, fdb.header.ifindex) = (AddressFamily::Bridge, link);
-        let (own, mut items) = (self.protocol, Vec::new());
+        fdb.header.family = AddressFamily::Bridge;
+        fdb.header.ifindex = link;
+        let own = self.protocol;
+        let mut items = Vec::new();
         for question in [neighbours, fdb] {
             items.extend(self.dump(Message::GetNeighbour(question), |message| {
                 read(message, own)

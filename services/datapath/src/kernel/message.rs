@@ -67,8 +67,8 @@ pub fn encode(item: &Item, own: Protocol, adds: bool) -> Option<Message> {
         }
         Item::Fdb { link, mac, node } => {
             let mut entry = neighbour(link, node, link_layer(mac));
-            (entry.header.family, entry.header.flags) =
-                (AddressFamily::Bridge, NeighbourFlags::Own);
+            entry.header.family = AddressFamily::Bridge;
+            entry.header.flags = NeighbourFlags::Own;
             either(adds, neighbours, entry)
         }
         Item::Neighbour { link, address, mac } => {
@@ -92,8 +92,8 @@ pub fn encode(item: &Item, own: Protocol, adds: bool) -> Option<Message> {
         }
         Item::Unreachable { to, metric } => {
             let mut route = any_route(to, MAIN, own);
-            (route.header.kind, route.header.scope) =
-                (RouteType::Unreachable, RouteScope::Universe);
+            route.header.kind = RouteType::Unreachable;
+            route.header.scope = RouteScope::Universe;
             route.attributes.push(RouteAttribute::Priority(metric));
             either(adds, [NewRoute, DelRoute], route)
         }
@@ -112,7 +112,8 @@ pub fn encode(item: &Item, own: Protocol, adds: bool) -> Option<Message> {
 /// Builds the netlink message for an address. Duplicate address detection is disabled, because it
 /// would take a second and Berth's servers already guarantee that the address is unique.
 pub fn address(link: u32, network: IpNet) -> AddressMessage {
-    let (address, mut message) = (network.addr(), AddressMessage::default());
+    let address = network.addr();
+    let mut message = AddressMessage::default();
     message.header.family = family(address.is_ipv6());
     message.header.prefix_len = network.prefix_len();
     message.header.index = link;
@@ -153,7 +154,8 @@ pub fn any_route(to: IpNet, table: u32, own: Protocol) -> RouteMessage {
     message.header.address_family = family(to.addr().is_ipv6());
     message.header.destination_prefix_length = to.prefix_len();
     message.header.protocol = protocol(own);
-    (message.header.kind, message.header.scope) = (RouteType::Unicast, RouteScope::NoWhere);
+    message.header.kind = RouteType::Unicast;
+    message.header.scope = RouteScope::NoWhere;
     message.attributes = vec![
         RouteAttribute::Destination(to.network().into()),
         RouteAttribute::Table(table),
@@ -179,7 +181,8 @@ fn through(mut route: RouteMessage, via: Option<IpAddr>, link: u32) -> RouteMess
 
 fn rule(priority: u32, selector: Selector, table: u32, own: Protocol) -> RuleMessage {
     let mut message = RuleMessage::default();
-    let (header, attributes) = (&mut message.header, &mut message.attributes);
+    let header = &mut message.header;
+    let attributes = &mut message.attributes;
     header.action = RuleAction::ToTable;
     attributes.extend([
         RuleAttribute::Priority(priority),
@@ -188,11 +191,13 @@ fn rule(priority: u32, selector: Selector, table: u32, own: Protocol) -> RuleMes
     ]);
     match selector {
         Selector::From(from) | Selector::FromMarked(from, _) => {
-            (header.family, header.src_len) = (family(from.addr().is_ipv6()), from.prefix_len());
+            header.family = family(from.addr().is_ipv6());
+            header.src_len = from.prefix_len();
             attributes.push(RuleAttribute::Source(from.addr()));
         }
         Selector::To(to) => {
-            (header.family, header.dst_len) = (family(to.addr().is_ipv6()), to.prefix_len());
+            header.family = family(to.addr().is_ipv6());
+            header.dst_len = to.prefix_len();
             attributes.push(RuleAttribute::Destination(to.addr()));
         }
         Selector::All { is_ipv6 } | Selector::Marked { is_ipv6, .. } => {
@@ -232,7 +237,10 @@ fn read_route(message: RouteMessage) -> Option<Item> {
         AddressFamily::Inet6 => IpAddr::from(Ipv6Addr::UNSPECIFIED),
         _ => return None,
     };
-    let (mut via, mut link, mut table, mut metric) = (None, None, MAIN, 0);
+    let mut via = None;
+    let mut link = None;
+    let mut table = MAIN;
+    let mut metric = 0;
     for attribute in message.attributes {
         match attribute {
             RouteAttribute::Destination(address) => to = ip(address)?,
@@ -258,12 +266,13 @@ fn read_route(message: RouteMessage) -> Option<Item> {
 }
 
 fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
-    let (header, is_ipv6) = (
-        &message.header,
-        message.header.family == AddressFamily::Inet6,
-    );
-    let (mut selector, mut priority, mut table) = (Selector::All { is_ipv6 }, 0, 0);
-    let (mut is_own, mut mark) = (false, Mark::default());
+    let header = &message.header;
+    let is_ipv6 = message.header.family == AddressFamily::Inet6;
+    let mut selector = Selector::All { is_ipv6 };
+    let mut priority = 0;
+    let mut table = 0;
+    let mut is_own = false;
+    let mut mark = Mark::default();
     let mut side_link = None;
     for attribute in message.attributes {
         match attribute {
@@ -302,7 +311,9 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
 }
 
 fn read_neighbour(message: NeighbourMessage, own: Protocol) -> Option<Item> {
-    let (mut address, mut mac, mut is_own) = (None, None, false);
+    let mut address = None;
+    let mut mac = None;
+    let mut is_own = false;
     for attribute in message.attributes {
         match attribute {
             NeighbourAttribute::Destination(found) => address = neighbour_ip(found),
@@ -311,7 +322,8 @@ fn read_neighbour(message: NeighbourMessage, own: Protocol) -> Option<Item> {
             _ => {}
         }
     }
-    let (header, address) = (message.header, address?);
+    let header = message.header;
+    let address = address?;
     let link = header.ifindex;
     if header.flags.contains(NeighbourFlags::Proxy) {
         return is_own.then_some(Item::Proxy { link, address });

@@ -116,19 +116,22 @@ impl std::fmt::Display for TableId {
 impl Chain {
     /// Creates a regular chain, which has no hook and is reached only by jumps.
     pub fn regular(name: &str, rules: Vec<Rule>) -> Self {
-        let (name, base) = (name.to_owned(), None);
+        let name = name.to_owned();
+        let base = None;
         let rules = Arc::new(rules);
         Self { name, base, rules }
     }
 
     pub fn filter(name: &str, hook: Hook, priority: i32, rules: Vec<Rule>) -> Self {
-        let (name, base) = (name.to_owned(), Some(("filter", hook, priority)));
+        let name = name.to_owned();
+        let base = Some(("filter", hook, priority));
         let rules = Arc::new(rules);
         Self { name, base, rules }
     }
 
     pub fn nat(name: &str, hook: Hook, priority: i32, rules: Vec<Rule>) -> Self {
-        let (name, base) = (name.to_owned(), Some(("nat", hook, priority)));
+        let name = name.to_owned();
+        let base = Some(("nat", hook, priority));
         let rules = Arc::new(rules);
         Self { name, base, rules }
     }
@@ -137,7 +140,8 @@ impl Chain {
 impl Table {
     /// Creates a table without sets or chains. Writing such a table deletes it from the kernel.
     pub fn empty(id: TableId) -> Self {
-        let (sets, chains) = (Vec::new(), Vec::new());
+        let sets = Vec::new();
+        let chains = Vec::new();
         Self { id, sets, chains }
     }
 

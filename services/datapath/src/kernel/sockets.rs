@@ -24,7 +24,8 @@ const ID_OFFSET: usize = 4;
 /// Checks that the kernel can disconnect UDP sockets. This fails without the module `udp_diag`, or
 /// without `CONFIG_INET_DIAG_DESTROY`.
 pub fn check_support() -> io::Result<()> {
-    let (mut socket, empty_id) = (Socket::open(NETLINK_SOCK_DIAG)?, [0; ID_BYTES]);
+    let mut socket = Socket::open(NETLINK_SOCK_DIAG)?;
+    let empty_id = [0; ID_BYTES];
     let list = request(LIST, NLM_F_DUMP, FAMILIES[0], &empty_id);
     socket.exchange(&list, |_| None::<()>)?;
     destroy(&mut socket, FAMILIES[0], &empty_id).map(drop)
@@ -33,7 +34,8 @@ pub fn check_support() -> io::Result<()> {
 /// Disconnects the UDP sockets in the calling thread's network namespace whose cookie matches the
 /// given predicate. Returns how many it disconnected.
 pub fn disconnect_udp(should_disconnect: impl Fn(u64) -> bool) -> io::Result<usize> {
-    let (mut socket, mut count) = (Socket::open(NETLINK_SOCK_DIAG)?, 0);
+    let mut socket = Socket::open(NETLINK_SOCK_DIAG)?;
+    let mut count = 0;
     for family in FAMILIES {
         let list = request(LIST, NLM_F_DUMP, family, &[0; ID_BYTES]);
         let found = socket.exchange(&list, |message| {

@@ -39,7 +39,8 @@ pub struct PodLink {
 /// Berth. This call blocks.
 pub fn pod_links() -> Result<Vec<PodLink>, Error> {
     let mut kernel = Kernel::open()?;
-    let (links, items) = (kernel.links()?, kernel.items()?);
+    let links = kernel.links()?;
+    let items = kernel.items()?;
     Ok(links.iter().filter_map(|link| read(link, &items)).collect())
 }
 

@@ -64,7 +64,8 @@ pub fn delete_outdated_nat_entries(
     new: &Masquerading,
 ) {
     let is_outdated = |flow: &Flow| {
-        let (from, to) = (flow.source, flow.destination);
+        let from = flow.source;
+        let to = flow.destination;
         ![TCP, SCTP].contains(&flow.protocol)
             && pods.contains(&from)
             && old.is_masqueraded(from, to) != new.is_masqueraded(from, to)

@@ -182,7 +182,8 @@ impl Node {
         };
         self.check_steering_of_new_traffic(self.fast_path.device.clone());
         let exceptions = self.apply_foreign_rules(self.fast_path.device.clone());
-        let (mut pods, mut lists) = (BTreeMap::new(), Lists::default());
+        let mut pods = BTreeMap::new();
+        let mut lists = Lists::default();
         for attachment in self.attachments() {
             let mut pod = self.fast_pod(&mut loaded, attachment, &mut lists);
             if exceptions.is_none()
@@ -255,7 +256,9 @@ impl Node {
             .as_ref()
             .filter(|_| request.mode == Mode::Overlay);
         let used = || [veth, out].into_iter().chain(device);
-        (pod.link, pod.link_mac, pod.out) = (veth.index, veth.mac, out.index);
+        pod.link = veth.index;
+        pod.link_mac = veth.mac;
+        pod.out = out.index;
         if self.settings.policy.is_some() {
             let policies = &self.filters.policies;
             let isolation = policies.link(attachment, String::new()).isolation;

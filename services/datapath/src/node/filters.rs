@@ -129,7 +129,8 @@ impl Node {
 
     /// Returns the pods that a NetworkPolicy selects, but for which this node cannot enforce it.
     pub fn unenforced_pods(&self) -> Vec<UnenforcedPod> {
-        let (policies, bound) = (&self.filters.policies, self.filters.bound.iter().flatten());
+        let policies = &self.filters.policies;
+        let bound = self.filters.bound.iter().flatten();
         let selected = bound.filter(|(_, pod)| !policies.isolation(pod, false).is_open());
         let unenforced = selected.filter_map(|(owner, pod)| {
             Some(UnenforcedPod {

@@ -46,7 +46,8 @@ impl Node {
         kernel: &mut Kernel,
         attachment: &Attachment,
     ) -> Result<Option<Link>, Error> {
-        let (addresses, named) = (kernel.addresses()?, attachment.request.uplink.as_deref());
+        let addresses = kernel.addresses()?;
+        let named = attachment.request.uplink.as_deref();
         let known = uplink::find_by_name(kernel, &attachment.uplink, &addresses)?;
         let has_address = |link: &Link| addresses.iter().any(|(index, _)| *index == link.index);
         if known.as_ref().is_some_and(has_address) {

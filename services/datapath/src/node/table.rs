@@ -185,7 +185,8 @@ impl Node {
     /// Returns the address ranges of the pods that have a route back to this node's pods. Traffic
     /// to these ranges does not need to be masqueraded.
     pub(super) fn peer_ranges(&self) -> PodRanges {
-        let (cluster, named) = (&self.cluster, &self.settings.pod_cidrs);
+        let cluster = &self.cluster;
+        let named = &self.settings.pod_cidrs;
         let mut peers = cluster.ranges.clone();
         if named.is_empty() && self.settings.overlay.is_none() {
             // Without `--pod-cidr` or an overlay, a node has routes only for the subnets of its own
@@ -355,7 +356,8 @@ impl Node {
     }
 
     fn add_eni_marks(&self, table: &mut Table) {
-        let (mut marked, mut enis) = (BTreeMap::new(), BTreeSet::new());
+        let mut marked = BTreeMap::new();
+        let mut enis = BTreeSet::new();
         for request in self
             .requests()
             .filter(|request| matches!(request.mode, Mode::Shared(_)))

@@ -56,7 +56,8 @@ pub fn terway_veths() -> Result<BTreeMap<IpAddr, (String, Mac)>, Error> {
 /// with the addresses in `kept`. This call blocks.
 pub fn remove_terways_rules(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let kernel = &mut Kernel::open_as(Protocol::Terway)?;
-    let (items, mut used) = (kernel.items()?, BTreeSet::new());
+    let items = kernel.items()?;
+    let mut used = BTreeSet::new();
     for item in &items {
         match pod_of(item) {
             Some((pod, table)) if kept.contains(&pod) => used.extend([table]),
@@ -123,7 +124,8 @@ impl Node {
         }
         self.save_attachment(attachment.clone())?;
         self.configure(kernel, &attachment, &pod)?;
-        let (terway, request) = (&mut Kernel::open_as(Protocol::Terway)?, &attachment.request);
+        let terway = &mut Kernel::open_as(Protocol::Terway)?;
+        let request = &attachment.request;
         for item in terway.items_except_routes()? {
             if pod_of(&item).is_some_and(|(pod, _)| request.ips().any(|own| own == pod)) {
                 terway.remove(&item)?;

@@ -57,7 +57,8 @@ impl Node {
         sysctls::enlarge_neighbour_tables(kernel);
         self.end_vanished_attachments(kernel, &links);
         self.repair_aliases(kernel);
-        let (mut wanted, mut withdrawn) = (self.subnets.clone(), Items::new());
+        let mut wanted = self.subnets.clone();
+        let mut withdrawn = Items::new();
         for request in self.requests() {
             let items = self
                 .planned
@@ -120,16 +121,19 @@ impl Node {
     /// and returns those interfaces.
     pub(super) fn plan_all(&mut self, kernel: &mut Kernel) -> Result<Arc<Vec<Link>>, Error> {
         let links = self.host.links()?;
-        let (mut planned, mut found, mut uplinks) =
-            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut planned = BTreeMap::new();
+        let mut found = BTreeMap::new();
+        let mut uplinks = BTreeMap::new();
         let addresses = self.host.addresses()?.to_vec();
-        let (mut subnets, has_ipv6) = (BTreeSet::new(), super::has_ipv6());
+        let mut subnets = BTreeSet::new();
+        let has_ipv6 = super::has_ipv6();
         for attachment in self.attachments() {
             let request = &attachment.request;
             if !uplinks.contains_key(&attachment.uplink) {
                 uplinks.insert(&attachment.uplink, self.uplink_of(kernel, attachment)?);
             }
-            let (eni, veth) = (request.mode.eni_on_node(), request.veth());
+            let eni = request.mode.eni_on_node();
+            let veth = request.veth();
             let own = NodeLinks {
                 veth: veth.and_then(|veth| {
                     links
@@ -146,8 +150,10 @@ impl Node {
             planned.insert(request.owner.clone(), plan::on_node(attachment, &own));
             found.insert(request.owner.clone(), own);
         }
-        (self.planned, self.on_link) = (planned, subnets);
-        (self.links, self.addresses) = (found, addresses);
+        self.planned = planned;
+        self.on_link = subnets;
+        self.links = found;
+        self.addresses = addresses;
         self.foreign_marks = self
             .host
             .routing_rules()?

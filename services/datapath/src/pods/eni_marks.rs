@@ -47,7 +47,8 @@ pub fn add_to(table: &mut Table, links: &BTreeMap<&str, &Link>, enis: &[u32], fo
             .iter()
             .all(|rule| rule.matches(mark(eni)) == rule.matches(0))
     };
-    let (mut chains, mut jumps) = (BTreeMap::new(), Vec::new());
+    let mut chains = BTreeMap::new();
+    let mut jumps = Vec::new();
     for (name, eni) in links
         .iter()
         .filter(|(_, eni)| is_unique(eni.index) && is_ignored(eni.index))

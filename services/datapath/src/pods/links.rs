@@ -124,7 +124,8 @@ pub fn wanted_items(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, 
 /// CNI plugins that run after Berth may move its routes to another table, or replace the default
 /// route. Neither counts as missing.
 pub fn missing_items(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
-    let (present, has_default) = (pod.items()?, pod.has_default_routes());
+    let present = pod.items()?;
+    let has_default = pod.has_default_routes();
     let destination = |item: &Item| match *item {
         Item::Route { to, link, .. } => Some((to, link)),
         _ => None,

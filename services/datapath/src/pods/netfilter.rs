@@ -63,7 +63,8 @@ pub fn table(
     let ports = host_ports(requests);
     let mut raw = if_routed(bridges, on_link.iter().map(transit).collect());
     let mut source = masquerading.jumps(POD_LINKS);
-    let (mut to_ports, mut ipvs) = (Vec::new(), Vec::new());
+    let mut to_ports = Vec::new();
+    let mut ipvs = Vec::new();
     if !ports.is_empty() {
         raw.extend(loopback_guards());
         source.extend(hairpins(requests));
@@ -110,7 +111,8 @@ pub fn table(
         Chain::regular(HOST_PORTS, ports),
     ];
     chains.retain(|chain| !chain.rules.is_empty());
-    let (id, sets) = (id(), Vec::new());
+    let id = id();
+    let sets = Vec::new();
     Table { id, sets, chains }
 }
 

@@ -68,7 +68,8 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
         items.insert(link_sysctl("ipv6/conf", &veth.name, "accept_ra", "0"));
     }
     if let Some(eni) = links.eni.as_ref().filter(|eni| eni.mtu < attachment.mtu) {
-        let (link, mtu) = (eni.index, attachment.mtu);
+        let link = eni.index;
+        let mtu = attachment.mtu;
         items.insert(Item::Mtu { link, mtu });
     }
     for address in &attachment.request.addresses {
@@ -155,7 +156,8 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
 /// requests. The pod would then send its replies through its ENI, where they would not reach the
 /// node. Instead, the pod gets a permanent neighbour entry for the gateway.
 pub fn unwanted_gateway(attachment: &Attachment, veth: &Link) -> Option<Item> {
-    let (link, address) = (veth.index, GATEWAY_IPV4.into());
+    let link = veth.index;
+    let address = GATEWAY_IPV4.into();
     attachment.request.mode.direct_mac()?;
     node_address(attachment, address).map(|_| Item::Address { link, address })
 }
@@ -163,7 +165,8 @@ pub fn unwanted_gateway(attachment: &Attachment, veth: &Link) -> Option<Item> {
 /// Adds the routing rules and the route that send a pod's Service connections back through the pod.
 /// See [`crate::pods::detour`].
 fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
-    let (everywhere, table) = (IpNet::new_assert(address, 0).trunc(), TABLES + veth.index);
+    let everywhere = IpNet::new_assert(address, 0).trunc();
+    let table = TABLES + veth.index;
     let mark = Mark::with(VIA_POD_MARK);
     // A pod's own security groups must also apply to its connections to local pods on shared ENIs.
     // So its rule must come before the rule for those pods.
@@ -211,7 +214,8 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
     );
     if let (Some(eni), Some(gateway)) = (&links.eni, address.gateway) {
         by_source(items, unmarked_from(ip.into()), gateway, eni.index);
-        let (is_ipv6, mark) = (ip.is_ipv6(), Mark::exactly(eni_marks::mark(eni.index)));
+        let is_ipv6 = ip.is_ipv6();
+        let mark = Mark::exactly(eni_marks::mark(eni.index));
         items.insert(rule(
             BY_ENI,
             Selector::Marked { is_ipv6, mark },
@@ -281,7 +285,8 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
         };
     let mut items = Items::new();
     for address in &request.addresses {
-        let (ip, hop) = (address.address.addr(), request.next_hop(address));
+        let ip = address.address.addr();
+        let hop = request.next_hop(address);
         items.extend([
             Item::Up { link: own.index },
             Item::Address {
@@ -341,7 +346,9 @@ fn destinations(request: &Request, to: IpNet, address: &Address) -> Vec<IpNet> {
 }
 
 fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Link) {
-    let (request, link, hop) = (&attachment.request, veth.index, gateway_for(address));
+    let request = &attachment.request;
+    let link = veth.index;
+    let hop = gateway_for(address);
     items.extend([
         Item::Up { link },
         // Add a permanent neighbour entry for the gateway, because the node does not always answer

@@ -47,7 +47,8 @@ pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNe
 /// The source is preserved for every backend. The node does not know the VPC's other subnets, so it
 /// could not list them, and the VPC can route any reply anyway.
 pub fn to_anywhere(callers: &[&Request], service_cidrs: &[IpNet]) -> Vec<Chain> {
-    let (mut all, mut remote) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut remote = Vec::new();
     for is_ipv6 in [false, true] {
         for mut call in service_matches(callers, service_cidrs, is_ipv6) {
             all.push(call.clone());

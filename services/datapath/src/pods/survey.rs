@@ -49,7 +49,8 @@ pub fn open_sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
 
 /// Checks that the agent's settings support a pod in overlay mode.
 pub fn check_overlay(request: &Request, settings: &Settings) -> Result<(), Error> {
-    let (name, refuse) = (&request.network, |why| Err(Error::Config(why)));
+    let name = &request.network;
+    let refuse = |why| Err(Error::Config(why));
     let is_carried = |assigned: &crate::Address| {
         settings.carries(assigned.address.trunc(), std::slice::from_ref(name))
     };
@@ -154,7 +155,8 @@ pub fn check_subnets(
         may_share,
     };
     for address in &request.addresses {
-        let (ip, subnet) = (address.address.addr(), address.address.trunc());
+        let ip = address.address.addr();
+        let subnet = address.address.trunc();
         if networks.iter().any(|(_, own)| own.addr() == ip) {
             return Err(Error::Config(format!(
                 "the pod was assigned {ip}, which is the node's own address; exclude it with `berthctl vswitch set NAME --add-exclude {ip}` \

@@ -14,13 +14,12 @@ use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &Adopt) -> Decided {
     recovering::check_not_recovering(context)?;
-    let (node, vswitch) = (
-        find_node(context, command)?,
-        find_vswitch(context, command)?,
-    );
+    let node = find_node(context, command)?;
+    let vswitch = find_vswitch(context, command)?;
     if let Some(known) = context.ledger.allocation(&command.key) {
         let is_repeat = known.addresses == command.addresses && known.pod == command.pod;
-        let (allocation, created) = (Arc::clone(known), false);
+        let allocation = Arc::clone(known);
+        let created = false;
         return if is_repeat {
             Ok(Decision::nothing(Outcome::Bound {
                 allocation,

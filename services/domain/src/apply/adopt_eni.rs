@@ -14,7 +14,8 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
     recovering::check_not_recovering(context)?;
     given::check_distinct(&command.addresses)?;
     if { context.ledger.enis() }.any(|row| row.id.as_ref() == Some(&command.id)) {
-        let (what, name) = ("ENI", command.id.to_string());
+        let what = "ENI";
+        let name = command.id.to_string();
         return Err(Refusal::AlreadyExists { what, name });
     }
     let vswitch = &context.vswitch(command.vswitch)?.row;

@@ -28,7 +28,8 @@ pub(super) fn find_under_other_network(
     if context.ledger.version() < V5 || lending != Lending::None {
         return None;
     }
-    let (key, pod) = (&command.key, &command.pod);
+    let key = &command.key;
+    let pod = &command.pod;
     let attachments = &context.ledger.attachments;
     let of_pod = attachments.of_pod(&key.cluster, &pod.namespace, &pod.name);
     let is_match = |row: &&Arc<Allocation>| {
@@ -60,7 +61,9 @@ pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocatio
         parameters: command.parameters,
         ..(**ahead).clone()
     });
-    let (key, generation, node) = (allocation.key.clone(), allocation.generation, ahead.node);
+    let key = allocation.key.clone();
+    let generation = allocation.generation;
+    let node = ahead.node;
     let mut changes = vec![
         ending::allocation_removal(ahead),
         Change::Allocation {
@@ -106,7 +109,8 @@ pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocatio
 pub(super) fn end(context: &Context, changes: &mut Vec<Change>, ended: &[Arc<Allocation>]) {
     let mut ahead: Vec<Arc<Allocation>> = Vec::new();
     for allocation in ended {
-        let (key, pod) = (&allocation.key, &allocation.pod);
+        let key = &allocation.key;
+        let pod = &allocation.pod;
         let of_pod = context
             .ledger
             .attachments

@@ -239,7 +239,8 @@ fn check_paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> 
             .filter(|at| Family::of(**at) == family)
             .count()
     };
-    let (ipv4, ipv6) = (count_of(Family::V4), count_of(Family::V6));
+    let ipv4 = count_of(Family::V4);
+    let ipv6 = count_of(Family::V6);
     let is_balanced = match (vswitch.ipv4.is_some(), vswitch.ipv6.is_some()) {
         (true, true) => ipv4 == ipv6,
         (true, false) => ipv6 == 0,

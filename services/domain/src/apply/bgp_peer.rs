@@ -158,7 +158,8 @@ fn check_unicast(field: &'static str, address: IpAddr) -> Result<(), Refusal> {
 }
 
 fn check_timers(row: &BgpPeer) -> Result<(), Refusal> {
-    let (hold_s, keepalive_s) = (row.hold_time_s, row.keepalive_time_s);
+    let hold_s = row.hold_time_s;
+    let keepalive_s = row.keepalive_time_s;
     if hold_s < HOLD_TIME_MIN_S {
         return Err(invalid(
             "hold_time_s",
@@ -204,7 +205,8 @@ fn check_size(context: &Context, row: &BgpPeer) -> Result<(), Refusal> {
 }
 
 fn check_conflicts(context: &Context, row: &BgpPeer) -> Result<(), Refusal> {
-    let (ledger, address) = (context.ledger, row.peer_address);
+    let ledger = context.ledger;
+    let address = row.peer_address;
     let reason = if let Some(other) = ledger.bgp_peers().find(|other| row.conflicts_with(other)) {
         format!(
             "BGP peer {} already connects some of these nodes to {address} port {}, and a router takes one session from each node; \

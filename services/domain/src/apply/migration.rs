@@ -251,7 +251,9 @@ fn activate(
     (claim, next): (&Arc<Claim>, &Arc<Allocation>),
     migration: Option<Migration>,
 ) {
-    let (key, generation, node) = (next.key.clone(), next.generation, next.node);
+    let key = next.key.clone();
+    let generation = next.generation;
+    let node = next.node;
     changes.push(with_role(next, false));
     for address in &next.addresses {
         let before = context.ledger.address_state(*address);

@@ -28,7 +28,8 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     let addresses = command.addresses.clone();
     create_claim::hold_complete_set(context, &mut changes, vswitch, (claim.id, &addresses))?;
     let mut after = (**claim).clone();
-    (after.vswitch, after.addresses) = (vswitch.id, addresses.clone());
+    after.vswitch = vswitch.id;
+    after.addresses = addresses.clone();
     // Clear `lost`, because it refers to an address that the claim no longer has.
     after.lost = None;
     after.first_add_wall_ms = 0;

@@ -216,7 +216,8 @@ fn detach_unused_claim(context: &Context, changes: &mut Vec<Change>, eni: &Eni) 
             node: NO_NODE,
             eni: id.clone(),
         });
-        let (before, claim) = (ledger.address_state(*at), claim.id);
+        let before = ledger.address_state(*at);
+        let claim = claim.id;
         let after = AddressState::Held { claim, on };
         Change::address(eni.vswitch, *at, before, Some(after))
     }));

@@ -260,7 +260,8 @@ pub(super) fn delay_next_holder(
     {
         *settled_at_ms = earlier_ms.max(*settled_at_ms);
         if !own {
-            (*since, *release) = (since_ms, release_at_ms);
+            *since = since_ms;
+            *release = release_at_ms;
         }
     }
     (state != claim.state).then(|| {

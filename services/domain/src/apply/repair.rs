@@ -28,7 +28,8 @@ pub(super) fn decide(context: &Context, command: &Repair) -> Decided {
 }
 
 fn not_broken_error(what: &'static str, name: impl ToString, reason: impl Into<String>) -> Refusal {
-    let (name, reason) = (name.to_string(), reason.into());
+    let name = name.to_string();
+    let reason = reason.into();
     Refusal::NotBroken { what, name, reason }
 }
 

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided {
     let before = context.ledger.cluster_row();
-    let (current, to) = (before.version, command.to);
+    let current = before.version;
+    let to = command.to;
     if to < current {
         return Err(Refusal::VersionLowered { current, to });
     }

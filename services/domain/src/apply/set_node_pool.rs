@@ -149,7 +149,8 @@ fn check_data_path(command: &SetNodePool) -> Result<(), Refusal> {
 }
 
 fn check_idle(idle: &IdleSettings) -> Result<(), Refusal> {
-    let (min, max) = (idle.min, idle.max);
+    let min = idle.min;
+    let max = idle.max;
     if min > max {
         return Err(invalid(
             "min_idle",

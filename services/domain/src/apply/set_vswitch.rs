@@ -144,7 +144,8 @@ fn check_overlap(context: &Context, after: &VSwitch) -> Result<(), Refusal> {
                 .map(move |own_subnet| (other_subnet, own_subnet))
         });
         let (other_subnet, own_subnet) = pairs.find(|(other_subnet, own_subnet)| {
-            let ((first, last), (start, end)) = (other_subnet.span(), own_subnet.span());
+            let (first, last) = other_subnet.span();
+            let (start, end) = own_subnet.span();
             first <= end && start <= last
         })?;
         Some((other_subnet.cidr, own_subnet.cidr, entry.row.name.clone()))

@@ -144,7 +144,8 @@ fn check_quota(context: &Context, new: &QuotaItem, changes: &[Change]) -> Result
     let Some(usage) = context.ledger.quota(new.cluster, new.namespace) else {
         return Ok(());
     };
-    let (mut all, mut claims) = (0, 0);
+    let mut all = 0;
+    let mut claims = 0;
     for (before, after) in changes.iter().map(before_and_after) {
         for (side, step) in [(before, -1), (after, 1)] {
             if let Some(side) = side.filter(|side| side.is_counted && side.is_same_owner(new)) {

@@ -29,7 +29,8 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
         } = change
         {
             let after = Arc::make_mut(after);
-            (after.name, after.last_use) = (command.to.clone(), None);
+            after.name = command.to.clone();
+            after.last_use = None;
             after.first_add_wall_ms = 0;
             // Reset the claim's TTL and life cycle, so that it waits for its new owner, whose pod
             // may not exist yet.
@@ -69,7 +70,8 @@ fn end_holder(context: &Context, key: &Arc<AttachmentKey>) -> Vec<Change> {
     if let Some(holder) = context.ledger.allocation(key) {
         ending::end(context, &mut changes, holder, Ending::default());
         changes.push(ending::allocation_removal(holder));
-        let (boot, invoked_at_ms) = (&holder.boot, holder.invoked_at_ms);
+        let boot = &holder.boot;
+        let invoked_at_ms = holder.invoked_at_ms;
         changes.push(ending::tombstone(context, key, boot, invoked_at_ms));
     }
     changes

@@ -73,7 +73,8 @@ impl Field for Option<FactsVersion> {
     }
 
     fn read(number: u32, from: &mut Input<'_>) -> Result<Self, Error> {
-        let (epoch, version) = (from.field(number)?, from.field(number + 1)?);
+        let epoch = from.field(number)?;
+        let version = from.field(number + 1)?;
         Ok((epoch > 0 || version > 0).then_some(FactsVersion { epoch, version }))
     }
 

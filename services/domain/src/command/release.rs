@@ -121,7 +121,8 @@ impl Message for Proof {
     }
 
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
-        let (number, session) = (from.field(6)?, from.field(8)?);
+        let number = from.field(6)?;
+        let session = from.field(8)?;
         Ok(match number {
             0_u64 => Self::Del,
             1 => Self::Collect,

@@ -230,8 +230,12 @@ impl Message for ClaimName {
     }
 
     fn read_fields(from: &mut Input<'_>) -> Result<Self, stored::Error> {
-        let (cluster, namespace, pod) = (from.field(1)?, from.field(2)?, from.field(3)?);
-        let (template, number, key) = (from.field(20)?, from.field(21)?, from.field(22)?);
+        let cluster = from.field(1)?;
+        let namespace = from.field(2)?;
+        let pod = from.field(3)?;
+        let template = from.field(20)?;
+        let number = from.field(21)?;
+        let key = from.field(22)?;
         let identity = match (
             template,
             key,

@@ -56,7 +56,9 @@ pub fn chain_follows(
                 ),
             );
         }
-        (revision, chain, time_ms) = (group.revision, group.chain, now);
+        revision = group.revision;
+        chain = group.chain;
+        time_ms = now;
     }
     Ok((revision, chain))
 }

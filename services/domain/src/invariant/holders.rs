@@ -39,7 +39,8 @@ pub(super) fn one_holder(ledger: &Ledger) -> Result<(), Violation> {
                 }) if (&key, generation, node)
                     == (&allocation.key, allocation.generation, allocation.node) => {}
                 _ => {
-                    let (key, state) = (&allocation.key, ledger.phase(*address).name());
+                    let key = &allocation.key;
+                    let state = ledger.phase(*address).name();
                     return violation(
                         "A1",
                         format!(

@@ -24,7 +24,8 @@ pub(super) fn stray_addresses_are_withheld(ledger: &Ledger) -> Result<(), Violat
             let phase = ledger.phase(*address);
             let given = vswitch.is_some_and(|vswitch| !vswitch.excludes(*address));
             if given && !matches!(phase, Phase::Bound | Phase::Quarantined | Phase::Disputed) {
-                let (key, phase) = (&stray.key, phase.name());
+                let key = &stray.key;
+                let phase = phase.name();
                 return violation(
                     "A2",
                     format!(
@@ -56,7 +57,8 @@ pub fn nothing_assigned_during_recovery(
         else {
             continue;
         };
-        let (from, to) = (Phase::of(from.as_ref()), Phase::of(after.as_ref()));
+        let from = Phase::of(from.as_ref());
+        let to = Phase::of(after.as_ref());
         let given = matches!(to, Phase::Bound | Phase::Idle | Phase::Held)
             && !matches!(from, Phase::Bound | Phase::Disputed | Phase::Cooling);
         let contested = to == Phase::Bound && before.is_contested(*address);

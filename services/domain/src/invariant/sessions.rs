@@ -10,7 +10,8 @@ use std::sync::Arc;
 /// A10).
 pub(super) fn none_from_ended_boots(ledger: &Ledger) -> Result<(), Violation> {
     for session in ledger.sessions_from(crate::id::NodeId(0)) {
-        let (node, boot) = (session.node, &session.boot);
+        let node = session.node;
+        let boot = &session.boot;
         if session.has_ended(boot) {
             return violation(
                 "A10",

@@ -26,10 +26,8 @@ pub fn steps_allowed(group: &EventGroup) -> Result<(), Violation> {
             continue;
         };
         if !is_transition_allowed(before.as_ref(), after.as_ref()) {
-            let (from, to) = (
-                Phase::of(before.as_ref()).name(),
-                Phase::of(after.as_ref()).name(),
-            );
+            let from = Phase::of(before.as_ref()).name();
+            let to = Phase::of(after.as_ref()).name();
             return violation(
                 "A3",
                 format!(
@@ -62,7 +60,8 @@ fn claim_step_allowed(change: &Change, cause: &str) -> Result<(), Violation> {
     let Change::Claim { id, before, after } = change else {
         return Ok(());
     };
-    let (before, after) = (before.as_deref(), after.as_deref());
+    let before = before.as_deref();
+    let after = after.as_deref();
     if is_claim_transition_allowed(before, after, cause) {
         return Ok(());
     }

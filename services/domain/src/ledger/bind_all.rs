@@ -34,7 +34,8 @@ impl Ledger {
             return validation;
         }
         // Save the ledger for a rollback. The clone is cheap, because it shares all data.
-        let (before, made) = (self.clone(), groups.len());
+        let before = self.clone();
+        let made = groups.len();
         let mut bound = Vec::with_capacity(all.binds.len());
         for bind in all.binds {
             let key = bind.key.clone();

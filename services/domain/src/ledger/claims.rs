@@ -31,11 +31,13 @@ pub(crate) struct Claims {
 }
 
 fn name_hash(name: &ClaimName) -> u64 {
-    let (cluster, namespace) = (name.cluster.as_bytes(), name.namespace.as_bytes());
+    let cluster = name.cluster.as_bytes();
+    let namespace = name.namespace.as_bytes();
     match &name.identity {
         ClaimIdentity::Pod(pod) => hash(&[cluster, namespace, pod.as_bytes()]),
         ClaimIdentity::Interface(of) => {
-            let (pod, interface) = (of.pod.as_bytes(), of.interface.as_bytes());
+            let pod = of.pod.as_bytes();
+            let interface = of.interface.as_bytes();
             hash(&[cluster, namespace, pod, interface])
         }
         ClaimIdentity::Slot { template, number } => {

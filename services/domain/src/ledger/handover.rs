@@ -115,7 +115,8 @@ impl Ledger {
     }
 
     fn next_handover(&self, claim: &Claim) -> u32 {
-        let (mut previous, mut wall_ms) = (claim.handover, self.wall_time_ms);
+        let mut previous = claim.handover;
+        let mut wall_ms = self.wall_time_ms;
         if let Some(recovery) = self.recovery() {
             let since_ms = self.ledger_time_ms.saturating_sub(recovery.began_ms);
             wall_ms = wall_ms.max(

@@ -24,7 +24,8 @@ impl Ledger {
         let (Command::Import(import), Ok(_)) = (command, &version_check.result) else {
             return version_check;
         };
-        let (before, made) = (self.clone(), groups.len());
+        let before = self.clone();
+        let made = groups.len();
         for step in import.steps {
             let (answer, group) = self.apply_one(Proposal {
                 command: step.command(self),

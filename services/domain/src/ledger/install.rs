@@ -136,7 +136,8 @@ impl Ledger {
 
     /// Installs an allocation from a snapshot, and marks its addresses as bound to it.
     pub(super) fn install_bound(&mut self, row: &Arc<Allocation>) {
-        let (node, slot) = (row.node, self.install_allocation(&row.key, Some(row)));
+        let node = row.node;
+        let slot = self.install_allocation(&row.key, Some(row));
         for address in &row.addresses {
             let place = slot.map(|slot| CompactState::Bound { node, slot });
             self.install_place(row.vswitch, number(*address), place);

@@ -77,7 +77,8 @@ impl<T: Clone, const SEGMENT: usize> Layered<T, SEGMENT> {
 
     /// Appends an element, and returns its index.
     pub(crate) fn push(&mut self, element: T) -> usize {
-        let (index, place) = (self.length, self.length % SEGMENT);
+        let index = self.length;
+        let place = self.length % SEGMENT;
         self.length += 1;
         if place == 0 {
             let base = Arc::new(Vec::with_capacity(SEGMENT));

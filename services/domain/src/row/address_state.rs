@@ -201,7 +201,8 @@ impl Message for AddressState {
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
         let is_known = |number| matches!(number, 1 | 3..=5 | 7..=14 | 35 | 80);
         let (number, raw) = from.choose(Self::WHAT, is_known)?;
-        let (since, claim) = (Revision::read_value, ClaimId::read_value);
+        let since = Revision::read_value;
+        let claim = ClaimId::read_value;
         Ok(match number {
             1 => Self::Free { since: since(raw)? },
             7 => Self::Held {

@@ -379,7 +379,8 @@ impl Message for Policy {
     }
 
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
-        let (kind, ttl_ms): (u64, u64) = (from.field(1)?, from.field(2)?);
+        let kind: u64 = from.field(1)?;
+        let ttl_ms: u64 = from.field(2)?;
         match kind {
             0 => Ok(Self::Delete),
             1 => Ok(Self::Ttl { ttl_ms }),

@@ -239,7 +239,8 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
 
 /// Returns true if [`TRANSITIONS`] allows an address to change between these two states.
 pub fn is_transition_allowed(before: Option<&AddressState>, after: Option<&AddressState>) -> bool {
-    let (before, after) = (Phase::of(before), Phase::of(after));
+    let before = Phase::of(before);
+    let after = Phase::of(after);
     TRANSITIONS
         .iter()
         .any(|(from, to, _)| (*from, *to) == (before, after))

@@ -177,7 +177,8 @@ impl<'a> Input<'a> {
     /// Reads an optional number that [`super::Output::flagged`] wrote as a presence flag and a
     /// value.
     pub(crate) fn flagged(&mut self, number: u32) -> Result<Option<u64>, Error> {
-        let (is_there, value): (bool, u64) = (self.field(number)?, self.field(number + 1)?);
+        let is_there: bool = self.field(number)?;
+        let value: u64 = self.field(number + 1)?;
         Ok(is_there.then_some(value))
     }
 
@@ -197,7 +198,8 @@ impl<'a> Input<'a> {
             }
             _ => return self.search(wanted),
         };
-        (self.rest, self.last) = (&self.rest[length..], wanted);
+        self.rest = &self.rest[length..];
+        self.last = wanted;
         self.taken += length;
         Ok(raw)
     }

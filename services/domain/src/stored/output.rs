@@ -49,7 +49,8 @@ impl Output {
         let mut length = self.len() - place - 1;
         while length >= 0x80 {
             self.0[place] = length as u8 | 0x80;
-            (place, length) = (place + 1, length >> 7);
+            place += 1;
+            length >>= 7;
             self.0.insert(place, 0);
         }
         self.0[place] = length as u8;

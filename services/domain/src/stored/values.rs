@@ -308,7 +308,8 @@ impl Message for AddressRange {
     }
 
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
-        let (first, last): (IpAddr, IpAddr) = (from.field(1)?, from.field(2)?);
+        let first: IpAddr = from.field(1)?;
+        let last: IpAddr = from.field(2)?;
         if first.is_ipv4() == last.is_ipv4() && first <= last {
             Ok(Self { first, last })
         } else {
@@ -331,7 +332,8 @@ impl Message for IpNet {
     }
 
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
-        let (network, length): (IpAddr, u32) = (from.field(1)?, from.field(2)?);
+        let network: IpAddr = from.field(1)?;
+        let length: u32 = from.field(2)?;
         let cidr = u8::try_from(length)
             .ok()
             .and_then(|length| Self::new(network, length).ok());

@@ -104,7 +104,8 @@ impl ClientCertificate {
             Probe::Agent(_) => ASK_AGENT_EVERY,
             Probe::Servers { .. } => ASK_SERVERS_EVERY,
         };
-        let (mut pauses, mut ask_at) = (Backoff::new(), Instant::now() + CHECK_FILES_EVERY);
+        let mut pauses = Backoff::new();
+        let mut ask_at = Instant::now() + CHECK_FILES_EVERY;
         loop {
             let asks = Instant::now() >= ask_at;
             if asks {

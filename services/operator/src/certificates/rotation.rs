@@ -52,10 +52,8 @@ pub fn begin(data: &mut Data, successors: &[Identity; 2]) {
 /// removed.
 pub fn advance(data: &mut Data) {
     for part in PARTS {
-        let (current, next) = (
-            identity(data, part),
-            identity(data, &format!("next-{part}")),
-        );
+        let current = identity(data, part);
+        let next = identity(data, &format!("next-{part}"));
         data.retain(|name, _| !name.contains(&format!("-{part}.")));
         if !next.certificate.is_empty() {
             set(data, &format!("previous-{part}.pem"), &current.certificate);

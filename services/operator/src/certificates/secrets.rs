@@ -95,13 +95,15 @@ impl Secrets {
         let Some(stem) = &self.provided else {
             return Ok(None);
         };
-        let (mut all, mut rotate) = (Data::new(), None);
+        let mut all = Data::new();
+        let mut rotate = None;
         for part in PARTS {
             let name = format!("{stem}-{}", part.trim_end_matches("-ca"));
             let secret = with_timeout(self.secrets.get(&name)).await?;
             rotate = rotate.or(secret.annotations().get(ANNOTATION).cloned());
             let data = secret.data.unwrap_or_default();
-            let (chain, key) = (text(&data, "tls.crt"), text(&data, "tls.key"));
+            let chain = text(&data, "tls.crt");
+            let key = text(&data, "tls.key");
             // Keep only the first certificate. cert-manager appends the issuers, and trusting them
             // would admit every certificate that they sign.
             let own = chain.split_inclusive("-----END CERTIFICATE-----").next();

@@ -168,7 +168,8 @@ impl Signer {
     }
 
     async fn write(&self, request: &CertificateSigningRequest, part: &str) -> Result<(), Trouble> {
-        let (name, parameters) = (request.name_any(), PostParams::default());
+        let name = request.name_any();
+        let parameters = PostParams::default();
         let written = self
             .requests
             .replace_subresource(part, &name, &parameters, request);

@@ -56,7 +56,8 @@ impl<K: Clone + Eq + std::hash::Hash> Due<K> {
 
     /// Records that the event was written at `now` with the given count.
     pub fn record_write(&mut self, key: K, count: i32, now: Duration) {
-        let (at, seen_at) = (now, now);
+        let at = now;
+        let seen_at = now;
         self.written.insert(key, Written { count, at, seen_at });
     }
 

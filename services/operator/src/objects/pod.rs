@@ -125,7 +125,8 @@ impl Pod {
     /// Explains why the pod's sockets live in a virtual machine or sandbox instead of the node's
     /// kernel. Returns `None` for an ordinary pod.
     fn own_kernel_reason(&self) -> Option<String> {
-        let (spec, labels) = (&self.spec, &self.metadata.labels);
+        let spec = &self.spec;
+        let labels = &self.metadata.labels;
         if labels
             .get("kubevirt.io")
             .is_some_and(|role| role == "virt-launcher")

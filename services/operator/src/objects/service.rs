@@ -94,7 +94,8 @@ impl Object for Service {
     }
 
     fn fact(self) -> Report {
-        let (metadata, spec) = (self.metadata, self.spec);
+        let metadata = self.metadata;
+        let spec = self.spec;
         let has_address = spec.cluster_ips.first().is_some_and(|ip| ip != "None");
         if !has_address || metadata.labels.contains_key(PROXY_NAME) {
             return Self::gone(metadata.key(), metadata.uid);

@@ -272,7 +272,8 @@ impl Resources {
     ) -> Result<(), Failure> {
         if object.data["status"] != status {
             object.data["status"] = status;
-            let (api, name) = (self.api(object.namespace()), object.name_any());
+            let api = self.api(object.namespace());
+            let name = object.name_any();
             *object =
                 with_timeout(api.replace_status(&name, &PostParams::default(), &*object)).await?;
         }

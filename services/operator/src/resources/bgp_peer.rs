@@ -153,7 +153,8 @@ impl Spec for BgpPeer {
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
-        let (change, name) = (at.change(), self.name(at));
+        let change = at.change();
+        let name = self.name(at);
         let request = DeleteBgpPeerRequest { change, name };
         at.berth.delete_bgp_peer(request).await.map(drop)
     }
@@ -163,7 +164,8 @@ impl BgpPeer {
     /// Returns the nodes that the peer has in the ledger (`before`) and that its selectors still
     /// match. Returns `None` if the selectors still match all of those nodes.
     fn remaining_nodes(&self, before: Option<&Row>) -> Option<Vec<String>> {
-        let (old, mut names) = (before?.settings["nodes"].as_array()?, self.nodes.clone()?);
+        let old = before?.settings["nodes"].as_array()?;
+        let mut names = self.nodes.clone()?;
         names.retain(|name| old.iter().any(|known| known == name));
         (names.len() < old.len()).then_some(names)
     }
@@ -171,7 +173,8 @@ impl BgpPeer {
 
 impl SecretReference {
     async fn read(&self, context: &Context<'_>) -> Result<Secret, Problem> {
-        let (name, namespace) = (&self.name, context.namespace);
+        let name = &self.name;
+        let namespace = context.namespace;
         if !self.namespace.is_empty() && self.namespace != namespace {
             let why = format!(
                 "the operator reads Secrets only in its own namespace; copy {name} into {namespace}, and remove this field"
@@ -214,7 +217,8 @@ async fn select_nodes(
     kubernetes: &kube::Client,
     selectors: &[LabelSelector],
 ) -> Result<Option<Vec<String>>, Problem> {
-    let (field, nodes) = ("nodeSelectors", Api::<Node>::all(kubernetes.clone()));
+    let field = "nodeSelectors";
+    let nodes = Api::<Node>::all(kubernetes.clone());
     let mut names = BTreeSet::new();
     for selector in selectors {
         let selector = Selector::try_from(selector.clone());

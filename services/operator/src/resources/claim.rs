@@ -75,7 +75,8 @@ impl Spec for IpClaim {
     }
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
-        let (name, stale) = (self.name(at), false);
+        let name = self.name(at);
+        let stale = false;
         let row = at.berth.get_claim(GetClaimRequest { name, stale }).await?;
         Ok(row.into())
     }
@@ -101,7 +102,8 @@ impl Spec for IpClaim {
                         .is_some_and(|why| why.code() == RefusalCode::AlreadyExists) => {}
                 Err(error) => return Err(error.into()),
             }
-            let (name, found) = (self.name(at), &settings[field]);
+            let name = self.name(at);
+            let found = &settings[field];
             let remedy = match field {
                 "securityGroupIDs" => format!(
                     "stop the pod and run `berthctl claim delete {name}`, which releases the address; the operator then creates the claim again"

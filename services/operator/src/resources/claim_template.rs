@@ -52,7 +52,8 @@ impl Spec for IpClaimTemplate {
     }
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
-        let (name, stale) = (self.name(at), false);
+        let name = self.name(at);
+        let stale = false;
         let request = GetClaimTemplateRequest { name, stale };
         let row = at.berth.get_claim_template(request).await?;
         let used = row
@@ -123,7 +124,8 @@ impl Spec for IpClaimTemplate {
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
-        let (change, name) = (at.change(), self.name(at));
+        let change = at.change();
+        let name = self.name(at);
         let request = DeleteClaimTemplateRequest { change, name };
         at.berth.delete_claim_template(request).await.map(drop)
     }

@@ -162,7 +162,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         let owner = self.round.owners.entry(spec.name(at));
         let owner = owner.or_insert_with(|| at.name.to_owned());
         if owner != at.name {
-            let (kind, noun) = (S::KIND.name, S::NOUN);
+            let kind = S::KIND.name;
+            let noun = S::NOUN;
             let message = format!(
                 "{kind} {owner} already declares the same {noun}; delete this object, which is a duplicate and has no effect"
             );
@@ -301,7 +302,8 @@ impl<'a, S: Spec> Controller<'a, S> {
                 return self.report(object, &problem.into(), None).await;
             }
             let name = self.row_name(object);
-            let (noun, why) = (S::NOUN, problem.message);
+            let noun = S::NOUN;
+            let why = problem.message;
             let note = format!(
                 "a Kubernetes object was deleted, but what it declared remains in Berth until you run `berthctl {noun} delete {name}`. \
                  The operator could not delete it: {why}"
@@ -347,7 +349,8 @@ impl<'a, S: Spec> Controller<'a, S> {
             self.resources.warn(object, reason, message).await;
         }
         let generation = object.metadata.generation.unwrap_or_default();
-        let (digest, fields) = (digest(row.as_ref()), row.map(|row| row.status));
+        let digest = digest(row.as_ref());
+        let fields = row.map(|row| row.status);
         let mut status = ready.status(before, fields, generation, Time(Timestamp::now()));
         status["digest"] = digest.into();
         self.resources.set_status(object, status).await

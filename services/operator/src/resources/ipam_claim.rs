@@ -81,7 +81,8 @@ async fn outcomes(
     context: &Context<'_>,
     objects: &[DynamicObject],
 ) -> Result<Outcomes, berth_client::Error> {
-    let (berth, cluster) = (context.berth, context.cluster.to_owned());
+    let berth = context.berth;
+    let cluster = context.cluster.to_owned();
     let troubles = berth
         .list_troubles(ListTroublesRequest { cluster })
         .await?

@@ -41,7 +41,8 @@ impl Spec for NodePool {
     const NOUN: &str = "pool";
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
-        let (name, stale) = (self.name(at), false);
+        let name = self.name(at);
+        let stale = false;
         let request = GetNodePoolRequest { name, stale };
         let row = at.berth.get_node_pool(request).await?;
         Ok(Row {
@@ -92,7 +93,8 @@ impl Spec for NodePool {
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
-        let (change, name) = (at.change(), self.name(at));
+        let change = at.change();
+        let name = self.name(at);
         let request = DeleteNodePoolRequest { change, name };
         at.berth.delete_node_pool(request).await.map(drop)
     }

@@ -64,7 +64,8 @@ impl Outside {
     /// fields that the object sets in `row.status`. A field that was removed from the spec stays on
     /// that list until it has been reset to its default in the ledger.
     pub fn describe(&self, mut row: Row, found: &v1::Outside, status: &Value) -> Row {
-        let (found, defaults) = (settings(found), settings(&v1::Outside::default()));
+        let found = settings(found);
+        let defaults = settings(&v1::Outside::default());
         let mut managed = Vec::new();
         for (name, _, is_set) in self.fields() {
             row.settings[name] = found[name].clone();

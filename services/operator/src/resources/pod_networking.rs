@@ -73,7 +73,8 @@ impl Spec for PodNetworking {
     }
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
-        let (name, stale) = (self.name(at), false);
+        let name = self.name(at);
+        let stale = false;
         let request = GetPodNetworkingRequest { name, stale };
         let row = at.berth.get_pod_networking(request).await?;
         Ok(Row {
@@ -94,7 +95,8 @@ impl Spec for PodNetworking {
     }
 
     async fn put(&self, at: &Target<'_>, _before: Option<&Row>) -> Result<(), Problem> {
-        let (selector, allocation) = (&self.selector, &self.allocation_type);
+        let selector = &self.selector;
+        let allocation = &self.allocation_type;
         let release = release_policy(&allocation.release_strategy, &allocation.release_after);
         let (allocation_type, release) = match allocation.r#type.as_str() {
             "Fixed" => ("fixed", release),
@@ -122,7 +124,8 @@ impl Spec for PodNetworking {
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
-        let (change, name) = (at.change(), self.name(at));
+        let change = at.change();
+        let name = self.name(at);
         let request = DeletePodNetworkingRequest { change, name };
         at.berth.delete_pod_networking(request).await.map(drop)
     }

@@ -24,7 +24,8 @@ impl Spec for IpQuota {
     }
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
-        let (name, stale) = (self.name(at), false);
+        let name = self.name(at);
+        let stale = false;
         let row = at.berth.get_quota(GetQuotaRequest { name, stale }).await?;
         Ok(Row {
             settings: json!({"addresses": row.addresses, "staticAddresses": row.static_addresses}),
@@ -48,7 +49,8 @@ impl Spec for IpQuota {
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
-        let (change, name) = (at.change(), self.name(at));
+        let change = at.change();
+        let name = self.name(at);
         at.berth
             .delete_quota(DeleteQuotaRequest { change, name })
             .await

@@ -202,7 +202,9 @@ impl Target<'_> {
     /// the reason.
     pub fn change(&self) -> Option<Change> {
         let slash = if self.namespace.is_empty() { "" } else { "/" };
-        let (kind, namespace, name) = (self.kind.name, self.namespace, self.name);
+        let kind = self.kind.name;
+        let namespace = self.namespace;
+        let name = self.name;
         Some(Change {
             // Truncate the name, because a reason may have at most 256 bytes.
             reason: format!("Kubernetes object {kind} {namespace}{slash}{name:.150}"),
@@ -235,7 +237,8 @@ impl Row {
 
 impl Problem {
     pub fn new(reason: &str, message: impl Into<String>) -> Self {
-        let (reason, message) = (reason.to_owned(), message.into());
+        let reason = reason.to_owned();
+        let message = message.into();
         Self { reason, message }
     }
 

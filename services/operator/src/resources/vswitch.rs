@@ -43,7 +43,8 @@ impl Spec for VSwitch {
     const NOUN: &str = "vswitch";
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
-        let (name, stale) = (self.name(at), false);
+        let name = self.name(at);
+        let stale = false;
         let row = at
             .berth
             .get_vswitch(GetVSwitchRequest { name, stale })
@@ -98,7 +99,8 @@ impl Spec for VSwitch {
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
-        let (change, name) = (at.change(), self.name(at));
+        let change = at.change();
+        let name = self.name(at);
         let request = DeleteVSwitchRequest { change, name };
         at.berth.delete_vswitch(request).await.map(drop)
     }
@@ -156,7 +158,8 @@ impl VSwitch {
 
     async fn set_namespaces(&self, at: &Target<'_>) -> Result<(), Problem> {
         if let Some(namespaces) = self.namespaces.clone() {
-            let (change, vswitch) = (at.change(), self.name(at));
+            let change = at.change();
+            let vswitch = self.name(at);
             at.berth
                 .set_namespaces(SetNamespacesRequest {
                     change,

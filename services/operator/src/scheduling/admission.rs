@@ -50,7 +50,8 @@ pub(super) fn router(berth: Client, settings: watch::Receiver<Option<Settings>>)
 async fn review(berth: &Client, settings: Option<Settings>, body: &[u8]) -> Option<Value> {
     let review: Value = serde_json::from_slice(body).ok()?;
     let request = &review["request"];
-    let (pod, fact) = (&request["object"], fact(request)?);
+    let pod = &request["object"];
+    let fact = fact(request)?;
     let mut response = json!({"uid": request["uid"], "allowed": true});
     if let Some(settings) = settings.filter(|_| !mutation::is_mirror(pod)) {
         let placement = if elsewhere::requires_unsupported_node(pod) {

@@ -91,7 +91,8 @@ fn with_key(object: &Value, key: &str, value: Option<Value>) -> Value {
 }
 
 fn affinity(pod: &Value, added: &AddedAffinity) -> Option<Vec<(String, Value)>> {
-    let (annotations, all) = (&pod["metadata"]["annotations"], &pod["spec"]["affinity"]);
+    let annotations = &pod["metadata"]["annotations"];
+    let all = &pod["spec"]["affinity"];
     let earlier = annotations[ADDED_AFFINITY]
         .as_str()
         .and_then(|text| serde_json::from_str::<AddedAffinity>(text).ok());

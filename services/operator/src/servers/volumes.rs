@@ -165,7 +165,8 @@ fn volume(
     folder: &Path,
     name: String,
 ) -> Option<PersistentVolume> {
-    let (metadata, spec) = (&claim.metadata, claim.spec.as_ref()?);
+    let metadata = &claim.metadata;
+    let spec = claim.spec.as_ref()?;
     let here = NodeSelectorRequirement {
         key: HOSTNAME.to_owned(),
         operator: "In".to_owned(),

@@ -117,7 +117,8 @@ impl Set {
     fn encode_one(&self, id: u64, members: &[(Member, bool)]) -> PeerSetChange {
         let has_ports = self.key.1.port.is_some();
         let [removed, added] = [false, true].map(|wanted| {
-            let (mut ipv4, mut ipv6) = (Vec::new(), Vec::new());
+            let mut ipv4 = Vec::new();
+            let mut ipv6 = Vec::new();
             for (member, _) in members.iter().filter(|(_, is_added)| *is_added == wanted) {
                 member.encode(has_ports, &mut ipv4, &mut ipv6);
             }

@@ -33,23 +33,21 @@ pub(crate) fn ipam_claim(
     view: &LedgerView,
     facts: &Facts,
 ) -> Option<(Command, FactsVersion)> {
-    let (key, pod) = (&row.key, &row.pod);
+    let key = &row.key;
+    let pod = &row.pod;
     let Lookup::Known(fact, version) = facts.pod(&key.cluster, &pod.namespace, &pod.name) else {
         return None;
     };
-    let (reference, vm) = (
-        fact.ipam_claims.get(key.interface.as_str())?,
-        fact.owner.strip_prefix(INSTANCE)?,
-    );
+    let reference = fact.ipam_claims.get(key.interface.as_str())?;
+    let vm = fact.owner.strip_prefix(INSTANCE)?;
     let object = |kind, name| match facts.object((&key.cluster, &pod.namespace), kind, name) {
         Object::Known(object, _) => Some(object),
         _ => None,
     };
-    let (instance, wish) = (
-        object(INSTANCE, vm)?,
-        object(IPAM_CLAIM, reference.as_str())?,
-    );
-    let (instance, wish) = (instance.instance.as_ref()?, wish.ipam_claim.as_ref()?);
+    let instance = object(INSTANCE, vm)?;
+    let wish = object(IPAM_CLAIM, reference.as_str())?;
+    let instance = instance.instance.as_ref()?;
+    let wish = wish.ipam_claim.as_ref()?;
     let has_guest = instance.pod_uids.iter().any(|uid| uid == pod.uid.as_str())
         && view
             .node_by_id(row.node)?

@@ -26,7 +26,8 @@ pub fn check<'a>(
         match vswitches.clone().find(|row| row.contains(address)) {
             None => return Err(refused(outside(vswitches))),
             Some(row) if row.excludes(address) => {
-                let (name, cidrs) = (&row.name, cidrs(row));
+                let name = &row.name;
+                let cidrs = cidrs(row);
                 return Err(refused(match row.reservation_of(address) {
                     Some(reservation) => format!(
                         "is {} in vSwitch {name}: request another address, or with the owner's consent run `berthctl reservation delete {}`",

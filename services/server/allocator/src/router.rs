@@ -494,7 +494,8 @@ impl Actor for Router {
 
 impl Handler<Turn> for Router {
     fn handle(&mut self, Turn(events): Turn, context: &mut Context<Self>) {
-        let (mut effects, mut settled) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut settled = Vec::new();
         for event in events {
             match event {
                 Event::Applied {

@@ -17,10 +17,8 @@ const GAPS_NAMED_MAX: usize = 50;
 /// Returns one sentence for each node or other source that the audit currently cannot compare with
 /// the ledger.
 pub async fn not_compared(backend: &Backend) -> Result<Vec<String>, Failure> {
-    let (ledger, backend) = (
-        backend.reads.read_stale(|ledger, _| ledger.clone()).await?,
-        backend.clone(),
-    );
+    let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
+    let backend = backend.clone();
     let (_, gaps) = blocking(move || Ok(backend.auditor.findings(&ledger))).await?;
     let mut sentences: Vec<String> = gaps.iter().take(GAPS_NAMED_MAX).map(sentence).collect();
     if gaps.len() > GAPS_NAMED_MAX {

@@ -50,7 +50,8 @@ pub async fn find(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mism
         return Ok(Vec::new());
     }
     let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
-    let (facts, pod) = (backend.reads.facts().clone(), pod.cloned());
+    let facts = backend.reads.facts().clone();
+    let pod = pod.cloned();
     let defined = backend.admission.definitions();
     let sessions = backend.sessions.sessions.clone();
     // Search on a blocking thread. There may be a hundred thousand pods, and the current thread

@@ -217,7 +217,8 @@ fn ipam_claims(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> 
 /// Returns the finding for a pod whose ADD was refused. Returns `None` if the pod no longer exists,
 /// or has got its address since.
 fn of_waiting(ledger: &Ledger, facts: &Facts, waiting: &Waiting) -> Option<Finding> {
-    let (pod, wait) = (&waiting.pod, &waiting.wait);
+    let pod = &waiting.pod;
+    let wait = &waiting.wait;
     let uid = wait.uid.as_ref().map_or("", |uid| uid.as_str());
     let fact = match facts.pod_of_claim(pod) {
         Some(Lookup::Known(fact, _)) => Some(fact),

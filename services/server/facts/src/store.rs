@@ -392,7 +392,8 @@ impl Facts {
         if matches!(known.usable(now_ms), Ok(None)) {
             return None;
         }
-        let (epoch, version) = (0, 1);
+        let epoch = 0;
+        let version = 1;
         let last = known.current.as_ref().map(List::version);
         Some(last.unwrap_or(FactsVersion { epoch, version }))
     }
@@ -458,7 +459,8 @@ impl Facts {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
         let list = state.clusters.get(cluster)?.usable(now_ms).ok()??;
-        let (source, version) = (list.source.clone(), list.version());
+        let source = list.source.clone();
+        let version = list.version();
         match list.nodes.get(name) {
             Some(node) if node.out_of_service => Some(NodeGone::OutOfService(source, version)),
             Some(_) => None,

@@ -52,7 +52,8 @@ impl Dispatcher {
         deadline_ms: u64,
         request: impl FnOnce(Caller<Result<T, Failure>>) -> Request,
     ) -> impl Future<Output = Result<T, Failure>> {
-        let (span, (reply, waiting)) = (Span::current(), berth_actors::Reply::new());
+        let span = Span::current();
+        let (reply, waiting) = berth_actors::Reply::new();
         let sent = self
             .router
             .try_send(request(Caller { span, reply }))

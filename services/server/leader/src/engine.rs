@@ -253,7 +253,8 @@ impl Engine {
         // cancellation error is expected.
         drop(self.space.await);
         self.handle.shutdown();
-        let (running, history) = (self.running, self.history);
+        let running = self.running;
+        let history = self.history;
         let ended = tokio::task::spawn_blocking(move || {
             if running.join().is_err() {
                 tracing::error!("the raft thread panicked; this is a bug, please report it");

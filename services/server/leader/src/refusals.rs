@@ -130,7 +130,8 @@ impl Refusals {
 
     /// Writes the counts to their file, if they have changed since the last save.
     pub async fn save(&self, note: &Note) {
-        let (refusals, note) = (self.clone(), note.clone());
+        let refusals = self.clone();
+        let note = note.clone();
         let written = tokio::task::spawn_blocking(move || refusals.write(&note)).await;
         if let Ok(Err(error)) = written {
             tracing::warn!(%error, "the list of refused pods could not be saved, and a restart would lose its newest entries; check the data directory's disk");
@@ -167,7 +168,8 @@ impl State {
             ..Tries::default()
         });
         tries.count += 1;
-        (tries.message, tries.last_wall_ms) = (message, wall_ms);
+        tries.message = message;
+        tries.last_wall_ms = wall_ms;
         self.is_unsaved = true;
     }
 

@@ -245,7 +245,8 @@ impl Registration {
     }
 
     pub(crate) async fn find_node(&self, opening: &Opening) -> Result<Option<KnownNode>, Failure> {
-        let (name, machine) = (opening.node.clone(), opening.machine.clone());
+        let name = opening.node.clone();
+        let machine = opening.machine.clone();
         let known = self.reads.read(move |ledger| {
             let node = Arc::clone(ledger.node_named(&name)?);
             let is_free = |id: &NodeIdentity| ledger.node_identified(id).is_none();
@@ -307,7 +308,8 @@ fn registration_of(node: &Node) -> RegisterNode {
 /// Returns the error for a caller whose identity differs from the one that the node is registered
 /// with. An agent that has several IDs for its machine then tries the next one.
 fn identity_mismatch_error(node: &Node) -> Failure {
-    let (identity, advice) = (&node.identity, advice(node));
+    let identity = &node.identity;
+    let advice = advice(node);
     Failure::Refused(Refusal::Invalid {
         field: "identity",
         reason: format!(
@@ -320,7 +322,8 @@ fn identity_mismatch_error(node: &Node) -> Failure {
 /// Returns the error for a caller whose node name is in use under another boot ID. The text must
 /// stay the same between retries, because agents log each distinct refusal once.
 fn name_conflict_error(node: &Node, last: &Session, contested: Contested) -> Failure {
-    let (name, boot) = (&node.name, &last.boot);
+    let name = &node.name;
+    let boot = &last.boot;
     let why = match contested {
         Contested::ForEver => format!(
             "another machine is already running as node {name} (boot ID {boot}). {}",
@@ -346,7 +349,8 @@ fn advice(node: &Node) -> String {
 
 /// Returns the shell command with which a user frees the node's name for a replacement machine.
 fn replacement_command(node: &Node) -> String {
-    let (name, zone) = (&node.name, &node.zone);
+    let name = &node.name;
+    let zone = &node.zone;
     let remove = format!("berthctl node remove {name} --confirmed-dead");
     if node.joined {
         // The node registered automatically, so it is enough to remove it. The new machine will

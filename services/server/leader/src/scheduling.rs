@@ -107,7 +107,8 @@ pub async fn placement(
     (namespace, name): (Namespace, PodName),
     pod: v1::PodFact,
 ) -> Result<v1::GetPodPlacementResponse, Failure> {
-    let (facts, cluster) = (backend.reads.facts(), network.cluster.clone());
+    let facts = backend.reads.facts();
+    let cluster = network.cluster.clone();
     let labels = pod.labels.into_iter().collect();
     let fact = PodFact {
         parent: facts.parent_of(&cluster, &namespace, &pod.owner, &labels),

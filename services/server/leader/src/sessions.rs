@@ -231,7 +231,8 @@ impl NodeSessions {
             }
         }
         let open = renewal.open.clone();
-        let (boot, sent_at_ms) = (renewal.boot.clone(), renewal.sent_at_ms);
+        let boot = renewal.boot.clone();
+        let sent_at_ms = renewal.sent_at_ms;
         let living = renewal.living.clone();
         let fences = Arc::clone(&renewal.fences);
         let node = renewal.node.clone();

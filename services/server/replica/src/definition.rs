@@ -168,7 +168,8 @@ impl Definition {
     /// `None` if they all match.
     pub fn gateway_mismatch(&self, row: &VSwitch) -> Option<String> {
         self.subnets.iter().find_map(|own| {
-            let (wanted, name) = (own.subnet.gateway?, &row.name);
+            let wanted = own.subnet.gateway?;
+            let name = &row.name;
             let its = row.subnet(own.subnet.family())?.gateway(row.kind);
             let flag = if wanted.is_ipv4() { "gateway" } else { "ipv6-gateway" };
             let has = its.map_or("none".to_owned(), |at| at.to_string());

@@ -22,7 +22,8 @@ pub struct BackupSchedule {
 }
 
 pub(super) fn schedule(options: &Options) -> Result<Option<BackupSchedule>, Error> {
-    let (interval_s, keep) = (options.backup_interval_s, options.backup_keep);
+    let interval_s = options.backup_interval_s;
+    let keep = options.backup_keep;
     let Some(text) = options.backup_to.as_deref().filter(|text| !text.is_empty()) else {
         return match interval_s.or(keep) {
             None => Ok(None),

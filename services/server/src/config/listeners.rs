@@ -101,7 +101,8 @@ impl ListenerOptions<'_> {
         match self.advertise.as_ref().or(listed) {
             Some(text) => endpoint(self.advertise_key, text, scheme).map(Some),
             None if self.address.ip().is_unspecified() => {
-                let (key, ip) = (self.key, self.address.ip());
+                let key = self.key;
+                let ip = self.address.ip();
                 let reason = format!(
                     "missing, but required because {key} is the wildcard address {ip}; set it to the URL at which others reach this \
                      server, such as {scheme}://HOST:{}",

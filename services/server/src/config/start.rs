@@ -201,7 +201,9 @@ fn members(options: &Options) -> Result<Vec<Member>, Error> {
             format!("{count} members are listed, but at most {MEMBERS_MAX} are allowed"),
         ));
     }
-    let (mut ids, mut names, mut peers) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut names = BTreeSet::new();
+    let mut peers = BTreeSet::new();
     let mut members = Vec::new();
     for (place, listed) in (1..).zip(&options.members) {
         let member = Member {

@@ -27,11 +27,14 @@ pub fn router(
     let started = Instant::now();
     let probed = backend.clone();
     let ready = move |uri: Uri| {
-        let (backend, reaches_a_leader) = (probed.clone(), is_ready());
+        let backend = probed.clone();
+        let reaches_a_leader = is_ready();
         async move { readiness(&backend, reaches_a_leader, started.elapsed(), &uri).await }
     };
     let scrape = move || {
-        let (registry, gauges, backend) = (registry.clone(), gauges.clone(), backend.clone());
+        let registry = registry.clone();
+        let gauges = gauges.clone();
+        let backend = backend.clone();
         async move { scrape(&registry, &gauges, &backend).await }
     };
     Router::new()

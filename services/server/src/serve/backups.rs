@@ -92,7 +92,8 @@ impl Scheduler {
             if is_due(self.newest_s, now_s(), interval_s) {
                 let failure = self.attempt().await.err();
                 if let Some(error) = &failure {
-                    let (reason, to) = (chain(error), &self.schedule.location);
+                    let reason = chain(error);
+                    let to = &self.schedule.location;
                     warn!(reason, %to, "the scheduled backup failed; trying again");
                     pause_s = RETRY_AFTER_S;
                 }

@@ -75,7 +75,8 @@ pub async fn serve(
 /// If the first call opens a node's watch stream, the connection moves to the thread that serves
 /// watches. That thread then also does the connection's HTTP/2 framing, encryption and writes.
 async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Limits) {
-    let (credential, socket) = (connection.credential, connection.socket);
+    let credential = connection.credential;
+    let socket = connection.socket;
     let certificate = credential.as_ref().map(|own| Arc::clone(&own.certificate));
     let (move_to, moved) = oneshot::channel();
     let server = Server {
@@ -110,7 +111,8 @@ async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Lim
 
 impl Server {
     async fn run(mut self, socket: impl AsyncRead + AsyncWrite + Unpin) -> Result<(), h2::Error> {
-        let (limits, mut closing) = (self.limits, self.closing.clone());
+        let limits = self.limits;
+        let mut closing = self.closing.clone();
         let (socket, heard) = Socket::new(socket);
         let mut closing = pin!(timeout(limits.age, closing.changed()).fuse());
         let handshake = timeout(HANDSHAKE_TIMEOUT, limits.builder().handshake(socket));
@@ -128,7 +130,8 @@ impl Server {
         let mut open = Some(open);
         // Record activity in the flag `was_used`. That is cheaper than resetting the idle timer on
         // every call.
-        let (mut idle, mut was_used) = (pin!(sleep(IDLE_TIMEOUT)), false);
+        let mut idle = pin!(sleep(IDLE_TIMEOUT));
+        let mut was_used = false;
         loop {
             let call = tokio::select! {
                 biased;

@@ -17,7 +17,8 @@ pub struct Revocations(pub watch::Receiver<Revoked>);
 /// cannot make any calls anyway.
 fn revocation_check(peer: &PeerCertificate) -> Option<impl Fn(&Revoked) -> bool + use<>> {
     let caller = Caller::from_peer(peer).ok()?;
-    let (name, certificate) = (caller.identity(), caller.certificate?);
+    let name = caller.identity();
+    let certificate = caller.certificate?;
     Some(move |all: &Revoked| all.get(&name).is_some_and(|row| row.revokes(&certificate)))
 }
 
@@ -27,7 +28,8 @@ impl Denylist for Revocations {
     }
 
     fn until_listed(&self, peer: &PeerCertificate) -> BoxFuture<'static, ()> {
-        let (mut revoked, is_in) = (self.0.clone(), revocation_check(peer));
+        let mut revoked = self.0.clone();
+        let is_in = revocation_check(peer);
         let listed = async move {
             if let Some(is_in) = is_in
                 && revoked.wait_for(is_in).await.is_ok()

@@ -165,7 +165,8 @@ impl Running {
         self.background_tasks.push(tokio::spawn(async move {
             membership.supervise(min_voters).await
         }));
-        let (vitals_table, backend) = (self.vitals_table.clone(), self.engine.backend());
+        let vitals_table = self.vitals_table.clone();
+        let backend = self.engine.backend();
         self.background_tasks.push(tokio::spawn(async move {
             vitals_table.keep_updated(&backend).await
         }));
@@ -204,11 +205,14 @@ impl Running {
             client: advertised.client,
             peer: advertised.peer,
         };
-        let (membership, registry) = (Arc::clone(&self.membership), Arc::clone(&self.registry));
-        let (dialer, disagreed) = (self.dialer.clone(), Arc::clone(&self.members_disagree));
+        let membership = Arc::clone(&self.membership);
+        let registry = Arc::clone(&self.registry);
+        let dialer = self.dialer.clone();
+        let disagreed = Arc::clone(&self.members_disagree);
         let faults = self.faults.0.clone();
         self.background_tasks.push(tokio::spawn(async move {
-            let (membership, dialer) = (&*membership, &dialer);
+            let membership = &*membership;
+            let dialer = &dialer;
             let made = announcement.announce(membership, &registry, dialer).await;
             let refused = match made {
                 Ok(()) => {
@@ -228,9 +232,12 @@ impl Running {
     /// directory each member must use.
     fn follow_members(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut members = self.engine.members();
-        let (registry, links) = (Arc::clone(&self.registry), self.links.clone());
-        let (local_member, replica) = (self.local_member.clone(), Arc::clone(&self.replica));
-        let (dialer, handle) = (self.dialer.clone(), self.engine.handle());
+        let registry = Arc::clone(&self.registry);
+        let links = self.links.clone();
+        let local_member = self.local_member.clone();
+        let replica = Arc::clone(&self.replica);
+        let dialer = self.dialer.clone();
+        let handle = self.engine.handle();
         let note = self.note.clone();
         async move {
             loop {
@@ -244,10 +251,8 @@ impl Running {
                 let addresses = registry.addresses();
                 links.update(&local_member, &dialer, &replica, &addresses);
                 if !registered.rows.is_empty() {
-                    let (note, text) = (
-                        note.clone(),
-                        registry.to_saved_json(&local_member.cluster_id),
-                    );
+                    let note = note.clone();
+                    let text = registry.to_saved_json(&local_member.cluster_id);
                     let noted = tokio::task::spawn_blocking(move || save_members(&note, text));
                     noted.await.unwrap_or_default(); // it says itself what went wrong
                 }
@@ -481,7 +486,8 @@ fn peer_handlers(
     disagreed: &Arc<Notify>,
 ) -> (Arc<Membership>, Arc<dyn Replica>) {
     let cluster = ClusterId::new(&local_member.cluster_id).expect("checked"); // the engine has started with it
-    let (backend, handle) = (engine.backend(), engine.handle());
+    let backend = engine.backend();
+    let handle = engine.handle();
     let membership = Membership::new(
         backend.clone(),
         handle.clone(),

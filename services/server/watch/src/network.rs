@@ -219,7 +219,8 @@ impl Watcher {
             return Ok(messages);
         }
         let Snapshot { head, messages, .. } = self.network.snapshot(self.encoding).await?;
-        (self.origin, self.revision) = (head.origin, head.revision);
+        self.origin = head.origin;
+        self.revision = head.revision;
         self.begins_at = Some(head.revision);
         Ok(messages)
     }

@@ -28,7 +28,8 @@ impl<M: StateMachine> Replica<M> {
     /// A leader also keeps every entry that some member still lacks. A member that has just
     /// installed a snapshot can therefore catch up from the log.
     pub(super) fn evict(&mut self) {
-        let (raft, cache) = (&self.node.raft, self.node.store());
+        let raft = &self.node.raft;
+        let cache = self.node.store();
         let old = cache.index_before_newest_bytes(raft.raft_log.applied, self.options.keep_bytes);
         let members = raft.prs().iter().filter(|_| self.is_raft_leader());
         let matched = members.map(|(_, progress)| progress.matched);

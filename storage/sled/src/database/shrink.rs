@@ -130,11 +130,12 @@ impl Database {
             }
         };
         parent.sync_all().map_err(Error::io("sync", &self.path))?;
-        let (before, after) = (self.file_bytes()?, copy.file_bytes()?);
+        let before = self.file_bytes()?;
+        let after = copy.file_bytes()?;
         // sled keeps using its open file after the rename. It would need its old path only for
         // oversized pages in separate files, and we never create those.
-        (copy.path, copy.sizes_at_last_shrink) =
-            (self.path.clone(), (after, self.sizes_at_last_shrink.1));
+        copy.path = self.path.clone();
+        copy.sizes_at_last_shrink = (after, self.sizes_at_last_shrink.1);
         *self = copy;
         tracing::info!(before, after, "compacted the raft log's file");
         self.discard();

@@ -15,7 +15,8 @@ impl Directory {
     /// Returns `Damaged` if the history is corrupt or was copied from another data directory, or an
     /// IO error.
     pub fn history(&self) -> Result<(HistoryWriter, HistoryReader), Error> {
-        let (store, options) = (self.identity.store, self.options.database);
+        let store = self.identity.store;
+        let options = self.options.database;
         let path = self.path.join(HISTORY);
         let has_legacy = self.has_legacy()?;
         if has_legacy && !path.exists() {
@@ -49,7 +50,8 @@ impl Directory {
     /// # Errors
     /// Returns the same errors as [`Self::history`].
     pub fn history_source(&self) -> Result<HistorySource, Error> {
-        let (store, options) = (self.identity.store, self.options.database);
+        let store = self.identity.store;
+        let options = self.options.database;
         let path = self.path.join(HISTORY);
         let files = || HistorySource::files(store, &path, options);
         if !self.has_legacy()? {

@@ -78,7 +78,8 @@ impl Block {
     pub(super) fn read(&self, files: &Files, filter: KeyFilter<'_>) -> Result<Vec<Record>, Error> {
         let unreadable = || files.unreadable(self.start.volume, BLOCKS);
         let bytes = files.read(BLOCKS, self.start, self.end)?;
-        let (mut decoder, mut records) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut records = Vec::new();
         for frame in files.frames(&bytes, self.start) {
             if matches!(frame.kind, KIND_FIRST | KIND_MORE) {
                 records.extend(
@@ -152,7 +153,8 @@ impl Previous {
             *number = number.wrapping_add(input.varint()?);
         }
         let [revision, index, wall_ms] = self.0;
-        let (count, mut is_wanted) = (input.length()?, filter.is_none());
+        let count = input.length()?;
+        let mut is_wanted = filter.is_none();
         let mut keys = input.clone();
         for _ in 0..count {
             let key = input.sized()?;
@@ -194,7 +196,8 @@ impl Decoder {
         };
         let plain = Bytes::from(plain.ok()?);
         self.last = plain.clone();
-        let (mut input, mut records) = (Input::new(&plain), Vec::new());
+        let mut input = Input::new(&plain);
+        let mut records = Vec::new();
         while !input.is_empty() {
             records.extend(self.previous.decode(&mut input, &plain, filter)?);
             self.revisions.push(self.previous.0[0]);

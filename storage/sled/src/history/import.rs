@@ -28,7 +28,8 @@ impl HistoryWriter {
             )));
         }
         let head = &mut self.head;
-        (head.through.revision, head.through.chain) = (to.revision, to.chain);
+        head.through.revision = to.revision;
+        head.through.chain = to.chain;
         if to.revision > through.revision {
             head.gaps.push(Gap {
                 first: (through.revision + 1).max(head.floor),

@@ -84,7 +84,9 @@ impl Index {
         postings.sort_unstable();
         postings.dedup();
         let start = Position::start_of(volume);
-        let (mut out, mut fences, mut offsets) = (Vec::new(), Vec::new(), vec![0]);
+        let mut out = Vec::new();
+        let mut fences = Vec::new();
+        let mut offsets = vec![0];
         for page in postings.chunks(PAGE_POSTINGS) {
             files.put(&mut out, start, KIND_PAGE, &encode_page(page));
             fences.push(page[0].hash());
@@ -117,7 +119,8 @@ impl Index {
 
     fn decode(volume: u64, summary: &[u8]) -> Option<(Self, Vec<Block>)> {
         let mut input = Input::new(summary);
-        let (fences, offsets) = (input.u64s()?, input.u64s()?);
+        let fences = input.u64s()?;
+        let offsets = input.u64s()?;
         let mut blocks = Vec::new();
         while !input.is_empty() {
             blocks.push(Block::decode(&mut input, volume)?);
@@ -224,7 +227,8 @@ impl Index {
 }
 
 fn encode_page(postings: &[Posting]) -> Vec<u8> {
-    let (mut out, mut before) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut before = 0;
     for posting in postings {
         put_varint(&mut out, posting.hash() - before);
         put_varint(&mut out, posting.block() as u64);

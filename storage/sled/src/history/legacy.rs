@@ -138,8 +138,8 @@ impl Legacy {
             let records = segment.read(&self.database)?;
             for record in records.iter().filter(|record| record.revision > copied) {
                 writer.volume.push(record);
-                (writer.head.through.revision, writer.head.through.chain) =
-                    (record.revision, record.chain);
+                writer.head.through.revision = record.revision;
+                writer.head.through.chain = record.chain;
             }
             if segment.last - writer.through().revision >= COMMIT_RECORDS as u64 {
                 writer.store()?;
@@ -154,7 +154,8 @@ impl Legacy {
     /// in `writer`. These are gaps, whose records are missing on this replica, and ranges of
     /// revision numbers that were never used.
     fn copy_holes(&self, writer: &mut HistoryWriter) {
-        let (from, to) = (&self.head.common, &mut writer.head);
+        let from = &self.head.common;
+        let to = &mut writer.head;
         loop {
             let first = to.through.revision + 1;
             if let Some(gap) = from
@@ -163,7 +164,8 @@ impl Legacy {
                 .find(|gap| (gap.first..=gap.last).contains(&first))
             {
                 to.gaps.push(super::Gap { first, ..*gap });
-                (to.through.revision, to.through.chain) = (gap.last, gap.chain);
+                to.through.revision = gap.last;
+                to.through.chain = gap.chain;
             } else if let Some(void) = from
                 .voids
                 .iter()

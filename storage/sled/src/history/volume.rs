@@ -38,7 +38,8 @@ impl Volume {
     /// the history's metadata (the head frame), so that startup always finds the metadata in the
     /// newest volume.
     pub(super) fn create(files: &Files, number: u64, head: &Head) -> Result<Self, Error> {
-        let (start, mut bytes) = (Position::start_of(number), Vec::new());
+        let start = Position::start_of(number);
+        let mut bytes = Vec::new();
         files.put(&mut bytes, start, KIND_HEAD, &head.encode(None));
         let file = files.create(number, BLOCKS, &bytes)?;
         Ok(Self::new(files, file, start.after(bytes.len())))
@@ -46,7 +47,8 @@ impl Volume {
 
     /// Opens a volume, and reads it up to its last complete commit. Does not modify the file.
     pub(super) fn open(files: &Files, number: u64) -> Result<(Self, Head), Error> {
-        let (start, path) = (Position::start_of(number), files.name(number, BLOCKS));
+        let start = Position::start_of(number);
+        let path = files.name(number, BLOCKS);
         let bytes = files.read(BLOCKS, start, files.length(number, BLOCKS)?)?;
         let file = OpenOptions::new().write(true).open(&path);
         let mut volume = Self::new(files, file.map_err(Error::io("open", &path))?, start);
@@ -111,7 +113,8 @@ impl Volume {
         if !follows || !(1..BLOCK_BYTES).contains(&self.plain.len()) {
             self.frame();
             self.plain.clear();
-            (self.framed_bytes, self.previous) = (0, Previous::default());
+            self.framed_bytes = 0;
+            self.previous = Previous::default();
             self.blocks
                 .push(Block::new(record, self.end.after(self.unwritten.len())));
         }

@@ -137,7 +137,8 @@ impl HistoryWriter {
         normalize_keys(&mut record)?;
         self.volume.push(&record);
         self.buffer.push((index, chain));
-        (self.head.through.revision, self.head.through.chain) = (revision, chain);
+        self.head.through.revision = revision;
+        self.head.through.chain = chain;
         self.complete_through_index(index.saturating_sub(1));
         Ok(())
     }
@@ -198,7 +199,8 @@ impl HistoryWriter {
     /// made durable first. If the process crashes before the next volume exists, the whole step is
     /// simply repeated after the restart.
     fn begin_volume(&mut self) -> Result<(), Error> {
-        let (files, number) = (&self.shared.files, self.volume.end.volume);
+        let files = &self.shared.files;
+        let number = self.volume.end.volume;
         let postings = self.shared.state().postings.clone();
         let index = Index::write(files, number, &self.volume.blocks, postings)?;
         self.volume = Volume::create(files, number + 1, &self.head)?;
@@ -242,7 +244,8 @@ fn defer_if_out_of_descriptors(done: Result<(), Error>) -> Result<(), Error> {
 /// `KEY_BYTES_MAX`.
 pub(super) fn normalize_keys(record: &mut Record) -> Result<(), Error> {
     if let Some(key) = record.keys.iter().find(|key| key.len() > KEY_BYTES_MAX) {
-        let (bytes, revision) = (key.len(), record.revision);
+        let bytes = key.len();
+        let revision = record.revision;
         return Err(Error::misuse(format!(
             "cannot store history revision {revision}: its index key of {bytes} bytes exceeds the limit of {KEY_BYTES_MAX}"
         )));

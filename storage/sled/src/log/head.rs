@@ -51,7 +51,8 @@ impl Head {
     /// Fails if the batch sets a commit index beyond the last log entry, because this disk would
     /// then claim entries that it does not have.
     pub(super) fn check_commit_index(&self, batch: &Batch) -> Result<(), Error> {
-        let (commit, last) = (self.hard_state.commit, self.last_index);
+        let commit = self.hard_state.commit;
+        let last = self.last_index;
         if batch.hard_state.is_some() && commit > last {
             return Err(Error::misuse(format!(
                 "cannot mark raft log entry {commit} as committed, because the log ends at entry {last}"

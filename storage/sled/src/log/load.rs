@@ -146,7 +146,8 @@ fn check_ends(
 /// Checks that all chunks of the installed snapshot exist and match its checksum. Returns their
 /// total size in bytes.
 fn check_snapshot(log: &SledLog, meta: &SnapshotMeta) -> Result<usize, Error> {
-    let (mut checksum, mut bytes) = (0, 0);
+    let mut checksum = 0;
+    let mut bytes = 0;
     for number in 0..meta.chunks {
         let chunk = snapshot::read_stored_chunk(log, number)?;
         checksum = crc32c::crc32c_append(checksum, &chunk);

@@ -106,7 +106,8 @@ pub(super) fn install(
     head.snapshot_generation = log.staging.check(meta)?;
     if install.reset_log {
         if meta.index < head.truncated_index {
-            let (index, floor) = (meta.index, head.truncated_index);
+            let index = meta.index;
+            let floor = head.truncated_index;
             return Err(Error::misuse(format!(
                 "cannot install the raft snapshot at index {index}, because it is too old: the raft log is already compacted up to index {floor}"
             )));

@@ -146,7 +146,8 @@ impl<'a> Change<'a> {
         };
         let payload = chunk::encode(head, entries);
         if payload.len() > PAYLOAD_BYTES_MAX {
-            let (index, bytes) = (first.index, payload.len());
+            let index = first.index;
+            let bytes = payload.len();
             return Err(Error::misuse(format!(
                 "cannot store raft log entry {index}: its {bytes} bytes exceed the limit of {PAYLOAD_BYTES_MAX}"
             )));
@@ -245,7 +246,8 @@ pub(super) fn check_continuity(head: &Head, entries: &[Entry]) -> Result<(), Err
     let neighbours = entries.iter().zip(&entries[1..]);
     for (entry, next) in neighbours {
         if next.index != entry.index + 1 || next.term < entry.term {
-            let (index, term) = (entry.index, entry.term);
+            let index = entry.index;
+            let term = entry.term;
             return Err(Error::misuse(format!(
                 "cannot store raft log entries out of order: entry {} of term {} follows entry {index} of term {term}",
                 next.index, next.term

@@ -45,7 +45,8 @@ impl Announcer {
     }
 
     fn report(&self) -> OutsideReport {
-        let (pods, bgp) = (self.parts.kernel.links.summary(), self.parts.bgp);
+        let pods = self.parts.kernel.links.summary();
+        let bgp = self.parts.bgp;
         let status = self.status.borrow().clone();
         OutsideReport {
             forwarded: texts(pods.subnets),

@@ -171,7 +171,8 @@ impl Rounds {
     }
 
     fn apply(&mut self, input: &Input, observed: &Observed) -> Status {
-        let (plan, mut status) = (Plan::new(&input.assigned, observed), Status::default());
+        let plan = Plan::new(&input.assigned, observed);
+        let mut status = Status::default();
         let limit_ms = if self.has_trouble() {
             OFFLINE_START_MS
         } else {

@@ -150,7 +150,9 @@ impl<'a> PeerSnapshot<'a> {
     }
 
     fn settings_problem(&self, node: NodeId, peer: &Peer) -> Option<(Reason, String)> {
-        let (name, uplink, own) = (&peer.name, self.uplink.name(), &self.uplink.addresses);
+        let name = &peer.name;
+        let uplink = self.uplink.name();
+        let own = &self.uplink.addresses;
         if let Some(same) = peer.addresses.iter().find(|ip| own.contains(ip)) {
             return Some((
                 Reason::WrongUplink,
@@ -207,7 +209,9 @@ impl<'a> PeerSnapshot<'a> {
             .outcomes
             .get(&node)
             .filter(|(_, is_repeated)| *is_repeated)?;
-        let (name, address, uplink) = (&peer.name, peer.addresses.first()?, self.uplink.name());
+        let name = &peer.name;
+        let address = peer.addresses.first()?;
+        let uplink = self.uplink.name();
         let port = peer.vxlan_port;
         Some(match (outcome, self.path(node)?) {
             (Outcome::Answered, _) => return None,

@@ -92,7 +92,8 @@ impl Unrouted {
         due.extend(self.since_ms.keys().take(ROUND_MIN));
         let mut unrouted: Vec<IpAddr> = Vec::new();
         for part in due.chunks(LOOKUPS_PER_LOCK) {
-            let (mut routes, mirror) = (cluster.routes(), cluster.mirror());
+            let mut routes = cluster.routes();
+            let mirror = cluster.mirror();
             if let Some(overlay) = &mut routes.overlay {
                 unrouted.extend(
                     part.iter()

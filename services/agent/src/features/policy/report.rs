@@ -30,7 +30,8 @@ pub async fn run(
     mode: PolicyMode,
 ) {
     let client = session.client.within(READ_INTERVAL);
-    let (mut last_sent, mut sent_at) = (None, Instant::now());
+    let mut last_sent = None;
+    let mut sent_at = Instant::now();
     let mut wanted = policy.are_denials_wanted.subscribe();
     loop {
         let is_wanted = timeout(READ_INTERVAL, wanted.wait_for(|is| *is))

@@ -119,7 +119,8 @@ fn virtual_type(value: &str) -> String {
 }
 
 fn vswitches(value: &Value) -> String {
-    let (mut commands, mut pool) = (String::new(), "berthctl pool set POOL".to_owned());
+    let mut commands = String::new();
+    let mut pool = "berthctl pool set POOL".to_owned();
     for (zone, ids) in value.as_object().into_iter().flatten() {
         for id in words(ids).iter().map(|id| quoted(id)) {
             commands += &format!(

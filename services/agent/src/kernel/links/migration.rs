@@ -66,7 +66,8 @@ impl Arrivals {
             .attachments()
             .filter(|attachment| attachment.request.is_static)
         {
-            let (request, owner) = (&attachment.request, attachment.request.owner.clone());
+            let request = &attachment.request;
+            let owner = attachment.request.owner.clone();
             if held.get(&owner) != Some(&true) {
                 rounds.silent.insert(owner);
                 continue;

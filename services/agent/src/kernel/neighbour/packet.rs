@@ -126,7 +126,8 @@ pub fn is_from_proxy(frame: &[u8]) -> bool {
 /// Returns the MAC of the host that claims `address` in this frame, or `None` if the frame makes no
 /// such claim.
 pub fn claimant(frame: &[u8], address: IpAddr) -> Option<Mac> {
-    let (kind, body) = (frame.get(12..14)?, frame.get(14..)?);
+    let kind = frame.get(12..14)?;
+    let body = frame.get(14..)?;
     match address {
         IpAddr::V4(address) => {
             let is_arp = kind == ARP && body.get(..6)? == ARP_KIND;
@@ -221,7 +222,8 @@ fn neighbour(kind: u8, flags: u8, target: Ipv6Addr, link: Option<Mac>) -> Vec<u8
 fn ipv6(own: Mac, source: Ipv6Addr, group: Ipv6Addr, message: &[u8]) -> Vec<u8> {
     let [.., a, b, c, d] = group.octets();
     let length = u8::try_from(message.len()).unwrap_or(u8::MAX); // 24 or 32
-    let (mut message, hop_limit) = (message.to_vec(), 255);
+    let mut message = message.to_vec();
+    let hop_limit = 255;
     let pseudo = [
         &source.octets()[..],
         &group.octets(),

@@ -102,7 +102,8 @@ fn living(state_dir: &Path, boot_id: &str) -> io::Result<Option<BTreeMap<Key, Li
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         bytes => bytes?,
     };
-    let (mut all, mut listed_in) = (BTreeMap::new(), None);
+    let mut all = BTreeMap::new();
+    let mut listed_in = None;
     let entries = journal::read(&bytes).records;
     for entry in entries
         .iter()

@@ -133,7 +133,8 @@ impl Inventory {
         let known = |sets: &VecDeque<LentSet>| -> BTreeSet<String> {
             sets.iter().flat_map(texts).collect()
         };
-        let (open, locked) = (known(&self.open), known(&self.locked));
+        let open = known(&self.open);
+        let locked = known(&self.locked);
         let is_unsure = now_ms < self.unsure_until_ms;
         let is_away = |at: &String| {
             let is_known = open.contains(at) || locked.contains(at);
@@ -156,7 +157,9 @@ impl Inventory {
         let back: Vec<String> = back.flat_map(texts).collect();
         let is_news = !back.is_empty() && back != self.returned.0;
         self.returned = (back, list.revision, false);
-        (self.open, self.locked, self.terms) = (opened, closed, terms);
+        self.open = opened;
+        self.locked = closed;
+        self.terms = terms;
         self.last_list_len = self.len();
         (self.recorded() != before, is_news)
     }

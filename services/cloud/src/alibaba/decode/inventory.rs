@@ -110,7 +110,8 @@ pub fn vswitches(document: VSwitchesDocument) -> Result<Decoded, Unreadable> {
 /// Returns the number of the next page, or `None` on the last page. Unlike the other list actions,
 /// DescribeVSwitches uses page numbers and a total count.
 fn next_page(document: &VSwitchesDocument) -> Option<String> {
-    let (number, size) = (document.page_number?, document.page_size?);
+    let number = document.page_number?;
+    let size = document.page_size?;
     let shown = u64::from(number) * u64::from(size);
     (shown < u64::from(document.total_count?)).then(|| (u64::from(number) + 1).to_string())
 }

@@ -14,7 +14,8 @@ const SECURITY_GROUPS: usize = 10;
 pub(super) const TAGS: usize = 20;
 
 pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refusal> {
-    let (groups, all4) = (create.security_groups.len(), create.secondary.len() + 1);
+    let groups = create.security_groups.len();
+    let all4 = create.secondary.len() + 1;
     non_empty_and_at_most("security group", groups, SECURITY_GROUPS)?;
     at_most("IPv4 address", all4, ADDRESSES_PER_CALL)?;
     at_most("IPv6 address", create.ipv6.len(), ADDRESSES_PER_CALL)?;

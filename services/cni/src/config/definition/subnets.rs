@@ -153,7 +153,8 @@ fn parse_subnet(section: &Section<'_>) -> Result<Option<Subnet>, Error> {
         None => (None, text.as_str()),
     };
     let network = parse::network(network).map_err(wrong)?;
-    let (cidr, last) = (network.trunc(), first.map(|_| network.addr()));
+    let cidr = network.trunc();
+    let last = first.map(|_| network.addr());
     let inside = |found: Option<(String, IpAddr)>| match found {
         Some((path, at)) if !cidr.contains(&at) => Err(Error::config(format!(
             "{path} contains the address {at}, which is outside the subnet {cidr}; correct the address or the subnet"
@@ -225,7 +226,8 @@ fn address(section: &Section<'_>, keys: &[&str]) -> Result<Option<(String, IpAdd
 
 impl Subnet {
     fn into_wire(self) -> Result<DefinedSubnet, Error> {
-        let (key, ranges) = (self.key, merge(self.ranges));
+        let key = self.key;
+        let ranges = merge(self.ranges);
         match ranges.len() {
             0 => Err(Error::config(format!(
                 "{key} has no usable address: the range's start is after its end, or all of it is excluded; correct the range or its exclusions"

@@ -246,7 +246,8 @@ pub(super) fn zone(word: &str) -> Option<TimeZone> {
         4 if digits.is_ascii() => digits.split_at(2),
         _ => return None,
     };
-    let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
+    let hours: i32 = hours.parse().ok()?;
+    let minutes: i32 = minutes.parse().ok()?;
     let seconds = sign * (hours * 60 + minutes) * 60;
     let offset = Offset::from_seconds(seconds)
         .ok()

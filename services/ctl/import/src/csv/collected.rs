@@ -79,7 +79,8 @@ impl Collected {
         // Keep one reader per Infoblox object type, since each type has its own header. Any other
         // file has a single header, and so a single reader.
         let mut readers: BTreeMap<String, Reader> = BTreeMap::new();
-        let (mut unused, mut other_types) = (Vec::new(), BTreeMap::<String, usize>::new());
+        let mut unused = Vec::new();
+        let mut other_types = BTreeMap::<String, usize>::new();
         let rows_before = self.rows_read;
         let mut places = HashMap::new();
         while let Some((number, cells)) = sheet.next_row()? {
@@ -338,7 +339,8 @@ fn merge(first: &mut Entry, second: Entry) -> bool {
             true
         }
         (Entry::Reservation(first), Entry::Reservation(second)) => {
-            let (merged, other) = (&mut first.request, second.request);
+            let merged = &mut first.request;
+            let other = second.request;
             let is_disputed =
                 first.is_exclusive && second.is_exclusive && merged.owner != other.owner;
             if is_disputed

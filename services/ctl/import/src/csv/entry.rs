@@ -209,7 +209,8 @@ fn split_list(text: &str) -> Vec<String> {
 /// Parses a row that names a pod, and returns a claim for that pod. If the row also gives the
 /// subnet of the address, that subnet is returned first.
 fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>, String> {
-    let (pod, namespace) = (cells.one(Column::Pod)?, cells.one(Column::Namespace)?);
+    let pod = cells.one(Column::Pod)?;
+    let namespace = cells.one(Column::Namespace)?;
     // In Berth's own export, read the name column instead of the pod column. Only the claim's name
     // shows whether it is for a shared key or for a pod's secondary interface.
     let pod = if is_export {

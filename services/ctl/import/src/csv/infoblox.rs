@@ -35,7 +35,8 @@ impl Object {
     /// different meaning in Infoblox than in other files.
     pub fn heading(self, text: &str) -> Heading {
         let is_network = matches!(self, Self::Network | Self::Container);
-        let (lower, name) = (text.to_lowercase(), normalized_header(text));
+        let lower = text.to_lowercase();
+        let name = normalized_header(text);
         let column = match name.as_str() {
             "address" if is_network => Column::Cidr,
             "netmask" | "cidr" if is_network => Column::Mask,

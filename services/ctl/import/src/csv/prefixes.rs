@@ -188,7 +188,8 @@ fn scopes(rows: &Rows, subnets: &[v1::VSwitch]) -> HashMap<AddressRange, Scope> 
 /// are not parent and child, but really conflict. We leave such a conflict for the server to
 /// refuse.
 fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
-    let (imported, scopes) = (Prefixes::from_rows(rows, is_subnet), scopes(rows, subnets));
+    let imported = Prefixes::from_rows(rows, is_subnet);
+    let scopes = scopes(rows, subnets);
     for (row, entry) in rows {
         let Some((settings, scope)) = entry
             .as_ref()
@@ -309,10 +310,8 @@ fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
 /// An address outside all subnets without an explanation may be a typo. We leave that row for the
 /// server to refuse.
 fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
-    let (imported, skipped) = (
-        Prefixes::from_rows(rows, is_subnet),
-        Prefixes::from_rows(rows, is_skipped),
-    );
+    let imported = Prefixes::from_rows(rows, is_subnet);
+    let skipped = Prefixes::from_rows(rows, is_skipped);
     for (row, entry) in rows {
         match entry {
             Some(Entry::Reservation(reservation))

@@ -179,7 +179,8 @@ impl<R: Read> Sheet<R> {
         if self.ahead.is_some() {
             return Ok(self.ahead.take());
         }
-        let (mut record, line) = (csv::StringRecord::new(), self.reader.position().line());
+        let mut record = csv::StringRecord::new();
+        let line = self.reader.position().line();
         self.reader.get_mut().row_bytes = 0;
         match self
             .reader

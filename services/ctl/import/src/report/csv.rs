@@ -73,7 +73,8 @@ pub struct Row {
 impl Row {
     /// Sets the row's action and the reason for it.
     pub fn decide(&mut self, action: &str, cause: String) {
-        (self.action, self.cause) = (action.into(), cause);
+        self.action = action.into();
+        self.cause = cause;
     }
 }
 

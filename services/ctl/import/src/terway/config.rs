@@ -83,7 +83,8 @@ impl Config {
                 )
             })
         };
-        let (data, own) = (find(ENI_CONFIG)?, label(node, CONFIG_LABEL));
+        let data = find(ENI_CONFIG)?;
+        let own = label(node, CONFIG_LABEL);
         let mut daemon = parse(data, "eni_conf")?;
         if !own.is_empty() {
             merge(&mut daemon, &parse(find(own)?, "eni_conf")?);

@@ -117,12 +117,10 @@ impl HandOver<'_> {
         }
         let object = json!({"apiVersion": "berth.io/v1beta1", "kind": kind, "metadata": {"name": name}, "spec": spec});
         self.kubectl.apply(&object, &[])?;
-        let (wait, next) = (
-            Wait::new(),
-            format!(
-                "see `kubectl describe {}.berth.io {name}`, and import again",
-                kind.to_lowercase()
-            ),
+        let wait = Wait::new();
+        let next = format!(
+            "see `kubectl describe {}.berth.io {name}`, and import again",
+            kind.to_lowercase()
         );
         while !exists().await? {
             wait.pause(&format!("Berth has not accepted the {kind} {name}"), &next)
@@ -153,10 +151,8 @@ impl HandOver<'_> {
     /// Labels the node so that Terway's daemon stops and is not scheduled there again. Also sets
     /// the node's pool label if `pool` is given.
     pub fn label(&self, node: &str, pool: Option<&Pool>) -> Result<(), Error> {
-        let (ignore, pool) = (
-            format!("{IGNORE_LABEL}=true"),
-            pool.map(|pool| format!("{POOL_LABEL}={}", pool.name)),
-        );
+        let ignore = format!("{IGNORE_LABEL}=true");
+        let pool = pool.map(|pool| format!("{POOL_LABEL}={}", pool.name));
         let mut arguments = vec!["label", "node", node, "--overwrite", &ignore];
         arguments.extend(pool.as_deref());
         self.kubectl.run(&arguments).map(drop)

@@ -61,7 +61,8 @@ impl Plan {
             ..Self::default()
         };
         let config = plan.configure(survey, node);
-        let (pool, labelled) = (config.pool(), label(node, POOL_LABEL));
+        let pool = config.pool();
+        let labelled = label(node, POOL_LABEL);
         let instance = text(&node["spec"]["providerID"])
             .rsplit(['/', '.'])
             .next()
@@ -190,7 +191,8 @@ impl Plan {
             .map(|id| text(id).trim().to_owned());
         let ids = BTreeSet::from_iter(ids.chain(config.vswitches()).filter(|id| !id.is_empty()));
         self.request.planned_vswitches = ids.into_iter().collect();
-        (self.is_dual_stack, self.has_ebpf) = (config.is_dual_stack(), config.has_ebpf());
+        self.is_dual_stack = config.is_dual_stack();
+        self.has_ebpf = config.has_ebpf();
         let context = self.request.context.get_or_insert_default();
         context.dual_stack = self.is_dual_stack;
         context.rules = context::rules(survey);
@@ -213,11 +215,9 @@ impl Plan {
     }
 
     fn add_pod_eni(&mut self, survey: &Survey, object: &Value) {
-        let (pod, phase, conflicts) = (
-            path(object),
-            text(&object["status"]["phase"]),
-            &mut self.pod_eni_conflicts,
-        );
+        let pod = path(object);
+        let phase = text(&object["status"]["phase"]);
+        let conflicts = &mut self.pod_eni_conflicts;
         if survey.has_controller() && self.pod_enis.is_empty() {
             conflicts.push(format!(
                 "Terway's controller manages the ENIs of PodENIs such as {pod}; stop it during the import with `kubectl -n {} scale deployment \

@@ -58,7 +58,8 @@ pub(super) fn compare(
 ) {
     let mut recorded = Vec::new();
     for pool in &group.pools {
-        let (definition, name) = (group.owner(pool), pool.name.as_str());
+        let definition = group.owner(pool);
+        let name = pool.name.as_str();
         let entries = pool.entries.iter().filter(|(at, _)| {
             group
                 .definitions
@@ -206,7 +207,8 @@ fn compare_rest<'a>(
         attachment.addresses.push(address);
     }
     for attachment in starting.into_values() {
-        let (name, address) = (attachment.name(), Some(attachment.addresses[0]));
+        let name = attachment.name();
+        let address = Some(attachment.addresses[0]);
         // Skip a dual-stack sandbox that has got only one of its two addresses. The import has
         // frozen Whereabouts' pools, so the sandbox cannot get the second address and will never
         // start.
@@ -257,7 +259,8 @@ fn compare_reservations<'a>(
             .iter()
             .filter(|record| record.definition.space == space);
         for record in own.clone() {
-            let (pool, pod) = (record.pool, &record.entry.podref);
+            let pool = record.pool;
+            let pod = &record.entry.podref;
             let why = match reserved.get(&record.address) {
                 Some(other) if other.podref != *pod => {
                     format!(

@@ -296,7 +296,8 @@ impl Ipam {
     fn ranges(&self) -> Result<(Vec<Subnet>, Vec<AddressRange>), String> {
         let gateway = optional_address("gateway", &self.gateway)?;
         let first = Some(&self.range).filter(|range| !range.range.is_empty());
-        let (mut subnets, mut usable) = (Vec::new(), Vec::new());
+        let mut subnets = Vec::new();
+        let mut usable = Vec::new();
         for range in first.into_iter().chain(&self.ranges) {
             let (subnet, own) = range.read()?;
             subnets.push(Subnet {
@@ -366,7 +367,8 @@ impl Range {
             gateway: None,
         };
         let (first, last) = subnet.span();
-        let (first, last) = (first.saturating_add(1), last.saturating_sub(1));
+        let first = first.saturating_add(1);
+        let last = last.saturating_sub(1);
         let start = optional_address("range_start", start)?.map(number);
         let first = start
             .filter(|at| (first..=last).contains(at))

@@ -61,7 +61,8 @@ pub(super) async fn freeze(kubectl: &Kubectl, groups: &[(Group, Plan)]) -> Resul
     let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
     let applied = kubectl.apply(&list, &["--force-conflicts"]);
     applied.map_err(|error| not_in_effect(&error.to_full_message()))?;
-    let (start, mut refused_since) = (Instant::now(), None);
+    let start = Instant::now();
+    let mut refused_since = None;
     while start.elapsed() < IN_EFFECT_WITHIN {
         match groups
             .iter()
@@ -197,7 +198,8 @@ fn reservations(group: &Group) -> String {
             prefix.len()
         );
         for subnet in &definition.subnets {
-            let (prefix, cidr) = (json!(prefix), subnet.cidr);
+            let prefix = json!(prefix);
+            let cidr = subnet.cidr;
             tests.insert(format!("object.metadata.name.startsWith({prefix}) && isIP({text}) && cidr('{cidr}').containsIP({text})"));
         }
     }

@@ -194,10 +194,8 @@ impl Group {
             .subnets
             .iter()
             .flat_map(|subnet| subnet.excluded_by_rule(NetworkKind::Routed));
-        let (name, excluded) = (
-            &row.name,
-            without(exclusions_of(row), &merge(special.collect())),
-        );
+        let name = &row.name;
+        let excluded = without(exclusions_of(row), &merge(special.collect()));
         for definition in self
             .definitions
             .iter()
@@ -225,10 +223,8 @@ impl Group {
 
 /// Returns the reason why a single vSwitch cannot serve both definitions, or `None` if it can.
 fn clash(definition: &Definition, other: &Definition) -> Option<String> {
-    let (ours, theirs) = (
-        cidrs(&definition.subnets).join(" and "),
-        cidrs(&other.subnets).join(" and "),
-    );
+    let ours = cidrs(&definition.subnets).join(" and ");
+    let theirs = cidrs(&other.subnets).join(" and ");
     let both = format!(
         "NetworkAttachmentDefinitions {} ({ours}) and {} ({theirs})",
         definition.name, other.name

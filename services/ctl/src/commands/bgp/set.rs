@@ -114,7 +114,8 @@ impl Set {
         if known.is_none() {
             self.check_required()?;
         }
-        let (omitted, nodes) = (self.omitted(), field_mask::trimmed(&self.nodes));
+        let omitted = self.omitted();
+        let nodes = field_mask::trimmed(&self.nodes);
         let is_limited = !field_mask::trimmed(&self.vswitches).is_empty();
         let request = v1::SetBgpPeerRequest {
             change: Some(self.change.to_wire()),

@@ -33,7 +33,8 @@ impl Set {
             ..Default::default()
         };
         session.client().set_description(request).await?;
-        let (name, stale) = (self.name, false);
+        let name = self.name;
+        let stale = false;
         let claim = session
             .client()
             .get_claim(v1::GetClaimRequest { name, stale });

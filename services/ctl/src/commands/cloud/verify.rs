@@ -92,7 +92,8 @@ impl Verify {
 /// Runs the planned tests. The first interrupt signal stops the tests and starts deleting the test
 /// ENIs. A second signal aborts that cleanup.
 async fn carry_out(api: Api<'_>, plan: &Plan) -> Result<Report, Error> {
-    let (first, interrupted) = (interruption()?, Cell::new(false));
+    let first = interruption()?;
+    let interrupted = Cell::new(false);
     let signals = async {
         first.await;
         interrupted.set(true);

@@ -125,7 +125,8 @@ impl Workload {
                     .cloned()
                     .unwrap_or_default()
             };
-            let (own, service) = (named(&pods), named(&services));
+            let own = named(&pods);
+            let service = named(&services);
             let own = items(&own["status"]["podIPs"]).filter_map(|pod_ip| address(&pod_ip["ip"]));
             addresses.pods.insert(pod, own.collect());
             addresses.services.insert(

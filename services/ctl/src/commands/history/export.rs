@@ -23,7 +23,8 @@ pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Er
     let held_max = if needs_all { usize::MAX } else { HELD_EVENTS };
     let (mut held, mut goes_on) = pages.next().await?;
     while goes_on && held.answer.groups.len() < held_max {
-        let (mut older, page) = (held.answer, pages.next().await?);
+        let mut older = held.answer;
+        let page = pages.next().await?;
         (held, goes_on) = page;
         let was_few = older.groups.len() < MANY_EVENTS;
         older.groups.append(&mut held.answer.groups);

@@ -30,8 +30,10 @@ pub(super) async fn follow(
     }
     note_left_out(&left_out);
     note_left_out(&first.hints);
-    let (mut events, mut listing) = (Followed(first), session.listing().clone());
-    let (mut read_wall_ms, mut is_behind) = (Moment::now().0, false);
+    let mut events = Followed(first);
+    let mut listing = session.listing().clone();
+    let mut read_wall_ms = Moment::now().0;
+    let mut is_behind = false;
     loop {
         if !events.0.is_empty() {
             if !listing.render(&events, session.format())?.print()? {

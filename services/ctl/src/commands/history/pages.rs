@@ -29,7 +29,8 @@ pub(super) struct Pages<'a> {
 impl Pages<'_> {
     /// Returns the newest `limit` matching events, oldest first. Finding them may take many pages.
     pub async fn newest(&self, limit: u32) -> Result<Events, Error> {
-        let (mut pages, limit) = (self.clone(), limit as usize);
+        let mut pages = self.clone();
+        let limit = limit as usize;
         pages.request.newest_first = true;
         let is_filtered = !self.session.listing().filters().is_empty();
         let mut all = self.events(Default::default());

@@ -206,7 +206,8 @@ impl Servers {
     /// Scales the StatefulSet to `to` replicas, and records `progress` in the same patch. If
     /// `progress` is `None`, the run is finished and its lock is released.
     pub fn scale(&self, to: u64, progress: Option<Progress>) -> Result<(), Error> {
-        let (replicas, is_end) = (self.replicas, progress.is_none());
+        let replicas = self.replicas;
+        let is_end = progress.is_none();
         let record = progress.map(|progress| {
             json!(Record {
                 replicas,

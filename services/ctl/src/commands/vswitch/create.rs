@@ -86,7 +86,8 @@ pub struct Create {
 
 impl Create {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let (namespaces, change) = (self.namespaces.clone(), self.change.clone());
+        let namespaces = self.namespaces.clone();
+        let change = self.change.clone();
         let description = self.description.clone();
         let request = self.request();
         if request.outside.is_some() {

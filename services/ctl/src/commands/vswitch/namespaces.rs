@@ -67,7 +67,8 @@ impl Namespaces {
             .set_namespaces(request)
             .await
             .map_err(|error| {
-                let (name, why) = (row.name, Error::from(error).to_full_message());
+                let name = row.name;
+                let why = Error::from(error).to_full_message();
                 Error::with_remedy(
                     format!("vSwitch {name} was saved, but setting its namespaces failed: {why}"),
                     format!("run `berthctl vswitch set {name} --namespace NAME`"),

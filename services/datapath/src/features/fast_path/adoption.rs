@@ -53,7 +53,8 @@ impl Adoption {
         if self.due.is_empty() || !self.worker.as_ref().is_none_or(JoinHandle::is_finished) {
             return;
         }
-        let (folder, due) = (folder.to_owned(), std::mem::take(&mut self.due));
+        let folder = folder.to_owned();
+        let due = std::mem::take(&mut self.due);
         let own = own.map(mapped).collect();
         self.worker = Some(thread::spawn(move || {
             if let Err(reason) = add_candidates(&folder, &due, &own) {

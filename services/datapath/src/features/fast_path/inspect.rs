@@ -87,7 +87,8 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     }
     let pods = PODS.open(&folder)?;
     let pods = pods.entries().map(|(key, pod)| (key.to_canonical(), pod));
-    let (pods, mut text) = (Pods::from_iter(pods), String::new());
+    let pods = Pods::from_iter(pods);
+    let mut text = String::new();
     if CONFIG.read(&folder)?.is_enabled == 0 {
         text += "The fast path is paused, and all packets take the ordinary path: the agent's list of pods or of NetworkPolicies is \
             incomplete, or the node's routing or IPsec leads pods' packets elsewhere. See `berthctl check`.\n\n";
@@ -212,7 +213,9 @@ fn flow_line(flow: &Flow, pods: &Pods) -> String {
         Some(pod) => format!("{end} ({})", read_name(&pod.name)),
         None => end.to_string(),
     };
-    let (client, server, seconds) = (end(flow.client), end(flow.server), flow.expires_in_seconds);
+    let client = end(flow.client);
+    let server = end(flow.server);
+    let seconds = flow.expires_in_seconds;
     format!("{protocol} {client} -> {server}  {state}, expires in {seconds} s")
 }
 

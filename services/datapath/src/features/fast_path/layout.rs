@@ -175,7 +175,8 @@ pub enum RoutePath {
 }
 
 pub fn route(node: IpAddr, path: RoutePath, Mac(mac): Mac) -> RouteValue {
-    let (node, path) = (mapped(node), path as u16);
+    let node = mapped(node);
+    let path = path as u16;
     RouteValue { node, path, mac }
 }
 

@@ -163,7 +163,8 @@ impl PolicyMaps {
         let members = MEMBERS.open(folder)?;
         let mut sets = BTreeMap::<u64, Arc<PeerSet>>::new();
         for key in members.keys() {
-            let (address, port) = (key.address.to_canonical(), key.port as u16);
+            let address = key.address.to_canonical();
+            let port = key.port as u16;
             let set = Arc::make_mut(sets.entry(key.set).or_default());
             set.members.insert(Member { address, port });
         }

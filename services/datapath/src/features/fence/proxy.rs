@@ -52,7 +52,8 @@ impl ProxyFence {
     /// a lease renewal. The new timeout takes effect only after [`Self::confirm`].
     pub fn arm(&mut self, addresses: &[IpAddr], timeout_ms: u64) -> io::Result<()> {
         self.pending = None;
-        let (mut now, mut confirmed) = (Transaction::default(), Transaction::default());
+        let mut now = Transaction::default();
+        let mut confirmed = Transaction::default();
         for is_ipv6 in [false, true] {
             let id = id(is_ipv6);
             let own = addresses
@@ -132,7 +133,8 @@ fn table(is_ipv6: bool) -> Table {
 }
 
 fn rule(is_ipv6: bool, side: Side) -> Rule {
-    let (mut steps, mut claimed) = (Vec::new(), Field::ArpSender);
+    let mut steps = Vec::new();
+    let mut claimed = Field::ArpSender;
     if is_ipv6 {
         steps.push(Field::Protocol.is(&[ICMPV6]));
         steps.push(Field::IcmpType.is(&[NEIGHBOUR_ADVERTISEMENT]));

@@ -40,7 +40,8 @@ impl Routes {
         address: IpAddr,
         hop: Option<Hop>,
     ) -> Result<(), Error> {
-        let (key, route) = (mapped(address), hop.map(|hop| self.encode(kernel, hop)));
+        let key = mapped(address);
+        let route = hop.map(|hop| self.encode(kernel, hop));
         // If the new entry does not fit into the map, remove the old one, so that packets are not
         // sent to the address's previous node.
         match route {

@@ -211,7 +211,8 @@ fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
 /// that it has lost an address.
 fn from_tunnel(has_fences: bool) -> Vec<Rule> {
     let moved = [false, true].map(|is_ipv6| {
-        let (source, at) = (Field::Source { is_ipv6 }, usize::from(is_ipv6));
+        let source = Field::Source { is_ipv6 };
+        let at = usize::from(is_ipv6);
         Rule::from([
             Step::family(is_ipv6),
             source.is_in(STATICS[at]),

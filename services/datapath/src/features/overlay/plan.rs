@@ -372,7 +372,8 @@ impl Plan {
         } else {
             link_local(mac)
         };
-        let (path, address) = (Path::Tunnel(mac), gateway);
+        let path = Path::Tunnel(mac);
+        let address = gateway;
         let hop = Hop {
             path,
             link,

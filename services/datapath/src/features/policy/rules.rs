@@ -124,7 +124,8 @@ fn protocol(range: &PortRange) -> Option<Step> {
 /// nothing.
 fn port_matches(ports: &[PortRange], port: Field) -> Vec<Vec<Step>> {
     let steps = |range: &PortRange| {
-        let (first, last) = (range.first.try_into().ok()?, range.last.try_into().ok()?);
+        let first = range.first.try_into().ok()?;
+        let last = range.last.try_into().ok()?;
         Some(vec![protocol(range)?, port.is_between(first, last)])
     };
     match ports {

@@ -39,10 +39,8 @@ pub fn in_pod(interfaces: &[Interface]) -> Table {
 
 fn frame_rules(interface: &Interface) -> Vec<Rule> {
     let frame = |kind: u16| Field::EtherType.is(&kind.to_be_bytes());
-    let (ipv4, ipv6) = (
-        Field::Source { is_ipv6: false },
-        Field::Source { is_ipv6: true },
-    );
+    let ipv4 = Field::Source { is_ipv6: false };
+    let ipv6 = Field::Source { is_ipv6: true };
     // Always allow the source `::` and link-local sources, because IPv6 neighbour discovery uses
     // them.
     let mut own = vec![(IPV6, ipv6.is(&[0; 16])), (IPV6, ipv6.is(&[0xfe, 0x80]))];

@@ -257,7 +257,8 @@ impl Builder<'_> {
     }
 
     fn add_set(&mut self, name: &str, key: Key, kind: SetKind, elements: BTreeSet<Element>) {
-        let (name, elements) = (name.to_owned(), Arc::new(elements));
+        let name = name.to_owned();
+        let elements = Arc::new(elements);
         let set = Set {
             name,
             key,
@@ -398,7 +399,8 @@ fn is_reply() -> Step {
 fn exceptions(flow: Flow, place: Place) -> Vec<Rule> {
     let is_related = Field::ConnectionState.has_any(RELATED);
     let icmpv6 = |first, last| {
-        let (first, last) = (vec![first], vec![last]);
+        let first = vec![first];
+        let last = vec![last];
         let kind = Step::Between(Field::IcmpType, first, last);
         vec![Step::family(true), Field::Protocol.is(&[ICMPV6]), kind]
     };

@@ -30,7 +30,8 @@ impl Backends {
         if !pin.exists() {
             return Ok(());
         }
-        let (old, mut new) = (UNPAGED_BACKENDS.open(folder)?, Self::open(folder)?);
+        let old = UNPAGED_BACKENDS.open(folder)?;
+        let mut new = Self::open(folder)?;
         for (key, value) in old.entries() {
             new.set(key, value.backend())?;
         }

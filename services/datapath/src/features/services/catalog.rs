@@ -82,7 +82,8 @@ impl Catalog {
     /// Applies a batch of Service updates, and returns what changed. The last update in the batch
     /// must be marked `synced`.
     pub fn apply(&mut self, updates: impl IntoIterator<Item = ServiceUpdate>) -> Changes {
-        let (mut changes, mut touched) = (Changes::default(), BTreeSet::new());
+        let mut changes = Changes::default();
+        let mut touched = BTreeSet::new();
         let mut unlisted = Unlisted::default();
         for update in updates {
             if update.begins_snapshot {
@@ -175,7 +176,8 @@ impl Catalog {
         self.topology.addresses.clear();
         self.topology.zone.clear();
         self.opt_outs.clear();
-        (self.scheduled, self.has_snapshot) = (None, true);
+        self.scheduled = None;
+        self.has_snapshot = true;
         Unlisted {
             services: self.services.keys().cloned().collect(),
             slices: self.service_of_slice.keys().cloned().collect(),
@@ -241,10 +243,8 @@ impl Catalog {
         let planned = service.map(|service| plan(&service.decode(), &slices, &self.topology));
         let planned = planned.unwrap_or_default();
         for &(frontend, kind) in self.claims_of_service.get(&name).into_iter().flatten() {
-            let (claim, next) = (
-                (frontend, kind, name.clone()),
-                planned.get(&(frontend, kind)),
-            );
+            let claim = (frontend, kind, name.clone());
+            let next = planned.get(&(frontend, kind));
             let still_serves =
                 |backend| next.is_some_and(|next| next.serving.binary_search(&backend).is_ok());
             changes.strands_udp |= self

@@ -81,10 +81,8 @@ impl Limits {
     /// Reads the restrictions from the pinned eBPF maps. Returns `None` if the node has no
     /// kube-proxy. Also returns `None` if the maps are missing, as they are with an older release.
     fn read(folder: &Path) -> Option<Self> {
-        let (plain, unrouted) = (
-            PLAIN_PODS.open(folder).ok()?,
-            NO_FALLBACK.open(folder).ok()?,
-        );
+        let plain = PLAIN_PODS.open(folder).ok()?;
+        let unrouted = NO_FALLBACK.open(folder).ok()?;
         let limits = Self {
             callers: plain.keys().chain(unrouted.keys()).collect(),
             cluster_ips: ClusterIps::open(folder).ok()?,

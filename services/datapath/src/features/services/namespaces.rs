@@ -52,7 +52,8 @@ impl Namespaces {
         pods: impl Iterator<Item = &'a Attachment>,
         may_join: impl Fn(&Attachment) -> bool,
     ) -> Result<(), Error> {
-        let (mut known, mut outcome) = (std::mem::take(&mut self.pods), Ok(()));
+        let mut known = std::mem::take(&mut self.pods);
+        let mut outcome = Ok(());
         for pod in pods {
             let key = (pod.request.owner.clone(), pod.request.invoked_at_ms);
             if let Some(entry) = known.remove(&key) {

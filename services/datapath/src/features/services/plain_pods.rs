@@ -65,7 +65,8 @@ impl PlainPods {
     /// Sets the pods to watch. New pods are examined, and pods that are not in `pods` are
     /// forgotten. An error for one pod does not affect the others.
     pub fn set(&self, pods: BTreeMap<Cookie, &Attachment>) -> Result<(), Error> {
-        let (state, mut outcome) = (&mut *self.state(), Ok(()));
+        let state = &mut *self.state();
+        let mut outcome = Ok(());
         state.pods.retain(|cookie, _| pods.contains_key(cookie));
         for (cookie, pod) in pods {
             if !state.pods.contains_key(&cookie) {

@@ -139,7 +139,8 @@ struct PortPlanner<'a> {
 
 impl PortPlanner<'_> {
     fn add_to(&self, plan: &mut Plan) {
-        let (service, port) = (self.service, self.port);
+        let service = self.service;
+        let port = self.port;
         let is_udp = port.protocol() == IpProtocol::Udp;
         let mut add = |address: IpAddr, number: u32, kind: Kind, target: &Target| {
             let is_same_family = address.is_ipv6() == self.cluster_ip.is_ipv6();
@@ -207,10 +208,8 @@ impl PortPlanner<'_> {
             }
         }
         by_node.into_iter().filter_map(|(node, candidates)| {
-            let (addresses, target) = (
-                self.topology.addresses.get(node)?,
-                self.target_among(&candidates),
-            );
+            let addresses = self.topology.addresses.get(node)?;
+            let target = self.target_among(&candidates);
             (!target.backends.is_empty()).then_some((&addresses[..], target))
         })
     }

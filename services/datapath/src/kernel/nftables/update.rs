@@ -18,7 +18,8 @@ pub fn diff_tables(old: &Table, new: &Table) -> Option<Transaction> {
         .iter()
         .map(|chain| (&*chain.name, chain))
         .collect();
-    let (id, mut changes) = (&new.id, Transaction::default());
+    let id = &new.id;
+    let mut changes = Transaction::default();
     // Add chains first, then sets, and then rules. The order matters because a set can refer to a
     // chain, and a rule can refer to both.
     let mut to_fill = Vec::new();

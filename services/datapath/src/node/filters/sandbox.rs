@@ -65,10 +65,8 @@ impl SandboxFilter {
         let table = mode.map(|mode| policies.table(Place::Pod, mode, &links));
         let mut rules = table.unwrap_or_else(|| Table::empty(policy::id()));
         let pod = self.attachment.request.policy_pod().unwrap_or_default();
-        let (is_enforced, is_confined) = (
-            mode == Some(PolicyMode::Enforce),
-            policies.unconfined(&pod).is_none(),
-        );
+        let is_enforced = mode == Some(PolicyMode::Enforce);
+        let is_confined = policies.unconfined(&pod).is_none();
         let can_forward = is_enforced && !policies.is_virtual_machine(&pod);
         let first = attachments
             .iter()

@@ -48,7 +48,8 @@ fn on_detached(working: &mut JobUpdate) {
 /// Handles the cloud's refusal to attach the ENI to the new node. If the ENI may be fully or partly
 /// attached to some instance, the job detaches it again.
 fn on_attach_refused(working: &mut JobUpdate, cause: Cause) {
-    let (step, node) = (working.job.step, working.eni.node);
+    let step = working.job.step;
+    let node = working.eni.node;
     working.eni.node = NO_NODE;
     if step == Step::Attach && cause != Cause::WrongState {
         return keep_or_delete(working);

@@ -114,7 +114,8 @@ impl<'a> JobUpdate<'a> {
 
     /// Returns true if a delayed detach call could remove the ENI from its target node.
     pub(super) fn has_late_detach_risk(&self) -> bool {
-        let (late, node) = (&self.eni.late_detach, self.node(self.eni.node));
+        let late = &self.eni.late_detach;
+        let node = self.node(self.eni.node);
         let now_ms = self.context.now_ms;
         let threatens =
             |late: &LateDetach, node: &Node| late.may_detach_from(&node.identity, now_ms);
@@ -168,7 +169,8 @@ impl<'a> JobUpdate<'a> {
     }
 
     fn claim_changed(&self) -> Option<Change> {
-        let (before, lost) = (self.claim()?, self.lost.clone()?);
+        let before = self.claim()?;
+        let lost = self.lost.clone()?;
         (before.lost != lost).then(|| Change::Claim {
             id: before.id,
             before: Some(before.clone()),
@@ -186,7 +188,8 @@ impl<'a> JobUpdate<'a> {
         if !addresses.is_empty() {
             self.lost = Some(None);
         }
-        let (node, eni) = (self.eni.node, self.eni.id.clone());
+        let node = self.eni.node;
+        let eni = self.eni.id.clone();
         let on = eni.clone().map(|eni| OnEni { node, eni });
         let after = AddressState::Idle { node, eni };
         let held = self.held_state_for(on);

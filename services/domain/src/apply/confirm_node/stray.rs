@@ -18,7 +18,8 @@ impl ReportProcessor<'_, '_> {
     /// Such a report only adds sandboxes. It releases nothing, because the ledger may have changed
     /// since the recovery.
     pub(super) fn add_late(&mut self) {
-        let (ledger, command) = (self.context.ledger, self.command);
+        let ledger = self.context.ledger;
+        let command = self.command;
         let is_the_clouds =
             |address: &IpAddr| matches!(ledger.phase(*address), Phase::Reserved | Phase::Releasing);
         for live in command.live.iter().filter(|live| live.bind.is_some()) {

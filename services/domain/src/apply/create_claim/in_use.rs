@@ -35,10 +35,8 @@ pub fn find_adoptable_allocation(ledger: &Ledger, name: &ClaimName) -> Option<Ar
 /// Finds an imported allocation that a new claim for a virtual machine or an IPAMClaim can take
 /// over. Such a claim has no pod name, so the allocation is found by the requested address.
 fn find_imported_allocation(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
-    let (row, version) = (
-        ledger.holder(*command.addresses.first()?)?,
-        ledger.version(),
-    );
+    let row = ledger.holder(*command.addresses.first()?)?;
+    let version = ledger.version();
     let is_its = command.name.has_owner() && command.name.admits(&row.key, &row.pod, version);
     let is_dynamic = is_adoptable(ledger, row, &[]);
     (version >= V7 && is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))

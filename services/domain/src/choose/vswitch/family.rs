@@ -128,7 +128,8 @@ impl FamilyPool {
     /// Returns the lowest never-used address in the range. The cost grows with the number of
     /// addresses in the range that were ever used.
     fn never_used(&self, range: &AddressRange) -> Option<u128> {
-        let (first, last) = (number(range.first), number(range.last));
+        let first = number(range.first);
+        let last = number(range.last);
         if let Some(unused) = self.unused.range(first..=last).next() {
             return Some(*unused);
         }

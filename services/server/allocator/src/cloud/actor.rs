@@ -204,7 +204,8 @@ impl Actor for CloudActor {
             instance_types: self.term.instance_types.clone(),
         };
         let view = self.term.view.borrow();
-        let (cluster, clock) = (self.cluster.clone(), self.term.clock);
+        let cluster = self.cluster.clone();
+        let clock = self.term.clock;
         self.initial_revision = view.revision();
         self.state = Some(CloudState::new(
             cluster,

@@ -322,7 +322,8 @@ fn address_differences(
     eni: &Eni,
     there: &CloudEni,
 ) -> Vec<Difference> {
-    let (id, mut found) = (there.id.to_string(), Vec::new());
+    let id = there.id.to_string();
+    let mut found = Vec::new();
     let here: BTreeSet<IpAddr> = ledger.addresses_on(eni).into_iter().collect();
     let cloud: BTreeSet<IpAddr> = there.addresses().collect();
     let new_difference = |kind, address: &IpAddr, what| Difference {

@@ -407,7 +407,8 @@ impl CloudState {
     /// While calls are limited, nodes keep their surplus addresses. So when the level returns to
     /// normal, all nodes are told to recalculate their needs.
     fn publish_level(&self, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
-        let (before, now) = (troubles.level(), self.budget.level());
+        let before = troubles.level();
+        let now = self.budget.level();
         troubles.set_level(now);
         if before != now && now == Level::Normal {
             tracing::info!("the cloud API has recovered; Berth no longer restricts its calls");

@@ -180,7 +180,8 @@ impl EniManager {
         let mut out = SPARE.take();
         let view = self.term.view.borrow();
         let has_cloud = self.term.makes_enis.get();
-        let (troubles, free) = (self.term.troubles.borrow(), self.term.free.borrow());
+        let troubles = self.term.troubles.borrow();
+        let free = self.term.free.borrow();
         let world = World {
             now_ms: context.now_ms(),
             clock: self.term.clock,

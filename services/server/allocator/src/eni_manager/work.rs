@@ -211,7 +211,8 @@ impl Del {
     /// only if this one has not been proposed yet. The later of the two times is then used, because
     /// a later DEL releases everything that an earlier one would.
     pub fn join(&mut self, other: Self) -> Option<Self> {
-        let (own, others) = (self.request.invoked_at_ms, other.request.invoked_at_ms);
+        let own = self.request.invoked_at_ms;
+        let others = other.request.invoked_at_ms;
         if !self.is_alike(&other) || (own != others && self.proposed.is_some()) {
             return Some(other);
         }
@@ -232,7 +233,8 @@ impl Del {
 
     /// Returns true if both DELs request the same release, apart from their invocation times.
     fn is_alike(&self, other: &Self) -> bool {
-        let (own, others) = (&self.request, &other.request);
+        let own = &self.request;
+        let others = &other.request;
         self.is_collected() == other.is_collected()
             && own.principal == others.principal
             && own.node == others.node

@@ -70,7 +70,8 @@ impl IpAllocator {
         let reply = Reply::call(move |snapshot: Result<VSwitchSnapshot, Unanswered>| {
             address.deliver(snapshot)
         });
-        let (id, ledger) = (self.id, &self.term.ledger);
+        let id = self.id;
+        let ledger = &self.term.ledger;
         ledger.read_frozen(reply, move |ledger, _| VSwitchSnapshot::of(ledger, id));
     }
 

@@ -91,7 +91,8 @@ impl TermActors {
     /// one of the pool's vSwitches in the node's zone, if there is one. Otherwise it is the node's
     /// reduced capacity.
     pub fn why_node_lacks_addresses(&self, node: NodeId) -> Option<String> {
-        let (view, troubles) = (self.term.view.borrow(), self.term.troubles.borrow());
+        let view = self.term.view.borrow();
+        let troubles = self.term.troubles.borrow();
         let node = view.node_by_id(node)?;
         let is_near = |id: &&VSwitchId| {
             let row = view.vswitch_by_id(**id);

@@ -22,7 +22,8 @@ impl Handler<GetCloudLimits> for Router {
         let Some(leading) = self.leading() else {
             return;
         };
-        let (view, errors) = (leading.term.view.borrow(), leading.term.troubles.borrow());
+        let view = leading.term.view.borrow();
+        let errors = leading.term.troubles.borrow();
         let since_ms = context.now_ms().saturating_sub(GRACE_MS);
         let refusal = |scope| {
             errors

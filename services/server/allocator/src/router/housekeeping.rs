@@ -76,7 +76,8 @@ impl Router {
     }
 
     fn expire(&mut self, context: &mut Context<Self>) {
-        let (now_ms, address) = (context.now_ms(), context.address());
+        let now_ms = context.now_ms();
+        let address = context.address();
         let Some(leading) = self.leading() else {
             return;
         };
@@ -108,7 +109,8 @@ impl Router {
         let term = &leading.term;
         let number = term.number;
         let reply = Reply::call(move |seen: Result<Scan, Unanswered>| {
-            let (term, seen) = (number, seen.ok());
+            let term = number;
+            let seen = seen.ok();
             address.deliver(ScanFinished { term, seen });
         });
         let evidence = Evidence {

@@ -66,10 +66,8 @@ fn switch_if_migrated(
     let (ClaimState::Bound { key, .. }, Some(migration)) = (&claim.state, &claim.migration) else {
         return None;
     };
-    let (active, standby) = (
-        view.static_sandbox(key)?,
-        view.static_sandbox(claim.standby()?)?,
-    );
+    let active = view.static_sandbox(key)?;
+    let standby = view.static_sandbox(claim.standby()?)?;
     let place = (&claim.name.cluster, &claim.name.namespace);
     let Object::Known(fact, version) = facts.object(place, INSTANCE, migration.vm.as_str()) else {
         return None;
@@ -78,10 +76,8 @@ fn switch_if_migrated(
         .instance
         .as_ref()
         .filter(|it| it.uid == migration.instance.as_str())?;
-    let (state, node) = (
-        instance.migration.as_ref()?,
-        &view.node_by_id(standby.node)?.name,
-    );
+    let state = instance.migration.as_ref()?;
+    let node = &view.node_by_id(standby.node)?.name;
     let what = match state.failed {
         false if state.arrived && state.target_pod == standby.pod.name.as_str() => {
             "has migrated to"

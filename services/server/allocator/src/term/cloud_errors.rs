@@ -336,7 +336,8 @@ impl CloudErrors {
     /// Returns the earliest time at which a pause that affects this node ends, or `None` if there
     /// is no such pause.
     pub(crate) fn next_end_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
-        let (first, last) = (VSwitchId(0), VSwitchId(u64::MAX));
+        let first = VSwitchId(0);
+        let last = VSwitchId(u64::MAX);
         let own = [
             Scope::VSwitch(first)..=Scope::VSwitch(last),
             Scope::Pair(node, first)..=Scope::Pair(node, last),

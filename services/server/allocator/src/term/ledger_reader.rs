@@ -58,7 +58,8 @@ impl LedgerReader {
     ) {
         let aside = Arc::clone(&self.aside);
         (self.submit)(Box::new(move |machine| {
-            let (frozen, with_facts) = (machine.ledger().clone(), machine.with_facts().clone());
+            let frozen = machine.ledger().clone();
+            let with_facts = machine.with_facts().clone();
             aside(Box::new(move || reply.answer(read(&frozen, with_facts))));
         }));
     }

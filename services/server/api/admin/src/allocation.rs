@@ -46,7 +46,8 @@ pub(super) async fn list(
     });
     let mut page = v1::ListAllocationsResponse::default();
     for _ in 0..QUERIES_PER_PAGE_MAX {
-        let (filter, left) = (Arc::clone(&filter), size - page.allocations.len());
+        let filter = Arc::clone(&filter);
+        let left = size - page.allocations.len();
         let turn = service.read_ledger(request.stale, move |ledger| {
             let found = view::allocations(ledger, &filter, next, left);
             found.map(|(rows, next)| (rows, next, ledger.revision()))

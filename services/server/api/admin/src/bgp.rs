@@ -28,7 +28,8 @@ pub(super) async fn set(
 ) -> Result<v1::BgpPeer, Failure> {
     let change = decode::change(request.change)?;
     let peer = decode_peer(&request.peer.ok_or_else(|| invalid("peer", "is missing"))?)?;
-    let (name, keep_password) = (peer.name.clone(), request.keep_password);
+    let name = peer.name.clone();
+    let keep_password = request.keep_password;
     if keep_password && peer.password.is_some() {
         return Err(invalid(
             "keep_password",

@@ -120,7 +120,8 @@ pub(super) fn sets(
     };
     let count = partial.len();
     complete_sets(ledger, vswitch, ranges, &named.own_cooling, partial).map_err(|short| {
-        let (name, found) = (&vswitch.name, short.found);
+        let name = &vswitch.name;
+        let found = short.found;
         let reason = match short.why {
             Some(why) => format!("not enough of the requested addresses are free ({count} needed, {found} free): {why}"),
             None if !ranges.is_empty() => {

@@ -329,7 +329,8 @@ pub(super) async fn release(
         let reason = "is required: confirm with --confirmed-gone that the old pod has stopped, or two pods could end up with the same address";
         return Err(decode::invalid("confirmed_gone", reason).into());
     }
-    let (missing, wanted) = (missing(&name), name.clone());
+    let missing = missing(&name);
+    let wanted = name.clone();
     let holder = service.backend.reads.read(move |ledger| {
         let claim = ledger.claim_named(&wanted)?;
         let holder = match &claim.state {

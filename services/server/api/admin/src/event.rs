@@ -317,7 +317,8 @@ impl Writer<'_> {
             }
             Change::PodNetworking { before, after, .. } => {
                 let name = either(before, after).map(|row| row.name.to_string());
-                let (row, settings) = (rows::pod_networking, settings::pod_networking);
+                let row = rows::pod_networking;
+                let settings = settings::pod_networking;
                 let [before, after] = self.describe_with_settings(before, after, row, settings);
                 sides("pod networking", name.unwrap_or_default(), before, after)
             }
@@ -346,7 +347,8 @@ impl Writer<'_> {
                 before,
                 after,
             } => {
-                let (before, after) = (text(before, rows::quota), text(after, rows::quota));
+                let before = text(before, rows::quota);
+                let after = text(after, rows::quota);
                 sides("quota", format!("{cluster}/{namespace}"), before, after)
             }
             Change::Acknowledgement {
@@ -364,11 +366,13 @@ impl Writer<'_> {
                 before,
                 after,
             } => {
-                let (before, after) = (text(before, rows::identity), text(after, rows::identity));
+                let before = text(before, rows::identity);
+                let after = text(after, rows::identity);
                 sides("identity", name.to_string(), before, after)
             }
             Change::Job { id, before, after } => {
-                let (before, after) = (text(before, rows::job), text(after, rows::job));
+                let before = text(before, rows::job);
+                let after = text(after, rows::job);
                 sides("job", id.to_string(), before, after)
             }
             Change::Session {
@@ -557,7 +561,8 @@ impl Writer<'_> {
 
     fn claim(&self, row: &Claim) -> String {
         let addresses: Vec<String> = row.addresses.iter().map(ToString::to_string).collect();
-        let (addresses, policy) = (addresses.join(" "), release_policy::text(row.policy));
+        let addresses = addresses.join(" ");
+        let policy = release_policy::text(row.policy);
         let policy = match &row.description {
             Some(description) => format!("{policy}, \"{description}\""),
             None => policy,

@@ -91,7 +91,8 @@ pub(super) async fn pod(
     explained
         .findings
         .extend(egress::explain(&ledger, backend, &pod));
-    let (asked, shared) = (pod.clone(), backend.clone());
+    let asked = pod.clone();
+    let shared = backend.clone();
     explained.outside =
         blocking(move || Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked)))
             .await?;

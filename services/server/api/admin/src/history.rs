@@ -33,8 +33,10 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListHistoryRequest,
 ) -> Result<v1::ListHistoryResponse, Failure> {
-    let (mut query, words) = (query(&request)?, decode::words("words", &request.words)?);
-    let (selection, conditions) = (Selection::of(&request)?, Conditions::of(&request)?);
+    let mut query = query(&request)?;
+    let words = decode::words("words", &request.words)?;
+    let selection = Selection::of(&request)?;
+    let conditions = Conditions::of(&request)?;
     let name = match &query.subject {
         Subject::Node(name, _) => Some(name.clone()),
         _ => None,
@@ -81,10 +83,8 @@ pub(super) async fn list(
         let history = service.backend.reads.history();
         imports = history_imports::fold(history, query.clone(), &mut page, &mut last).await?;
     }
-    let (mut groups, mut more) = (
-        format_events(service, page.groups, query.subject, holders).await?,
-        page.more,
-    );
+    let mut groups = format_events(service, page.groups, query.subject, holders).await?;
+    let mut more = page.more;
     for group in &mut groups {
         if let Some(import) = imports.get(&Revision(group.revision)) {
             import.write(group);
@@ -96,7 +96,8 @@ pub(super) async fn list(
         let cut = Revision(groups[limit - 1].revision);
         hidden.retain(|hidden| (*hidden > cut) == request.newest_first);
         groups.truncate(limit);
-        (last, more) = (cut, true);
+        last = cut;
+        more = true;
     }
     let period = Period {
         from_wall_ms: request.from_wall_ms,
@@ -281,8 +282,9 @@ pub(super) async fn state(
         Some(AddressState::Answered { by, .. }) => by.to_string(),
         _ => String::new(),
     };
-    let (since_wall_ms, since_revision, revision) =
-        (then.since_wall_ms, then.since_revision.0, then.revision.0);
+    let since_wall_ms = then.since_wall_ms;
+    let since_revision = then.since_revision.0;
+    let revision = then.revision.0;
     let on = then.allocation.as_ref().map(|allocation| allocation.node);
     let (mut allocation, mut claim, is_gone) = service
         .backend

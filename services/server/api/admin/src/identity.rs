@@ -16,7 +16,8 @@ pub(super) async fn revoke(
     caller: &Caller,
     request: v1::RevokeIdentityRequest,
 ) -> Result<v1::CallerIdentity, Failure> {
-    let (target, serial) = (target(&request.name)?, serial(&request.serial)?);
+    let target = target(&request.name)?;
+    let serial = serial(&request.serial)?;
     // Revoking an identity only has an effect if the server requires client certificates. The
     // identities of other servers (members) are an exception, because the port for traffic between
     // servers has its own certificates.
@@ -62,7 +63,8 @@ async fn set(
     change: Option<v1::Change>,
     command: SetRevoked,
 ) -> Result<v1::CallerIdentity, Failure> {
-    let (change, name) = (decode::change(change)?, command.identity.clone());
+    let change = decode::change(change)?;
+    let name = command.identity.clone();
     service
         .propose(caller, change, Command::SetRevoked(command))
         .await?;

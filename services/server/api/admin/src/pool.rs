@@ -57,7 +57,8 @@ pub(super) async fn set(
     let draining = names("draining", &request.draining)?;
     let command = command(&request)?;
     let name = command.name.clone();
-    let (pool, types) = (name.clone(), service.backend.cloud.instance_types().clone());
+    let pool = name.clone();
+    let types = service.backend.cloud.instance_types().clone();
     let named = service.backend.reads.read(move |ledger| {
         let found = ids(ledger, &vswitches)?;
         check_nodes(ledger, (&pool, &found), &types)?;
@@ -118,10 +119,8 @@ async fn find(
     name: NodePoolName,
     stale: bool,
 ) -> Result<v1::NodePool, Failure> {
-    let (missing, types) = (
-        missing(&name),
-        service.backend.cloud.instance_types().clone(),
-    );
+    let missing = missing(&name);
+    let types = service.backend.cloud.instance_types().clone();
     let found = service.read_ledger(stale, move |ledger| view::pool_named(ledger, &name, &types));
     found.await?.ok_or(Failure::Refused(missing))
 }
@@ -145,7 +144,8 @@ fn check_nodes(
     let Some(pool) = ledger.node_pool_named(pool) else {
         return Ok(());
     };
-    let (before, after) = (stack(ledger, &pool.vswitches), stack(ledger, vswitches));
+    let before = stack(ledger, &pool.vswitches);
+    let after = stack(ledger, vswitches);
     if (before, after) != (Stack::Ipv4, Stack::Dual) {
         return Ok(());
     }

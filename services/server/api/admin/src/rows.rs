@@ -40,7 +40,8 @@ pub(super) async fn import(
         ..caller.clone()
     };
     let empty = Command::Import(Import { steps: Vec::new() });
-    let (template, request) = (change.clone().proposal(caller, empty), Arc::new(request));
+    let template = change.clone().proposal(caller, empty);
+    let request = Arc::new(request);
     let mut tries = 0;
     loop {
         let mut trial = run_trial(service, template.clone(), Arc::clone(&request)).await?;

@@ -30,7 +30,8 @@ pub(super) async fn report(
 ) -> Result<v1::TerwayReportResponse, Failure> {
     let node = name("node", &report.node, NodeName::parse_lenient)?;
     require_own_node(caller, &node)?;
-    let (asked, is_running) = (node.clone(), report.is_running);
+    let asked = node.clone();
+    let is_running = report.is_running;
     let found = service
         .backend
         .reads

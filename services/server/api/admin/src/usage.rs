@@ -36,7 +36,8 @@ pub(super) async fn map(
         })?;
         Decoded::Ok((Arc::clone(row), ledger.phases(), ledger.revision()))
     });
-    let ((row, phases, revision), history) = (now.await??, service.backend.reads.history());
+    let (row, phases, revision) = now.await??;
+    let history = service.backend.reads.history();
     let mut map = Map::of((&phases, revision), &row, cidr).ok_or_else(|| {
         invalid(
             "cidr",
@@ -86,7 +87,8 @@ pub(super) async fn forecasts(
     let index = service.forecaster.index().await;
     let name = request.vswitch.clone();
     let now = service.read_ledger(request.stale, move |ledger| {
-        let (only, mut fills) = (named(ledger, &name)?, SubnetUsage::all(ledger));
+        let only = named(ledger, &name)?;
+        let mut fills = SubnetUsage::all(ledger);
         fills.retain(|fill| only.is_none_or(|row| row.id == fill.vswitch.id));
         Decoded::Ok((fills, ledger.revision()))
     });

@@ -36,7 +36,9 @@ pub(super) fn page<R, T>(
     id: impl Fn(&R) -> u64,
     write: impl Fn(&R) -> Option<T>,
 ) -> Page<T> {
-    let (mut page, mut last, mut more) = (Vec::new(), 0, false);
+    let mut page = Vec::new();
+    let mut last = 0;
+    let mut more = false;
     for (examined, row) in rows.enumerate() {
         if page.len() == size || examined == EXAMINED_MAX {
             more = true;

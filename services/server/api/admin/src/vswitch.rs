@@ -109,7 +109,8 @@ pub(super) async fn set(
             .propose(caller, change.for_earlier_step(), note)
             .await?;
     }
-    let (subnets, exclusions) = ([command.ipv4, command.ipv6], command.exclusions.clone());
+    let subnets = [command.ipv4, command.ipv6];
+    let exclusions = command.exclusions.clone();
     let is_removed = move |at: IpAddr| {
         let mut left = subnets.iter().flatten();
         !left.any(|subnet| subnet.contains(at)) || exclusions.iter().any(|range| range.contains(at))

@@ -195,7 +195,8 @@ impl AllocatorService {
         let named = request.named.clone();
         let released = self.backend.admission.release(request).await?;
         if !released.released {
-            let (container, interface) = (&named.container, named.interface.as_ref());
+            let container = &named.container;
+            let interface = named.interface.as_ref();
             tracing::info!(%container, interface = interface.map(tracing::field::display), "a CNI DEL request found no address to release; no action is needed");
         }
         Ok(ReleaseResponse {

@@ -127,7 +127,8 @@ pub(crate) fn stranger(message: v1::Stranger) -> Decoded<Stranger> {
 /// Parses a list with at most one address per IP family, and returns it with IPv4 first.
 pub fn addresses(field: &'static str, texts: &[String]) -> Decoded<Vec<IpAddr>> {
     if texts.len() > limits::ADDRESSES_MAX {
-        let (count, limit) = (texts.len(), limits::ADDRESSES_MAX);
+        let count = texts.len();
+        let limit = limits::ADDRESSES_MAX;
         return Err(invalid(
             field,
             format_args!("has {count} addresses (at most {limit}, one per family)"),
@@ -331,7 +332,8 @@ pub fn number<N: PartialOrd + Display>(
     if bounds.contains(&number) {
         return Ok(number);
     }
-    let (least, most) = (bounds.start(), bounds.end());
+    let least = bounds.start();
+    let most = bounds.end();
     Err(invalid(
         field,
         format_args!("{number} is out of range; it must be from {least} to {most}"),

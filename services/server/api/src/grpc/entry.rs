@@ -85,7 +85,8 @@ impl Entry {
         request: Request<RecvStream>,
         mut respond: SendResponse<Bytes>,
     ) {
-        let (begun, method) = (Instant::now(), request.uri().path());
+        let begun = Instant::now();
+        let method = request.uri().path();
         let protocol = CallProtocol::of(request.headers(), begun);
         if let Some(status) = protocol.unsupported(&request) {
             let mut response = Response::new(());

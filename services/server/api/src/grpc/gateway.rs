@@ -123,7 +123,8 @@ fn has_ip_or_localhost_host(request: &Parts) -> bool {
 #[tonic::async_trait]
 impl Backend for Admitted {
     async fn call(&self, call: Call) -> Result<Messages, Status> {
-        let (begun, is_anonymous) = (Instant::now(), self.gateway.open_at.is_some());
+        let begun = Instant::now();
+        let is_anonymous = self.gateway.open_at.is_some();
         let (_, row) = admit(&Ok(self.caller.clone()), call.path.as_str()).map_err(|denied| {
             if is_anonymous {
                 Status::permission_denied(format!(

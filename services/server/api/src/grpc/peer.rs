@@ -86,7 +86,9 @@ impl Peer for PeerService {
         let request = request.into_inner();
         self.require_same_cluster(&request.cluster_id)?;
         let meta = self.replica.snapshot(request.index).await?;
-        let (to, index, chunks) = (MemberId(request.from), meta.index, meta.chunks);
+        let to = MemberId(request.from);
+        let index = meta.index;
+        let chunks = meta.chunks;
         let first = first_chunk(&request, &meta)?;
         let mut head = Some(head(meta));
         let replica = Arc::clone(&self.replica);
@@ -117,8 +119,10 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::FetchHistoryStream>, Status> {
         let request = request.into_inner();
         self.require_same_cluster(&request.cluster_id)?;
-        let (replica, until) = (Arc::clone(&self.replica), request.until_revision);
-        let (after, oldest) = (request.after_revision, replica.oldest_revision());
+        let replica = Arc::clone(&self.replica);
+        let until = request.until_revision;
+        let after = request.after_revision;
+        let oldest = replica.oldest_revision();
         let begins_later = (after + 1 < oldest).then(|| HistoryPart {
             oldest_revision: oldest,
             ..HistoryPart::default()
@@ -170,7 +174,8 @@ impl Peer for PeerService {
 fn first_chunk(request: &FetchSnapshotRequest, meta: &SnapshotMeta) -> Result<u32, Status> {
     let first = request.first_chunk;
     if first > 0 && meta.index != request.index {
-        let (wanted, newest) = (request.index, meta.index);
+        let wanted = request.index;
+        let newest = meta.index;
         let message = format!(
             "cannot resume the download of the raft snapshot at log index {wanted}: this server has replaced it with the one at index {newest}"
         );

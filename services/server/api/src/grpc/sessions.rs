@@ -116,7 +116,8 @@ impl Sessions for SessionsService {
         require_own_node(&caller, &renewal.node)?;
         let versions = self.backend.reads.versions();
         versions.record_agent(&renewal.node, is_upgraded(&user_agent));
-        let (node, epoch) = (renewal.node.clone(), renewal.epoch);
+        let node = renewal.node.clone();
+        let epoch = renewal.epoch;
         let mut renewed = self.backend.sessions.renew(renewal).await?;
         if let Some(note) = caller.certificate_note(true) {
             // Record the certificate in a background task, because a renewal must not wait for the

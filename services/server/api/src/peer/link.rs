@@ -106,7 +106,8 @@ impl Link {
                 self.context.replica.report_membership_conflict();
             }
             if begun.elapsed() > BACKOFF_LONGEST {
-                (backoff, last_logged) = (BACKOFF_FIRST, String::new());
+                backoff = BACKOFF_FIRST;
+                last_logged = String::new();
             }
             self.log_failure(&error, &mut last_logged);
             if self.discard_for(backoff).await.is_err() {
@@ -164,7 +165,8 @@ impl Link {
     /// Builds a frame from the queued raft messages, in order, until it reaches `FRAME_BYTES`. The
     /// frame also carries this replica's health data.
     fn pack(&mut self) -> Frame {
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         while bytes < FRAME_BYTES {
             if self.pending.is_empty() {
                 let Ok(more) = self.batches.try_recv() else {

@@ -97,7 +97,8 @@ fn networks<'a>(
 }
 
 fn disagreements(ledger: &Ledger, pods: &Pods<'_>) -> Vec<String> {
-    let (definition, example) = (pods.definition, pods.example);
+    let definition = pods.definition;
+    let example = pods.example;
     let mut found = [&definition.refused[..], &definition.unknown].concat();
     if let Some(row) = definition.vswitch(ledger.vswitches()) {
         found.extend(vswitch_disagreement(pods, row));
@@ -132,7 +133,8 @@ fn vswitch_disagreement(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
         .subnets
         .iter()
         .filter_map(|defined| defined.subnet.gateway);
-    let (gateway, name) = (gateways.find(|at| !row.excludes(*at))?, &row.name);
+    let gateway = gateways.find(|at| !row.excludes(*at))?;
+    let name = &row.name;
     Some(format!(
         "vSwitch {name} may assign its gateway {gateway} to another network or a claim; run `berthctl vswitch set {name} --add-exclude {gateway}`"
     ))
@@ -153,11 +155,9 @@ fn implied_gateway(pods: &Pods<'_>, row: &VSwitch) -> Option<String> {
 /// Returns a warning if the ranges of two different networks overlap. Identical ranges are not
 /// reported, because they are shared on purpose.
 fn overlap(pods: &Pods<'_>, other: &Pods<'_>) -> Option<String> {
-    let (definition, other_definition, network) = (
-        pods.definition,
-        other.definition,
-        &other.example.key.network,
-    );
+    let definition = pods.definition;
+    let other_definition = other.definition;
+    let network = &other.example.key.network;
     let is_same = (&definition.ranges, &definition.network_name)
         == (&other_definition.ranges, &other_definition.network_name);
     (*network != pods.example.key.network && !is_same && definition.overlaps(other_definition)).then(|| format!(

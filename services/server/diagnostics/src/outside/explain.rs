@@ -91,7 +91,9 @@ impl OutsideView<'_> {
     }
 
     fn announced(&self, pod: PodAddress<'_>, report: &OutsideReport) -> Vec<String> {
-        let (address, node, vswitch) = (pod.address, &pod.node.name, &pod.vswitch.name);
+        let address = pod.address;
+        let node = &pod.node.name;
+        let vswitch = &pod.vswitch.name;
         let protocol = if address.is_ipv4() { "ARP" } else { "ND" };
         vec![match pod.vswitch.outside.announce {
             Announce::Bgp => return self.by_bgp(pod, report),
@@ -120,7 +122,8 @@ impl OutsideView<'_> {
     }
 
     fn by_bgp(&self, pod: PodAddress<'_>, report: &OutsideReport) -> Vec<String> {
-        let (address, node) = (pod.address, &pod.node.name);
+        let address = pod.address;
+        let node = &pod.node.name;
         let mut all = match report.route_to(address) {
             _ if self.has_no_router(pod.node, report, pod.vswitch) => vec![format!(
                 "Node {node} cannot announce {address}, because it has no BGP peer for its vSwitch and no route table; {ADD_A_PEER}."
@@ -159,9 +162,12 @@ impl OutsideView<'_> {
 
     fn recipients(&self, pod: PodAddress<'_>, report: &OutsideReport, route: &str) -> Vec<String> {
         let node = pod.node;
-        let (name, mut up, mut all) = (&node.name, Vec::new(), Vec::new());
+        let name = &node.name;
+        let mut up = Vec::new();
+        let mut all = Vec::new();
         for peer in self.peers_for(node, pod.vswitch) {
-            let (session, peer) = (self.bgp_session(node, peer), peer_label(peer));
+            let session = self.bgp_session(node, peer);
+            let peer = peer_label(peer);
             match (session.state.as_str(), session.error.as_str()) {
                 (ESTABLISHED, "") => up.push(peer),
                 (ESTABLISHED, error) => all.push(format!("Node {name} offers {route} by BGP to {peer}, which may not get all routes: {error}.")),
@@ -182,7 +188,8 @@ impl OutsideView<'_> {
 }
 
 fn seen_as(pod: PodAddress<'_>, report: &OutsideReport) -> String {
-    let (address, outside) = (pod.address, &pod.vswitch.outside);
+    let address = pod.address;
+    let outside = &pod.vswitch.outside;
     let seen = if report.has(&Expected::Masqueraded(address, true)) {
         masqueraded(pod)
     } else {

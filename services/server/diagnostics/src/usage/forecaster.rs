@@ -137,7 +137,8 @@ impl Forecaster {
                 .forecasts(index, now.await?, Default::default())
                 .await?;
             if !answer.indexing {
-                let (at, forecasts) = (Instant::now(), answer.forecasts);
+                let at = Instant::now();
+                let forecasts = answer.forecasts;
                 *self.last.lock().await = Some(CachedForecasts { at, forecasts });
                 return Ok(());
             }

@@ -75,7 +75,8 @@ impl Index {
         after: u64,
         until: u64,
     ) -> Result<bool, Failure> {
-        let (begun, floor) = (Instant::now(), store.floor());
+        let begun = Instant::now();
+        let floor = store.floor();
         while let Some(dropped) = self.segments.pop_front_if(|oldest| oldest.last < floor) {
             self.covers.0 = dropped.last;
         }
@@ -235,7 +236,9 @@ impl Changes {
     /// Decodes the changes as `(revision, address, state before, change in used addresses)`, oldest
     /// first.
     fn unpacked(&self) -> impl Iterator<Item = (u64, u128, u8, i64)> {
-        let (mut bytes, mut revision, mut address) = (self.packed.iter(), 0, 0);
+        let mut bytes = self.packed.iter();
+        let mut revision = 0;
+        let mut address = 0;
         std::iter::from_fn(move || {
             let head = take(&mut bytes)?;
             revision += (head >> 5) as u64;

@@ -63,7 +63,8 @@ impl Map {
             cidr: block(cidr, number(cidr.network()))?,
             gateway: None,
         };
-        let (span, mut states) = (part.span(), vec![state(Phase::Free); part.size() as usize]);
+        let span = part.span();
+        let mut states = vec![state(Phase::Free); part.size() as usize];
         phases
             .span(span)
             .for_each(|(at, phase)| states[(at - span.0) as usize] = state(phase));

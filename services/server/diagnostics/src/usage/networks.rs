@@ -107,7 +107,8 @@ impl<'a> SubnetUse<'a> {
 
     /// Counts the addresses in these ranges, and returns `(usable, used)`.
     fn count(&self, ranges: Vec<AddressRange>) -> (u128, u128) {
-        let (usable, phases) = (without(ranges, self.excluded), self.ledger.phases());
+        let usable = without(ranges, self.excluded);
+        let phases = self.ledger.phases();
         let rows = usable.iter().flat_map(|range| phases.span(span(range)));
         let used = rows.filter(|(_, phase)| *phase != Phase::Free).count();
         (usable.iter().map(AddressRange::size).sum(), used as u128)

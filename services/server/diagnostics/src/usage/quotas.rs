@@ -64,7 +64,8 @@ impl Limit {
             used,
             allowed,
         } = self;
-        let (cluster, namespace) = (&quota.cluster, &quota.namespace);
+        let cluster = &quota.cluster;
+        let namespace = &quota.namespace;
         (self.ratio() >= f64::from(WARNING_PERCENT) / 100.0).then(|| format!(
             "namespace {namespace} uses {used} of the {allowed} {} that its quota allows; delete pods or claims, or raise the limit in its \
              IPQuota object (without one: `berthctl quota set {cluster}/{namespace} --{name} COUNT`)",

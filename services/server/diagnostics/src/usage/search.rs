@@ -109,7 +109,8 @@ impl Search<'_> {
     /// colons, dashes, dots or nothing.
     fn mac(&mut self, text: &str) {
         let digits = |text: &str| text.replace([':', '-', '.', ' '], "").to_ascii_lowercase();
-        let (ledger, wanted) = (self.ledger, digits(text));
+        let ledger = self.ledger;
+        let wanted = digits(text);
         if wanted.len() != 12 {
             return;
         }

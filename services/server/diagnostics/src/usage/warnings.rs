@@ -50,7 +50,8 @@ pub async fn list(
         .reads
         .read_stale(|ledger, status| (ledger.clone(), status.clone()))
         .await?;
-    let (backend, certificates) = (backend.clone(), certificates.clone());
+    let backend = backend.clone();
+    let certificates = certificates.clone();
     blocking(move || {
         let name = member_name(&ledger, status.member);
         let mut all = findings_of_this_server(&backend, &certificates, &name);
@@ -93,7 +94,8 @@ fn running_out(forecast: &v1::Forecast, ledger: &Ledger) -> Option<Finding> {
         ..1.0 => "within a day".to_owned(),
         days => format!("in {days:.1} days"),
     };
-    let (name, free) = (&forecast.vswitch, forecast.usable - forecast.used);
+    let name = &forecast.vswitch;
+    let free = forecast.usable - forecast.used;
     let row = ledger
         .vswitches()
         .find(|row| row.name.as_str() == name.as_str())?;
@@ -278,7 +280,9 @@ fn subnets(ledger: &Ledger) -> Vec<Finding> {
         .filter(|fill| fill.percent() >= f64::from(fill.warning_percent()));
     full.map(|fill| {
         let now = current_usage(&fill);
-        let (name, what, free) = (&fill.vswitch.name, subject(&now), fill.usable - fill.used);
+        let name = &fill.vswitch.name;
+        let what = subject(&now);
+        let free = fill.usable - fill.used;
         let message = format!(
             "{what} is {} % full, with {free} free; {}",
             fill.percent().floor(),
@@ -333,7 +337,8 @@ fn reservations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     ledger.vswitches().flat_map(move |row| {
         row.reservations().iter().filter_map(move |reservation| {
             let until = date(reservation.until_wall_ms.filter(|_| reservation.is_due(soon))?);
-            let (range, owner) = (&reservation.range, &reservation.owner);
+            let range = &reservation.range;
+            let owner = &reservation.owner;
             let message = format!(
                 "the reservation {range} of {owner} ends at {until}; to extend it, run `berthctl reservation set {range} --until TIME`"
             );

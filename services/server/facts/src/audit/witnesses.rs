@@ -70,7 +70,8 @@ impl Reporters {
         if incomplete.is_empty() {
             agent.complete_ms = Some(now_ms);
         }
-        (agent.last_report_ms, agent.incomplete) = (now_ms, incomplete);
+        agent.last_report_ms = now_ms;
+        agent.incomplete = incomplete;
     }
 
     pub(crate) fn record_plugin_report(&mut self, node: &NodeName) {

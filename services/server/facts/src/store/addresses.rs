@@ -59,7 +59,8 @@ impl Facts {
     /// audit processes them.
     pub fn update_audit(&self, audit: &mut Audit) {
         let now_ms = self.now_ms();
-        let (mut sources, mut lists) = (BTreeMap::new(), Vec::new());
+        let mut sources = BTreeMap::new();
+        let mut lists = Vec::new();
         let mut services = BTreeMap::new();
         for (name, cluster) in &mut self.state().clusters {
             if name.is_load_test() {

@@ -102,7 +102,8 @@ impl Journal {
         match report {
             Report::Synced(_) => names.is_new_list = true,
             Report::Pod(pod) => {
-                let (namespace, name) = (Namespace::new(&pod.namespace), PodName::new(&pod.name));
+                let namespace = Namespace::new(&pod.namespace);
+                let name = PodName::new(&pod.name);
                 if let Some(key) = namespace.ok().zip(name.ok()) {
                     names.pods.extend(
                         known

@@ -94,7 +94,8 @@ impl Facts {
         kind: &str,
         name: &str,
     ) -> Object {
-        let (now_ms, state) = (self.now_ms(), self.state());
+        let now_ms = self.now_ms();
+        let state = self.state();
         let list = match state
             .clusters
             .get(cluster)
@@ -120,7 +121,8 @@ impl Facts {
     /// Returns true if a migration of the virtual machine `vm` has been requested and has not
     /// finished.
     pub fn is_migrating(&self, (cluster, namespace): (&ClusterName, &Namespace), vm: &str) -> bool {
-        let (now_ms, state) = (self.now_ms(), self.state());
+        let now_ms = self.now_ms();
+        let state = self.state();
         let Some(Ok(Some(list))) = state
             .clusters
             .get(cluster)

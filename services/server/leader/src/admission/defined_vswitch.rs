@@ -29,7 +29,8 @@ impl AdmissionGate {
         request: &Allocate,
         definition: &Arc<Definition>,
     ) -> Result<(), Failure> {
-        let (network, wanted) = (request.key.network.clone(), Arc::clone(definition));
+        let network = request.key.network.clone();
+        let wanted = Arc::clone(definition);
         let command = self
             .reads
             .read(move |ledger| match wanted.vswitch(ledger.vswitches()) {
@@ -114,10 +115,8 @@ fn reserve(row: &VSwitch, network: &NetworkName, gateway: IpAddr) -> Option<Comm
 }
 
 fn managed_tag_command(name: &VSwitchName) -> Option<Command> {
-    let (key, value) = (
-        TagKey::new(MANAGED_TAG.0).ok()?,
-        TagValue::new(MANAGED_TAG.1).ok()?,
-    );
+    let key = TagKey::new(MANAGED_TAG.0).ok()?;
+    let value = TagValue::new(MANAGED_TAG.1).ok()?;
     Some(Command::NoteVSwitch(NoteVSwitch {
         name: name.clone(),
         note: Note::Tags {
@@ -175,7 +174,8 @@ fn new_vswitch(
         .next()
         .filter(|_| ledger.vswitches().count() < VSWITCHES_MAX)
     else {
-        let (key, cidr) = (&first.key, first.subnet.cidr);
+        let key = &first.key;
+        let cidr = first.subnet.cidr;
         return Err(invalid(format!(
             "{key} is {cidr}, but no vSwitch has that subnet; create one with `berthctl vswitch create NAME --cidr {cidr}`"
         )));

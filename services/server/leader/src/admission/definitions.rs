@@ -144,7 +144,8 @@ impl AdmissionGate {
             | Failure::OutOfRange { field: FIELD, .. } => {}
             _ => return Ok(Remedy::None),
         }
-        let (place, definition) = (definition_key(request), Arc::clone(definition));
+        let place = definition_key(request);
+        let definition = Arc::clone(definition);
         let query = move |ledger: &Ledger| {
             (
                 has_pods_outside_ranges(ledger, &place, &definition),
@@ -224,7 +225,8 @@ impl AdmissionGate {
         if definition.subnets.is_empty() {
             return Ok(None);
         }
-        let (request, definition) = (request.clone(), Arc::clone(definition));
+        let request = request.clone();
+        let definition = Arc::clone(definition);
         let used = self.reads.read_stale(move |ledger, _| {
             let links = definition.links(&request, definition.vswitch(ledger.vswitches())?);
             let mut gateways = links.iter().filter_map(|link| link.gateway);

@@ -292,7 +292,8 @@ impl AdmissionGate {
     /// replacement. A replacement has the same name, except in a Deployment, where it only has the
     /// same owner.
     fn is_same_pod(&self, request: &Allocate, last: &Allocation) -> bool {
-        let (cluster, pod) = (&request.key.cluster, &request.pod);
+        let cluster = &request.key.cluster;
+        let pod = &request.pod;
         let is_same_namespace = *cluster == last.key.cluster && pod.namespace == last.pod.namespace;
         let is_replaced = || match self.reads.pod_facts(cluster, &pod.namespace, &pod.name) {
             Lookup::Known(fact, _) if fact.owner.starts_with("Deployment/") => {
@@ -316,7 +317,8 @@ fn superseded_allocation(
     request: &Allocate,
 ) -> Option<Arc<Allocation>> {
     let holder = ledger.holder(address).filter(|_| ledger.version() >= V6)?;
-    let (request_key, holder_key) = (&request.key, &*holder.key);
+    let request_key = &request.key;
+    let holder_key = &*holder.key;
     let is_same_place = ledger.node_named(&request.node)?.id == holder.node
         && (
             &request_key.cluster,

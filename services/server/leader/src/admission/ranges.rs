@@ -83,7 +83,8 @@ impl AdmissionGate {
         definition: &Definition,
         row: &VSwitch,
     ) -> Result<(), Failure> {
-        let (network, namespace) = (request.key.network.clone(), request.pod.namespace.clone());
+        let network = request.key.network.clone();
+        let namespace = request.pod.namespace.clone();
         let writer = (row.id, network, namespace, request.node.clone());
         let new = changed_ranges(request, definition, row);
         let Some(new) = new.filter(|new| self.recent_ranges.insert(writer, &new.ranges)) else {

@@ -45,7 +45,8 @@ impl AdmissionGate {
         is_removed: impl Fn(IpAddr) -> bool + Send + 'static,
     ) -> Result<(), Failure> {
         let query = move |ledger: &Ledger| {
-            let (mut lent, mut is_used) = (0, false);
+            let mut lent = 0;
+            let mut is_used = false;
             for (_, state) in ledger.addresses(vswitch).filter(|(at, _)| is_removed(*at)) {
                 lent += usize::from(is_lent(&state));
                 is_used |= matches!(

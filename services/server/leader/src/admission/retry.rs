@@ -74,7 +74,8 @@ impl AdmissionGate {
         if request_id.as_str().is_empty() {
             return Ok(None);
         }
-        let (principal, request_id) = (principal.clone(), request_id.clone());
+        let principal = principal.clone();
+        let request_id = request_id.clone();
         self.reads
             .read(move |ledger| {
                 let seen = ledger.request(&principal, &request_id)?;

@@ -74,7 +74,8 @@ fn fenced_allocations(ledger: &Ledger, command: &Command) -> Vec<(SessionEpoch, 
         _ => Vec::new(),
     };
     let fenced = ended.into_iter().filter_map(|row| {
-        let (session, vswitch) = (ledger.open_session(row.node)?, ledger.vswitch(row.vswitch)?);
+        let session = ledger.open_session(row.node)?;
+        let vswitch = ledger.vswitch(row.vswitch)?;
         let is_fenced = row.claim.is_some() && hand_over::is_fenced(vswitch, session);
         is_fenced.then_some((session.epoch, row.generation))
     });

@@ -45,10 +45,8 @@ impl Auditor {
     /// The agent may have offered addresses for the pod. If the audit found that one of them is
     /// already in use, all are removed from the request.
     pub(crate) async fn wait_for_round(self: &Arc<Self>, request: &mut Allocate) {
-        let (began, wait_max) = (
-            Instant::now(),
-            Duration::from_millis(request.deadline_ms / 2),
-        );
+        let began = Instant::now();
+        let wait_max = Duration::from_millis(request.deadline_ms / 2);
         // Run the round in its own task, so that it finishes even if this ADD stops waiting for it.
         let round = tokio::spawn(
             self.clone()
@@ -130,10 +128,8 @@ impl Auditor {
         if !self.state().is_running {
             return;
         }
-        let (own, wait_max) = (
-            request.node.clone(),
-            Duration::from_millis(request.deadline_ms / 4),
-        );
+        let own = request.node.clone();
+        let wait_max = Duration::from_millis(request.deadline_ms / 4);
         let has_others = move |ledger: &Ledger| {
             ledger
                 .nodes()

@@ -136,7 +136,8 @@ impl RaftObserver {
                 self.take_identity(name, after.as_ref());
             }
             if let Change::Member { id, after, .. } = change {
-                (is_changed, self.revision) = (true, revision);
+                is_changed = true;
+                self.revision = revision;
                 match after {
                     Some(row) => self.members.insert(*id, Arc::clone(row)),
                     None => self.members.remove(id),

@@ -135,7 +135,9 @@ impl Registration {
         let identities = self
             .reads
             .read_stale(|ledger, _| Arc::clone(ledger.identities()));
-        let (identities, pem, now_ms) = (identities.await?, certificates.current(), now_ms());
+        let identities = identities.await?;
+        let pem = certificates.current();
+        let now_ms = now_ms();
         let rows = identities.values();
         let rows = rows.filter(|row| is_locked_out(row, &pem.authorities, now_ms));
         let names: Vec<NodeName> = rows.filter_map(|row| row.node()).collect();
@@ -149,7 +151,8 @@ impl Registration {
             });
             nodes.collect::<Vec<_>>()
         });
-        let (nodes, sessions) = (nodes.await?, &self.sessions);
+        let nodes = nodes.await?;
+        let sessions = &self.sessions;
         for (_, node, _) in nodes.iter().filter(|(id, ..)| !sessions.is_locked_out(*id)) {
             tracing::warn!(%node, "this node's certificate is revoked, has expired or is not valid yet, so its addresses are not released even if its agent \
              stays unreachable; issue a new certificate or, if the machine is gone, run `berthctl node remove {node} --confirmed-dead`");

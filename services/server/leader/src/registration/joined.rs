@@ -137,14 +137,13 @@ impl Joined {
     /// Returns the difference if the Kubernetes Node's zone, pool, instance or instance type has
     /// changed since the node was registered.
     pub(super) fn relabelled(&self, facts: &Facts) -> Option<Relabelled> {
-        let (node, name) = (&self.node, &self.node.name);
+        let node = &self.node;
+        let name = &self.node.name;
         let place = facts.node_registration_details(name)?;
         let pool_of =
             |pool: Option<&str>| pool.map_or("no pool".into(), |pool| format!("pool {pool}"));
-        let (had, has) = (
-            self.pool.as_ref().map(NodePoolName::as_str),
-            place.pool.as_deref(),
-        );
+        let had = self.pool.as_ref().map(NodePoolName::as_str);
+        let has = place.pool.as_deref();
         let instance = { place.instance.as_ref() }.filter(|_| node.pool.is_some());
         let (before, now) = match (&place.zone, instance) {
             _ if had != has => (pool_of(had), pool_of(has)),

@@ -57,7 +57,8 @@ impl Registration {
         zone: Option<Zone>,
     ) -> Result<RegisterNode, Failure> {
         let name = &opening.node;
-        let (identity, asked) = (opening.new_identity().cloned(), (name.clone(), zone));
+        let identity = opening.new_identity().cloned();
+        let asked = (name.clone(), zone);
         let found = self.reads.read(move |ledger| {
             let (name, zone) = asked;
             let zone = Zones::of(ledger).zone_for_label(zone.as_ref()).cloned();

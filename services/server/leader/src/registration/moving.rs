@@ -188,7 +188,8 @@ impl Registration {
             needs_reboot,
             ..
         } = joined.relabelled(self.reads.facts())?;
-        let (name, pods) = (&joined.node.name, Vec::from_iter(pods));
+        let name = &joined.node.name;
+        let pods = Vec::from_iter(pods);
         let found = self
             .admission
             .moves

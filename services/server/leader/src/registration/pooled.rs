@@ -193,7 +193,8 @@ impl Registration {
         machine: &Machine,
         pool: &Pool,
     ) -> Result<Option<String>, Failure> {
-        let (identity, zone) = (&machine.identity, &machine.zone);
+        let identity = &machine.identity;
+        let zone = &machine.zone;
         let asked = (identity.clone(), name.clone());
         let other = self
             .reads

@@ -184,7 +184,8 @@ impl OldMachineState {
             return Some("the session of the old machine's agent has expired, and that machine is off; if it still runs, shut it down".into());
         }
         let row = self.allocations.iter().find(|row| !has_left(row))?;
-        let (namespace, name) = (&row.pod.namespace, &row.pod.name);
+        let namespace = &row.pod.namespace;
+        let name = &row.pod.name;
         Some(if row.pod.uid.as_str().is_empty() {
             format!(
                 "the old machine's container {}, which is not a Kubernetes pod, has released its address; see `berthctl allocation release --help`",

@@ -44,7 +44,8 @@ pub(super) fn restricted(
         excluded_pools.extend(offered.is_empty().then(|| pool.name.to_string()));
         possible.extend(offered);
     }
-    let (mut serving, mut others) = (Vec::new(), Vec::new());
+    let mut serving = Vec::new();
+    let mut others = Vec::new();
     for node in nodes {
         let Some(row) = ledger.node_named(&node.name) else {
             continue;

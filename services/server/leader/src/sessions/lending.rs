@@ -155,7 +155,8 @@ impl NodeSessions {
         given: GivenBind,
     ) -> Result<(Arc<Allocation>, Revision), Failure> {
         self.reads.require_leader()?;
-        let (name, addresses) = (given.request.node.clone(), given.addresses.clone());
+        let name = given.request.node.clone();
+        let addresses = given.addresses.clone();
         let found = self.reads.read(move |ledger| {
             let node = registered(ledger, &name, None)?;
             place(ledger, node, &addresses)

@@ -104,7 +104,8 @@ impl NodeSessions {
     /// renewal, because the renewal must not wait for the raft log. If the proposal fails, the next
     /// renewal produces the command again.
     pub fn store_later(&self, principal: &Principal, command: Command) {
-        let (admission, name) = (Arc::clone(&self.admission), command.name());
+        let admission = Arc::clone(&self.admission);
+        let name = command.name();
         let proposal = proposal(principal, None, None, command);
         tokio::spawn(async move {
             if let Err(failure) = admission.propose(proposal).await {

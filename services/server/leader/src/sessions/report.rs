@@ -137,18 +137,18 @@ impl NodeSessions {
     pub async fn report_node(&self, mut report: Report) -> Result<Answer, Failure> {
         self.reads.require_leader()?;
         self.find_policies(&mut report.live).await?;
-        let (principal, trace_id) = (report.principal.clone(), report.trace_id);
+        let principal = report.principal.clone();
+        let trace_id = report.trace_id;
         let cluster = self.reads.facts().policy_cluster_of(report.node.as_str());
-        let (name, unrecorded) = (
-            report.node.clone(),
-            Vec::from_iter(report.unrecorded.addresses.clone()),
-        );
+        let name = report.node.clone();
+        let unrecorded = Vec::from_iter(report.unrecorded.addresses.clone());
         let read = self.reads.read(move |ledger| {
             let node = registered(ledger, &report.node, report.identity.as_ref())?;
             let endpoint = endpoint_change(ledger, node, report.endpoint.as_ref(), &[]);
             let is_outvoted =
                 report.is_ahead && ledger.version() >= V8 && !ledger.accepts_late_report(node);
-            let (word, live) = (Word::Report, report.sandboxes(ledger, node, cluster));
+            let word = Word::Report;
+            let live = report.sandboxes(ledger, node, cluster);
             Ok::<_, Failure>((endpoint, ConfirmNode { node, word, live }, is_outvoted))
         });
         let (endpoint, confirm, is_outvoted) = read.await??;

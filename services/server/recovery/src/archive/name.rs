@@ -68,7 +68,9 @@ impl Name {
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let time = format_timestamp(self.saved_s * 1_000).replace(':', "-");
-        let (revision, cluster, server) = (self.revision, &self.cluster, &self.server);
+        let revision = self.revision;
+        let cluster = &self.cluster;
+        let server = &self.server;
         write!(f, "berth_{time}_{revision}_{cluster}_{server}.snapshot")
     }
 }

@@ -246,7 +246,8 @@ pub(super) fn create_first_member(
     history: impl FnOnce(&mut HistoryWriter) -> Result<(), Error>,
 ) -> Result<NewCluster, Error> {
     check_empty(path)?;
-    let (cluster, member) = (recover_ledger.ledger.cluster().clone(), fresh_member());
+    let cluster = recover_ledger.ledger.cluster().clone();
+    let member = fresh_member();
     Directory::build(path, cluster.as_str(), member, options, |directory| {
         let (mut writer, reader) = directory.history()?;
         history(&mut writer)?;

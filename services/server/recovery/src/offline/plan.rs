@@ -70,7 +70,8 @@ impl Plan {
         kind: RecoveryKind,
         order: &RecoveryRequest,
     ) -> Result<Self, Error> {
-        let (former, follows) = (ledger.cluster().to_string(), ledger.revision().0);
+        let former = ledger.cluster().to_string();
+        let follows = ledger.revision().0;
         let known_until_wall_ms = ledger.wall_time_ms();
         let after = recover_ledger(ledger.clone(), kind, order)?.ledger;
         let held = |state: &ClaimState| !matches!(state, ClaimState::Bound { .. });

@@ -86,7 +86,8 @@ pub struct FamilySummary {
 
 impl Contents {
     pub(super) fn from_backup(backup: &Backup) -> Self {
-        let (header, ledger) = (&backup.header, &backup.ledger);
+        let header = &backup.header;
+        let ledger = &backup.ledger;
         let bound = |state: &ClaimState| matches!(state, ClaimState::Bound { .. });
         Self {
             cluster_id: header.cluster_id.clone(),
@@ -175,10 +176,8 @@ impl fmt::Display for Contents {
             self.revision,
             &self.chain[..16.min(self.chain.len())]
         )?;
-        let (saved, changed) = (
-            format_timestamp(self.saved_wall_ms),
-            format_timestamp(self.wall_time_ms),
-        );
+        let saved = format_timestamp(self.saved_wall_ms);
+        let changed = format_timestamp(self.wall_time_ms);
         writeln!(
             f,
             "made         {saved}, by berthd {}",
@@ -194,7 +193,8 @@ impl fmt::Display for Contents {
         } else {
             "hashes verified; not replayed, because the oldest changes have expired"
         };
-        let (groups, first) = (self.history_groups, self.history_first_revision);
+        let groups = self.history_groups;
+        let first = self.history_first_revision;
         if groups == 0 {
             writeln!(
                 f,
@@ -253,7 +253,9 @@ impl fmt::Display for VSwitchSummary {
             let states: Vec<String> = states
                 .map(|(state, count)| format!("{state} {count}"))
                 .collect();
-            let (name, cidr, size) = (&self.name, &family.cidr, &family.size);
+            let name = &self.name;
+            let cidr = &family.cidr;
+            let size = &family.size;
             writeln!(
                 f,
                 "vSwitch      {name} {cidr}: size {size}, {}",

@@ -177,7 +177,8 @@ impl<R: Read> FrameReader<R> {
     /// Reads and verifies the next frame. Reaching the end of the file is an error, because the
     /// caller must stop at the `End` frame.
     pub fn next(&mut self) -> Result<Frame, Error> {
-        let (at, frames_before) = (self.bytes, self.frames);
+        let at = self.bytes;
+        let frames_before = self.frames;
         let digest_before = *self.hasher.finalize().as_bytes();
         let mut head = [0; HEAD_BYTES];
         self.fill(&mut head)?;

@@ -185,7 +185,8 @@ fn find_by_keys(
     bounds: &history::Query,
 ) -> Result<(Vec<Record>, bool), Failure> {
     let mut found: BTreeMap<u64, Record> = BTreeMap::new();
-    let (mut more, mut bounds) = (false, *bounds);
+    let mut more = false;
+    let mut bounds = *bounds;
     for key in keys {
         let page = store.by_key(&key, &bounds).map_err(unreadable)?;
         // This key alone may have more records than fit on the page. Later records of the other

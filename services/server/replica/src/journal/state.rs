@@ -237,7 +237,8 @@ impl JournalState {
 
     fn take_next_batch(&mut self, now_ms: u64) -> (Vec<Proposal>, Vec<Waiting>) {
         let count = self.queue.len().min(self.limits.commands);
-        let (mut proposals, mut waiting) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let mut proposals = Vec::with_capacity(count);
+        let mut waiting = Vec::with_capacity(count);
         let mut bytes = 0;
         while proposals.len() < self.limits.commands && bytes < ENTRY_TARGET_BYTES {
             let next = self
@@ -361,7 +362,8 @@ fn estimated_bytes(proposal: &Proposal) -> usize {
 }
 
 fn estimated_live_bytes(live: &Live) -> usize {
-    let (key, pod) = (&live.key, &live.pod);
+    let key = &live.key;
+    let pod = &live.pod;
     let names = [
         key.cluster.as_str(),
         key.network.as_str(),

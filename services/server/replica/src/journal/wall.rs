@@ -65,7 +65,8 @@ impl SteadyClock {
             ACCEPT_AFTER_MS
         };
         if now_ms.saturating_sub(other.since_ms) >= patience_ms {
-            (self.accepted, self.pending) = (Some(other), None);
+            self.accepted = Some(other);
+            self.pending = None;
             return wall_ms;
         }
         self.pending = Some(other);

@@ -30,7 +30,8 @@ impl DefinedSubnet {
     }
 
     fn link(&self, request: &Allocate, row: &VSwitch) -> Option<Subnet> {
-        let (own, its) = (self.subnet, row.subnet(self.subnet.family())?);
+        let own = self.subnet;
+        let its = row.subnet(self.subnet.family())?;
         let plugin = request.plugin.as_ref();
         let needs_gateway =
             plugin.is_some_and(|main_plugin| main_plugin.is_gateway || main_plugin.routes_subnets);

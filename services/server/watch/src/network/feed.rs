@@ -86,7 +86,8 @@ async fn gather(
 /// Publishes the tracker's changes to the watchers as one batch. Returns how long to pause before
 /// the next batch.
 fn publish(shared: &Shared, tracker: &mut Tracker) -> Duration {
-    let (revision, changes) = (tracker.head().revision, tracker.take());
+    let revision = tracker.head().revision;
+    let changes = tracker.take();
     let is_sent = shared
         .backlog
         .send_if_modified(|backlog| backlog.push(revision, &changes));

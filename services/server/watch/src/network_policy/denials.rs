@@ -100,7 +100,8 @@ impl LogLimit {
     /// were skipped since the previous one.
     fn admit(&mut self, now_ms: u64) -> Option<u64> {
         if self.second != now_ms / 1_000 {
-            (self.second, self.lines) = (now_ms / 1_000, 0);
+            self.second = now_ms / 1_000;
+            self.lines = 0;
         }
         if self.lines == LINES_PER_SECOND {
             self.skipped += 1;

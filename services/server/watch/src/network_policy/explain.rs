@@ -38,7 +38,8 @@ impl NetworkPolicies {
             .explain(&facts, &pod)
         });
         let ([ingress, egress], findings) = found.await?;
-        (explained.ingress_policies, explained.egress_policies) = (ingress, egress);
+        explained.ingress_policies = ingress;
+        explained.egress_policies = egress;
         explained.findings.extend(findings);
         Ok(())
     }

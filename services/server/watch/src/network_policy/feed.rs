@@ -155,7 +155,8 @@ impl Feed<'_> {
     /// Applies all pending changes to the models, and wakes the watchers that have updates. Returns
     /// the latest time at which it must run again.
     fn step(&mut self) -> Instant {
-        let (facts, now) = (self.shared.reads.facts(), Instant::now());
+        let facts = self.shared.reads.facts();
+        let now = Instant::now();
         let mut hub = lock(&self.shared.hub);
         if self.shared.reads.role().leads() {
             self.needs_reload |= !hub.stale_peers.has_taken_over();

@@ -60,7 +60,8 @@ impl Hub {
         revision: Revision,
     ) -> (WatcherId, Arc<Notify>) {
         self.last_id += 1;
-        let (id, has_news) = (WatcherId(self.last_id), Arc::<Notify>::default());
+        let id = WatcherId(self.last_id);
+        let has_news = Arc::<Notify>::default();
         self.stale_peers
             .opened(&request.node, id, request.held.as_ref(), revision.0);
         let stream = Stream {

@@ -41,7 +41,8 @@ impl Nodes {
 
     pub fn closed(&mut self, node: &str, now: Instant) {
         if let Some(entry) = self.0.get_mut(node) {
-            (entry.streams, entry.closed_at) = (entry.streams.saturating_sub(1), Some(now));
+            entry.streams = entry.streams.saturating_sub(1);
+            entry.closed_at = Some(now);
         }
         self.make_room(now);
     }

@@ -188,7 +188,8 @@ impl StalePeers {
         now: Instant,
     ) -> impl Iterator<Item = Reuse> {
         self.entries.iter().filter_map(move |entry| {
-            let (former, holder) = (&entry.holder, holder_of(entry.address)?);
+            let former = &entry.holder;
+            let holder = holder_of(entry.address)?;
             let is_other_pod = holder.uid != former.uid
                 || holder.name != former.name
                 || holder.namespace != former.namespace;

@@ -36,7 +36,8 @@ impl PolicyFeed {
     /// Runs one iteration of the feed with these event groups. `ledger` must be the state after
     /// they were applied.
     pub fn follow(&mut self, groups: &[EventGroup], ledger: &Ledger, facts: &Facts) {
-        let (hub, now) = (&mut self.0, Instant::now());
+        let hub = &mut self.0;
+        let now = Instant::now();
         if groups
             .iter()
             .try_for_each(|group| hub.follow(group, now))

@@ -61,7 +61,8 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
                         .map_err(thread_spawn_failed)?;
                 }
                 Output::FetchSnapshot { from, meta } => {
-                    let (disk, fetcher) = (Arc::clone(&self.disk), Arc::clone(&self.fetcher));
+                    let disk = Arc::clone(&self.disk);
+                    let fetcher = Arc::clone(&self.fetcher);
                     snapshot_thread::fetch(disk, fetcher, from, meta)
                         .map_err(thread_spawn_failed)?;
                 }

@@ -161,7 +161,8 @@ impl Partial {
     }
 
     fn check_count(&self) -> Result<(), FetchError> {
-        let (came, announced) = (self.chunks.len() as u32, self.meta.chunks);
+        let came = self.chunks.len() as u32;
+        let announced = self.meta.chunks;
         if came == announced {
             Ok(())
         } else {

@@ -119,7 +119,8 @@ impl Segment {
 
     fn decode(header: &[u8]) -> Option<Self> {
         let mut input = Input::new(header);
-        let (first, last) = (input.varint()?, input.varint()?);
+        let first = input.varint()?;
+        let last = input.varint()?;
         // Skip two timestamps, two chain hashes and two flags, which are not needed to copy the
         // records.
         input.varint().and(input.varint()).and(input.bytes(66))?;
@@ -153,7 +154,8 @@ impl Segment {
         let body = encode(records);
         let parts = database.put_parts(batch, KIND_BODY, &key(KIND_BODY, first.revision), &body);
         let walls = records.iter().map(|record| record.wall_ms);
-        let (earliest, latest) = (walls.clone().min().unwrap_or(0), walls.max().unwrap_or(0));
+        let earliest = walls.clone().min().unwrap_or(0);
+        let latest = walls.max().unwrap_or(0);
         let mut header = Vec::new();
         for value in [first.revision, last.revision, earliest, latest] {
             put_varint(&mut header, value);
@@ -179,7 +181,8 @@ fn key(kind: u8, first: u64) -> [u8; 9] {
 fn encode(records: &[Record]) -> Vec<u8> {
     let mut postings: BTreeMap<&[u8], Vec<usize>> = BTreeMap::new();
     let mut raw = Vec::new();
-    let (mut index, mut wall) = (0u64, 0u64);
+    let mut index = 0u64;
+    let mut wall = 0u64;
     put_varint(&mut raw, records.len() as u64);
     for (ordinal, record) in records.iter().enumerate() {
         for key in &record.keys {
@@ -187,7 +190,8 @@ fn encode(records: &[Record]) -> Vec<u8> {
         }
         put_varint(&mut raw, record.index.wrapping_sub(index));
         put_varint(&mut raw, record.wall_ms.wrapping_sub(wall));
-        (index, wall) = (record.index, record.wall_ms);
+        index = record.index;
+        wall = record.wall_ms;
         raw.extend_from_slice(&record.chain);
         put_sized(&mut raw, &record.body);
     }
@@ -222,7 +226,8 @@ fn decode(body: &[u8], first: u64) -> Option<Vec<Record>> {
     let mut input = Input::new(&raw);
     let count = input.varint()?;
     let mut records = Vec::new();
-    let (mut index, mut wall) = (0u64, 0u64);
+    let mut index = 0u64;
+    let mut wall = 0u64;
     for revision in first..first.checked_add(count)? {
         index = index.wrapping_add(input.varint()?);
         wall = wall.wrapping_add(input.varint()?);

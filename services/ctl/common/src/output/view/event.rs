@@ -127,7 +127,8 @@ impl Events {
 impl Document for Events {
     fn listed(&self) -> Option<Rows> {
         let lines = |event: &v1::EventGroup| {
-            let (revision, time) = (event.revision.to_string(), moment(event.wall_time_ms));
+            let revision = event.revision.to_string();
+            let time = moment(event.wall_time_ms);
             let line = |row: &v1::RowChange| {
                 [
                     &revision,

@@ -28,7 +28,8 @@ pub struct LoggedIn {
 impl Document for LoggedIn {
     fn text(&self) -> String {
         let lives = humantime::format_duration(Duration::from_secs(self.valid_seconds));
-        let (name, folder) = (&self.name, self.folder.display());
+        let name = &self.name;
+        let folder = self.folder.display();
         let endpoints = self.endpoints.join(",");
         format!(
             "Logged in as {name} for {lives}. berthctl will use the certificate in {folder}.\n\n\

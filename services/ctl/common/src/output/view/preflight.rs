@@ -195,7 +195,9 @@ impl Machine {
 
 impl VSwitch {
     fn row(&self) -> Vec<String> {
-        let (id, zone, cidr) = (self.id.clone(), self.zone.clone(), self.cidr.clone());
+        let id = self.id.clone();
+        let zone = self.zone.clone();
+        let cidr = self.cidr.clone();
         vec![
             id,
             zone,

@@ -98,7 +98,8 @@ fn in_full(recovery: &v1::RecoveryState) -> String {
         ),
         revision => format!("closed at revision {revision}"),
     };
-    let (began, follows) = (recovery.began_revision, recovery.follows_revision);
+    let began = recovery.began_revision;
+    let follows = recovery.follows_revision;
     let mut text = table::fields(&[
         (
             "recovery",

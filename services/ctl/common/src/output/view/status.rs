@@ -104,10 +104,8 @@ impl Overview {
     fn subnets(&self) -> String {
         let row = |forecast: &v1::Forecast| {
             let days = forecast.full_in_days.map(|days| format!("{days:.0} days"));
-            let (used, percent) = (
-                forecast.used.to_string(),
-                format!("{:.0} %", forecast.used_percent.floor()),
-            );
+            let used = forecast.used.to_string();
+            let percent = format!("{:.0} %", forecast.used_percent.floor());
             vec![
                 forecast.vswitch.clone(),
                 super::usage::covered_addresses(forecast),

@@ -85,7 +85,8 @@ impl Item for v1::Forecast {
     fn in_full(&self) -> String {
         let mut parts = vec![table::columns(Self::HEADER, self.rows())];
         if !self.ranges.is_empty() {
-            let (networks, ranges) = (self.networks.join(", "), self.ranges.join(", "));
+            let networks = self.networks.join(", ");
+            let ranges = self.ranges.join(", ");
             parts.push(format!(
                 "network {networks} may use only {ranges} of {}",
                 self.cidr

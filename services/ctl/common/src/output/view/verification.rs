@@ -103,7 +103,8 @@ impl Document for Planned {
 
 impl Verification {
     pub fn new(plan: &Plan, report: Report) -> Self {
-        let (mut run, holds) = (Planned::new(plan), report.is_success());
+        let mut run = Planned::new(plan);
+        let holds = report.is_success();
         for (shown, (behaviour, result)) in run.behaviours.iter_mut().zip(report.results) {
             (shown.result, shown.consequence) = match result {
                 Ok(()) => ("as assumed", None),
@@ -129,7 +130,8 @@ impl Verification {
                 .filter(|behaviour| behaviour.result == result)
                 .count()
         };
-        let (same, different) = (count("as assumed"), count("differs"));
+        let same = count("as assumed");
+        let different = count("differs");
         let mut lines = vec![
             format!(
                 "Of {} behaviours, {same} were as assumed and {different} differed.",
@@ -171,7 +173,8 @@ impl Document for Verification {
             );
         let mut parts = vec![table::columns(&["BEHAVIOUR", "RESULT"], rows)];
         parts.extend(behaviours.iter().filter_map(|behaviour| {
-            let (seen, means) = (behaviour.detail.as_ref()?, behaviour.consequence?);
+            let seen = behaviour.detail.as_ref()?;
+            let means = behaviour.consequence?;
             Some(format!(
                 "{}\n  assumed: {}\n  seen:    {seen}\n  means:   {means}",
                 behaviour.name, behaviour.assumption

@@ -83,7 +83,8 @@ impl Document for Versions {
 
 impl Document for v1::SetClusterVersionResponse {
     fn text(&self) -> String {
-        let (version, revision) = (self.version, self.revision);
+        let version = self.version;
+        let revision = self.revision;
         format!("the cluster version is {version} as of revision {revision}")
     }
 }

@@ -35,7 +35,8 @@ impl Scope {
     /// Returns the routing rules that may handle these packets before Berth's own route is reached.
     /// Such a rule either looks the packets up in a routing table or rejects them.
     pub fn earlier_rules<'a>(&self, rules: &'a [ForeignRule]) -> Vec<&'a ForeignRule> {
-        let (mut earlier, mut jumps_to) = (Vec::new(), 0);
+        let mut earlier = Vec::new();
+        let mut jumps_to = 0;
         for rule in rules.iter().filter(|rule| self.may_match(rule)) {
             if self
                 .priority

@@ -174,7 +174,8 @@ fn subnet_mismatch(in_ledger: Option<&Subnet>, there: Option<&String>) -> Option
 }
 
 fn instance_difference(audit: &Audit, node: &Node) -> Option<Difference> {
-    let (id, name) = (node.identity.as_str(), &node.name);
+    let id = node.identity.as_str();
+    let name = &node.name;
     let mut attachments = audit.enis.iter().filter_map(|eni| eni.attachment.as_ref());
     let what = match audit.inventory.instances.get(id)? {
         None if attachments.any(|on| on.instance.as_str() == id) => return None,

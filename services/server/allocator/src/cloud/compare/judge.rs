@@ -191,7 +191,8 @@ impl AuditOutcome {
 }
 
 fn harms(ledger: &Ledger, eni: &Eni, found: &Difference) -> Vec<Harm> {
-    let (id, what) = (&found.eni, &found.what);
+    let id = &found.eni;
+    let what = &found.what;
     let cause = match (found.kind, found.address) {
         (Kind::Missing, Some(at)) => format!("its address {at} was unassigned from ENI {id}"),
         (Kind::Vanished | Kind::Elsewhere | Kind::Groups, _) => format!("its ENI {id} {what}"),

@@ -288,7 +288,8 @@ impl CloudState {
             // A query by tag is silently truncated at this many results. List all ENIs of the
             // region instead, and filter them by tag here.
             auditing.call = DescribeNetworkInterfaces::default();
-            (auditing.before, auditing.enis) = (None, Vec::new());
+            auditing.before = None;
+            auditing.enis = Vec::new();
             return self.enqueue(CloudRequest::Audit(auditing), Lane::Look, NO_OWNER);
         }
         if auditing.before.is_none() {
@@ -341,7 +342,8 @@ impl CloudState {
     /// Keeps only the ENIs in `enis` that certainly belong to this cluster, without duplicates.
     /// Returns the removed ENIs that might belong to this cluster.
     fn split_off_unowned(&self, enis: &mut Vec<CloudEni>) -> Vec<CloudEni> {
-        let (known, mut seen) = (self.known_ids(), BTreeSet::new());
+        let known = self.known_ids();
+        let mut seen = BTreeSet::new();
         enis.retain(|eni| seen.insert(eni.id.clone()));
         let others = enis.extract_if(.., |eni| {
             !known.contains(eni.id.as_str()) && !self.is_of_cluster(eni)

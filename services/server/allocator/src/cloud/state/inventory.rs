@@ -201,7 +201,8 @@ impl CloudState {
         answer: Result<Reply, Error>,
         out: &mut Vec<Effect>,
     ) {
-        let (known, action) = (&mut self.inventories.known, call.action().name());
+        let known = &mut self.inventories.known;
+        let action = call.action().name();
         known.forbidden.remove(action);
         match (call, answer.map(|reply| reply.body)) {
             (Call::DescribeNetworkInterfaces(filter), Ok(Body::Enis(page))) => {

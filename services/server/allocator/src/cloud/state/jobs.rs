@@ -37,11 +37,9 @@ impl CloudState {
         };
         let next = conducting.conductor.next(moment);
         let job = Arc::clone(conducting.conductor.job());
-        let (lane, at, trouble) = (
-            conducting.lane,
-            conducting.step_and_attempt(),
-            conducting.stall_message(now_ms),
-        );
+        let lane = conducting.lane;
+        let at = conducting.step_and_attempt();
+        let trouble = conducting.stall_message(now_ms);
         match next {
             None => {}
             // A required tag was removed from the ENI, so Berth must not change it. Fail the call
@@ -133,7 +131,9 @@ impl RunningJob {
 
     fn report(&mut self, report: Report, now_ms: u64) -> Effect {
         let job: &Job = self.conductor.job();
-        let (id, step, attempt) = (job.id, job.step, job.attempt);
+        let id = job.id;
+        let step = job.step;
+        let attempt = job.attempt;
         self.reporting = Some((step, attempt));
         self.refused = match &report {
             Report::Refused { cause, .. } => {

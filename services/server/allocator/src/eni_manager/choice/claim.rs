@@ -362,10 +362,8 @@ fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<
     let session = world.view.session(node);
     let left = session.and_then(|session| world.sessions.time_left(session.epoch));
     let name = world.view.node_by_id(node).map(|row| row.name.to_string());
-    let (name, vswitch) = (
-        name.unwrap_or_default(),
-        world.view.vswitch_by_id(claim.vswitch),
-    );
+    let name = name.unwrap_or_default();
+    let vswitch = world.view.vswitch_by_id(claim.vswitch);
     let holder_of = hand_over::Holder {
         node: &name,
         session: session.map(|session| &**session),

@@ -226,7 +226,8 @@ fn check<'a>(
     node: &Node,
 ) -> Result<&'a Arc<VSwitch>, Failure> {
     let first = &definition.subnets[0]; // the caller has seen one
-    let (key, cidr) = (&first.key, first.subnet.cidr);
+    let key = &first.key;
+    let cidr = first.subnet.cidr;
     let named = add.request.vswitch.as_ref();
     if let Some(named) = named.filter(|named| found.is_none_or(|row| row.name != **named)) {
         return Err(refused(format!(

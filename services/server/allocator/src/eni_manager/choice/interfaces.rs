@@ -144,7 +144,8 @@ pub(super) fn check_allocation_made_ahead(
     }
     let vswitch = world.view.vswitch_by_id(bound.vswitch);
     let from = vswitch.map_or("", |row| row.name.as_str());
-    let (network, interface) = (&add.key.network, &add.key.interface);
+    let network = &add.key.network;
+    let interface = &add.key.interface;
     match &request.vswitch {
         Some(asked) if asked.as_str() != from => {
             return Err(refused(format!(

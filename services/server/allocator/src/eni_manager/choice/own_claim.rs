@@ -16,7 +16,8 @@ use berthd_facts::annotations::{Link, STATIC_ANNOTATION, network_names, secondar
 /// Returns the name of the interface's existing claim, or the name that a new claim would get.
 /// Returns `None` for a pod without a name.
 pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> Option<ClaimName> {
-    let (pod, view) = (&add.request.pod, world.view);
+    let pod = &add.request.pod;
+    let view = world.view;
     if pod.name.as_str().is_empty() {
         return None;
     }
@@ -55,7 +56,8 @@ pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> O
 
 /// Returns all of the pod's own claims that could belong to this interface.
 pub(super) fn all<'a>(add: &Add, world: &World<'a>) -> impl Iterator<Item = &'a Claim> + use<'a> {
-    let (plain, is_secondary) = (plain_name(add), !add.key.is_of_cluster_network());
+    let plain = plain_name(add);
+    let is_secondary = !add.key.is_of_cluster_network();
     let first = world.view.claim(&plain);
     let others = world
         .view
@@ -133,10 +135,8 @@ fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     if own.is_some_and(|own| own.vswitch != claim.vswitch) {
         return false;
     }
-    let (own, its) = (
-        position(add.key.interface.as_str()),
-        suffix(claim).map_or(Some(1), position),
-    );
+    let own = position(add.key.interface.as_str());
+    let its = suffix(claim).map_or(Some(1), position);
     own.zip(its)
         .is_none_or(|(own, its)| own < its && !(1..its).contains(&secondary_network_count(add)))
 }
@@ -145,10 +145,8 @@ fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
 /// that the claim has recorded. That cannot be the case if the pod lists `former` for another
 /// interface.
 fn is_renamed(add: &Add, former: &NetworkName, claim: &Claim, world: &World<'_>) -> bool {
-    let (names, own) = (
-        listed_network_names(add),
-        position(add.key.interface.as_str()),
-    );
+    let names = listed_network_names(add);
+    let own = position(add.key.interface.as_str());
     let is_listed = (1..)
         .zip(&names)
         .any(|(at, name)| Some(at) != own && name == former.as_str());
@@ -169,10 +167,8 @@ fn is_renamed(add: &Add, former: &NetworkName, claim: &Claim, world: &World<'_>)
 /// Returns true if the claim belongs to another interface whose network has the same name. That
 /// happens if the pod lists a network twice, or if two network definitions share a name.
 fn is_for_namesake(add: &Add, claim: &Claim) -> bool {
-    let (names, own) = (
-        listed_network_names(add),
-        position(add.key.interface.as_str()),
-    );
+    let names = listed_network_names(add);
+    let own = position(add.key.interface.as_str());
     let entry = |at: Option<usize>| names.get(at?.checked_sub(1)?);
     let its = suffix(claim).and_then(position);
     let is_annotated =
@@ -283,7 +279,8 @@ fn unused_name(add: &Add, own: ClaimName, world: &World<'_>) -> Option<ClaimName
     if world.view.claim(&own).is_none() {
         return Some(own);
     }
-    let (network, interface) = (add.key.network.to_string(), add.key.interface.as_str());
+    let network = add.key.network.to_string();
+    let interface = add.key.interface.as_str();
     let numbered = (2..1_000).map(|number| format!("{interface:.11}-{number}"));
     let suffixes = std::iter::once(network)
         .filter(|name| name != "eth0")

@@ -72,7 +72,8 @@ pub(in crate::eni_manager) fn prepare(
 }
 
 fn look_up(add: &Add, node: &Node, world: &World<'_>) -> PodRequest {
-    let (cluster, pod) = (&add.key.cluster, &add.request.pod);
+    let cluster = &add.key.cluster;
+    let pod = &add.request.pod;
     let lookup = world.facts.pod(cluster, &pod.namespace, &pod.name);
     // If a PodNetworking rule may require a separate ENI, accept only a report of this exact pod.
     // The operator's watch can lag, and still show an earlier pod with the same name. That pod's

@@ -162,7 +162,8 @@ fn slot_of(add: &Add, claim: &BindClaim) -> Option<ClaimName> {
     else {
         return None;
     };
-    let (template, number) = (template.clone(), *number);
+    let template = template.clone();
+    let number = *number;
     Some(ClaimName {
         cluster: add.key.cluster.clone(),
         namespace: add.request.pod.namespace.clone(),
@@ -307,7 +308,8 @@ impl SlotChooser<'_> {
         claim: &BindClaim,
         known: &PodInfo,
     ) -> Decision {
-        let (node, world) = (self.node, self.world);
+        let node = self.node;
+        let world = self.world;
         let name = template.name.slot(number);
         let pod = Requirements {
             rule: known.rule.as_deref(),

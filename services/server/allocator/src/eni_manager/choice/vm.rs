@@ -107,7 +107,8 @@ impl Case<'_> {
     /// it runs a virtual machine. Ordinary pods may start without the report. A virtual machine
     /// that did so would lose its static address until its next restart.
     fn await_own_fact(&self) -> Step<()> {
-        let (add, pod) = (self.add, &self.add.request.pod);
+        let add = self.add;
+        let pod = &self.add.request.pod;
         if !pod.name.as_str().starts_with(VM_POD_PREFIX) {
             return Ok(());
         }
@@ -134,7 +135,8 @@ impl Case<'_> {
         let object = self.ipam_claim(reference)?;
         let name = PodName::new(reference).map_err(|error| refuse(REFERENCE, error.to_string()))?;
         let name = self.name(ClaimIdentity::IpamClaim(name));
-        let (network, interface) = (&self.add.key.network, &self.add.key.interface);
+        let network = &self.add.key.network;
+        let interface = &self.add.key.interface;
         let foreign = |whose: String, own: String| {
             let reason = format!(
                 "IPAMClaim {reference} is for {whose} and not for {own}; name another claim in the pod's annotation k8s.v1.cni.cncf.io/networks"
@@ -290,7 +292,8 @@ impl Case<'_> {
             return Ok(Some(decision));
         }
         let decision = claim::decide(self.add, self.node, claim, self.allocations, self.world);
-        let (name, policy) = (name.clone(), claim.policy);
+        let name = name.clone();
+        let policy = claim.policy;
         Ok(Some(with_shared_claim(
             decision,
             BindClaim::Owned { name, policy },
@@ -319,7 +322,8 @@ impl Case<'_> {
     }
 
     fn of_vm(&self, vm: &str) -> Option<ClaimName> {
-        let (vm, interface) = (PodName::new(vm).ok()?, self.add.key.interface.clone());
+        let vm = PodName::new(vm).ok()?;
+        let interface = self.add.key.interface.clone();
         Some(self.name(ClaimIdentity::of_vm(vm, interface)))
     }
 

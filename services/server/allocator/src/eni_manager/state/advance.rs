@@ -298,7 +298,9 @@ impl EniManagerState {
             Command::Release(release),
         );
         if let Some((_, stranger)) = request.stranger {
-            let (address, host, node) = (stranger.address, stranger.host, &self.node.name);
+            let address = stranger.address;
+            let host = stranger.host;
+            let node = &self.node.name;
             let reason =
                 format!("{host} already uses {address} on the local network of node {node}");
             proposal.reason = Reason::new(&reason).unwrap_or(proposal.reason);
@@ -381,7 +383,8 @@ fn park(
     let wake_at_ms = until_ms.map_or(add.give_up_at_ms, |until_ms| {
         until_ms.min(add.give_up_at_ms)
     });
-    let (cluster, pod) = (&add.key.cluster, &add.request.pod);
+    let cluster = &add.key.cluster;
+    let pod = &add.request.pod;
     world.facts.record_wait(cluster, pod, &failure);
     // Wake up at least 1 ms from now, so that the clock has advanced however the time was rounded.
     out.push(Effect::WakeAt(wake_at_ms.max(world.now_ms + 1)));

@@ -233,7 +233,8 @@ impl EniManagerState {
             && let Some(job) = self.jobs.remove(&number)
             && let Some(reply) = job.reply
         {
-            let (revision, released) = (job.revision, job.released);
+            let revision = job.revision;
+            let released = job.released;
             reply.answer(Ok(Collected { revision, released }));
         }
     }

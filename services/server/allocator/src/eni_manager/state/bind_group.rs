@@ -221,7 +221,9 @@ impl EniManagerState {
             .filter_map(|(key, choice)| Some((Arc::clone(key), choice.take()?)))
             .collect();
         let facts = chosen.iter().find_map(|(_, choice)| choice.facts);
-        let (mut binds, mut until_ms, mut first) = (Vec::new(), u64::MAX, None);
+        let mut binds = Vec::new();
+        let mut until_ms = u64::MAX;
+        let mut first = None;
         for (key, choice) in chosen {
             let Some(Work::Add(add)) = self.lanes.get_mut(&key).and_then(VecDeque::front_mut)
             else {

@@ -38,7 +38,8 @@ impl EniManagerState {
 
     /// Returns the reason why no new pod may use this ENI, or `None` if the ENI is usable.
     pub(super) fn defect(&self, eni: &Eni, world: World<'_>) -> Option<String> {
-        let (troubles, id) = (world.cloud?.troubles, eni.id.as_ref()?);
+        let troubles = world.cloud?.troubles;
+        let id = eni.id.as_ref()?;
         let gate = world.view.cloud_gate();
         let is_unchecked = gate.is_older_eni(eni.number)
             && gate.may_be_behind(world.ledger_ms())
@@ -142,7 +143,8 @@ impl EniManagerState {
         if self.node.pool.is_none() || self.warm.stock().lent().next().is_none() {
             return;
         }
-        let (enis, missing) = (self.closed_enis(world), self.missing_addresses(world));
+        let enis = self.closed_enis(world);
+        let missing = self.missing_addresses(world);
         let public = self.addresses_with_eips(world);
         let is_unfit = |(at, eni): (IpAddr, Option<&EniId>)| {
             missing.contains(&at)

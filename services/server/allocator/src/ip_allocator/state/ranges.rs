@@ -28,7 +28,8 @@ impl IpAllocatorState {
             Pool::Ready(pool, _) => pool.cooling_due_within_ms(ranges),
             Pool::Loading(_) => None,
         };
-        let (vswitch, ranges) = (self.row.name.clone(), describe_ranges(ranges));
+        let vswitch = self.row.name.clone();
+        let ranges = describe_ranges(ranges);
         let Some(due_ms) = due_ms else {
             return Relief::None(Failure::RangeFull { vswitch, ranges });
         };

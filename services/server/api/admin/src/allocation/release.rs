@@ -50,7 +50,8 @@ pub(crate) async fn release(
         // No allocation matches. Succeed if an earlier attempt of this request has already released
         // it.
         Err(missing) => {
-            let (principal, id) = (&caller.principal, &change.request_id);
+            let principal = &caller.principal;
+            let id = &change.request_id;
             let before = service
                 .backend
                 .admission
@@ -168,7 +169,8 @@ impl Target {
 /// Formats the allocation's pod for an error message, so that the user can enter it to select that
 /// pod.
 fn owner(row: &Allocation) -> String {
-    let (cluster, pod) = (&row.key.cluster, &row.pod);
+    let cluster = &row.key.cluster;
+    let pod = &row.pod;
     format!("{}/{} (cluster {cluster})", pod.namespace, pod.name)
 }
 

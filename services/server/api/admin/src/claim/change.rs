@@ -91,7 +91,8 @@ pub(crate) async fn relocate(
 }
 
 async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Failure> {
-    let (missing, claim) = (missing(claim), claim.clone());
+    let missing = missing(claim);
+    let claim = claim.clone();
     let query = service
         .backend
         .reads

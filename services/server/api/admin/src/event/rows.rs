@@ -154,7 +154,8 @@ pub(super) fn egress(row: &Egress, name: impl Fn(NodeId) -> String) -> String {
 
 /// Describes a cloud job, such as "cloud job create-eni is at step attach, for 10 addresses".
 pub(super) fn job(row: &Job) -> String {
-    let (work, step) = (row.work.name(), row.step.name());
+    let work = row.work.name();
+    let step = row.step.name();
     let trouble = row.trouble.map(|cause| format!("; {cause}"));
     let trouble = trouble.unwrap_or_default();
     format!(

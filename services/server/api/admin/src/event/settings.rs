@@ -127,7 +127,8 @@ pub(super) fn member(row: &Member, _: &Names) -> Settings {
 
 pub(super) fn pool(row: &NodePool, names: &Names) -> Settings {
     let tags = { row.eni_tags.iter() }.map(|tag| format!("{}={}", tag.key, tag.value));
-    let (idle, mut settings) = (&row.idle, Settings::default());
+    let idle = &row.idle;
+    let mut settings = Settings::default();
     settings.list(
         "vSwitches",
         row.vswitches.iter().map(|id| names.vswitch(*id)),
@@ -151,7 +152,8 @@ pub(super) fn pool(row: &NodePool, names: &Names) -> Settings {
 }
 
 pub(super) fn pod_networking(row: &PodNetworking, names: &Names) -> Settings {
-    let (spec, mut settings) = (&row.spec, Settings::default());
+    let spec = &row.spec;
+    let mut settings = Settings::default();
     settings.list(
         "vSwitches",
         spec.vswitches.iter().map(|id| names.vswitch(*id)),

@@ -56,7 +56,8 @@ fn changes(
     default_owner: &str,
 ) -> Vec<PlannedReservation> {
     rows.sort_by_key(|(range, _)| (range.size(), range.first));
-    let (exclusions, mut changes) = (vswitch.exclusions(), Vec::new());
+    let exclusions = vswitch.exclusions();
+    let mut changes = Vec::new();
     let mut taken: Vec<Reservation> = Vec::new();
     for (range, row) in rows {
         let wanted = |range| plan_reservation(vswitch, range, row, default_owner);

@@ -106,7 +106,8 @@ impl<'a> Input<'a> {
     }
 
     pub fn obstacles(&self, eni: &Eni) -> Vec<String> {
-        let (id, mut found) = (&eni.id, Vec::new());
+        let id = &eni.id;
+        let mut found = Vec::new();
         let is_here = eni
             .attachment
             .as_ref()

@@ -130,7 +130,8 @@ impl Plan {
             self.response.claims += input.fixed(eni).count() as u32;
             return Ok(());
         };
-        let (come, gone) = (Vec::new(), eni.addresses().collect());
+        let come = Vec::new();
+        let gone = eni.addresses().collect();
         self.trial.step(ImportStep::NoteForeign(NoteForeign {
             vswitch,
             come,

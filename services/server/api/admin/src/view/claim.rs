@@ -27,7 +27,8 @@ pub(crate) fn session_of(ledger: &Ledger, name: &ClaimName) -> Option<SessionEpo
     let ClaimState::Bound { node, .. } = &claim.state else {
         return None;
     };
-    let (session, vswitch) = (ledger.session(*node)?, ledger.vswitch(claim.vswitch)?);
+    let session = ledger.session(*node)?;
+    let vswitch = ledger.vswitch(claim.vswitch)?;
     hand_over::is_fenced(vswitch, session).then_some(session.epoch)
 }
 
@@ -167,7 +168,8 @@ fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
 
 fn describe_migration(ledger: &Ledger, row: &Claim) -> Option<String> {
     let standby = ledger.allocation(row.standby()?)?;
-    let (pod, node) = (&standby.pod.name, &ledger.node(standby.node)?.name);
+    let pod = &standby.pod.name;
+    let node = &ledger.node(standby.node)?.name;
     Some(format!(
         "the end of a live migration, which shares the address with pod {pod} on node {node}"
     ))

@@ -90,7 +90,8 @@ pub(super) async fn check_change(
     let changed = |after: Option<Subnet>, before: Option<Subnet>| {
         after.filter(|after| before.is_none_or(|before| before.cidr != after.cidr))
     };
-    let (ipv4, ipv6) = (changed(set.ipv4, row.ipv4), changed(set.ipv6, row.ipv6));
+    let ipv4 = changed(set.ipv4, row.ipv4);
+    let ipv6 = changed(set.ipv6, row.ipv6);
     if let Some(id) = &row.cloud
         && ipv4.or(ipv6).is_some()
         && let Some(real) = service.backend.cloud.read_vswitch(id, false).await?

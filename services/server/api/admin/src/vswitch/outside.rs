@@ -98,7 +98,8 @@ pub(crate) fn destination(field: &'static str, text: &str) -> Decoded<IpNet> {
         Err(parse::Error::NoLength(_)) => decode::address(field, text)?.into(),
         network => network.map_err(|error| invalid(field, error))?,
     };
-    let (whole, host) = (network.trunc(), network.addr());
+    let whole = network.trunc();
+    let host = network.addr();
     if whole == network {
         Ok(network)
     } else {

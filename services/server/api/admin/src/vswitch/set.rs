@@ -139,7 +139,8 @@ fn own_exclusions(row: &VSwitch, after: [Option<Subnet>; 2]) -> Vec<AddressRange
     let inside = |range: AddressRange| {
         let same = |subnet: &&Subnet| subnet.family() == Family::of(range.first);
         let (first, last) = after.iter().flatten().find(same)?.span();
-        let (first, last) = (place(range.first).max(first), place(range.last).min(last));
+        let first = place(range.first).max(first);
+        let last = place(range.last).min(last);
         (first <= last).then(|| AddressRange::from_numbers(first, last))
     };
     exclusions.into_iter().filter_map(inside).collect()

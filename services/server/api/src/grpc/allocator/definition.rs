@@ -17,7 +17,8 @@ const SENTENCES_MAX: usize = 8;
 const TEXT_CHARS_MAX: usize = 400;
 
 pub(super) fn decode(message: &v1::NetworkDefinition) -> Decoded<Arc<Definition>> {
-    let (mut subnets, mut ranges) = (Vec::<DefinedSubnet>::new(), Vec::new());
+    let mut subnets = Vec::<DefinedSubnet>::new();
+    let mut ranges = Vec::new();
     for entry in &message.subnets {
         let (subnet, subnet_ranges) = subnet(entry)?;
         let family = subnet.subnet.family();

@@ -13,7 +13,8 @@ use std::net::IpAddr;
 
 pub(super) fn allocated(allocated: &Allocated, facts: &Facts) -> AllocateResponse {
     let claim = allocated.claim.as_ref();
-    let (row, carrier) = (&allocated.allocation, allocated.carrier.as_ref());
+    let row = &allocated.allocation;
+    let carrier = allocated.carrier.as_ref();
     let fact = carrier.and_then(|_| facts.last_known_pod(&row.key.cluster, &row.pod));
     AllocateResponse {
         addresses: assigned(

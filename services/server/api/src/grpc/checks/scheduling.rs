@@ -24,7 +24,8 @@ pub(super) async fn placement(
     backend: &Backend,
     request: v1::GetPodPlacementRequest,
 ) -> Result<v1::GetPodPlacementResponse, Failure> {
-    let (network, pod) = (network(request.network)?, request.pod.unwrap_or_default());
+    let network = network(request.network)?;
+    let pod = request.pod.unwrap_or_default();
     let names = (
         name("pod.namespace", &pod.namespace, Namespace::new)?,
         name("pod.name", &pod.name, PodName::new)?,

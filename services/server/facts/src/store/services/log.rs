@@ -176,7 +176,8 @@ impl Log {
 /// Packs the next entries into one gRPC message, and returns it with the position of its last
 /// entry. Returns `None` if there are no entries left.
 fn message<'a>(entries: &mut impl Iterator<Item = (u64, &'a Bytes)>) -> Option<(Bytes, u64)> {
-    let (mut bytes, mut last) = (vec![0; PREFIX_BYTES], None);
+    let mut bytes = vec![0; PREFIX_BYTES];
+    let mut last = None;
     while bytes.len() < MESSAGE_BYTES
         && let Some((position, entry)) = entries.next()
     {

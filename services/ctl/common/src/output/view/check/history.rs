@@ -33,7 +33,8 @@ impl HistoryCheck {
     }
 
     pub(super) fn line(&self) -> String {
-        let (endpoint, groups) = (&self.endpoint, self.verdict.groups);
+        let endpoint = &self.endpoint;
+        let groups = self.verdict.groups;
         match (self.verdict.violations.is_empty(), self.verdict.replayed) {
             (false, _) => {
                 format!("{endpoint}: history verification failed; see the findings below")

@@ -98,10 +98,13 @@ impl Observations {
     pub fn record_address_difference(&mut self, node: &str, difference: &v1::AddressDifference) {
         let key = difference.attachment.clone().unwrap_or_default();
         let pod = difference.pod.clone().unwrap_or_default();
-        let (container, interface) = (key.container_id, key.interface);
+        let container = key.container_id;
+        let interface = key.interface;
         let whose = format!("pod {}/{} (sandbox {container})", pod.namespace, pod.name);
-        let (missing, others) = (&difference.missing, &difference.others);
-        let (missing, others) = (missing.join(", "), others.join(", "));
+        let missing = &difference.missing;
+        let others = &difference.others;
+        let missing = missing.join(", ");
+        let others = others.join(", ");
         let what = match (missing.is_empty(), others.is_empty()) {
             (false, true) => format!("was assigned {missing}, but does not have it on {interface}"),
             (false, false) => {
@@ -121,7 +124,8 @@ impl Observations {
 
     /// Records that a second machine is using a node's name.
     pub fn record_duplicate_node(&mut self, node: &v1::Session, other: &v1::OtherMachine) {
-        let (name, boot) = (&node.node, &node.boot_id);
+        let name = &node.node;
+        let boot = &node.boot_id;
         let ago = other.heard_ms_ago / 1_000;
         let identity = match other.identity.as_str() {
             "" => String::new(),

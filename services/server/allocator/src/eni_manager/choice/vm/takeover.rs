@@ -53,7 +53,9 @@ impl Case<'_> {
     /// Finds the pod in which the virtual machine currently runs. Returns that pod's imported
     /// allocation for the same interface as the ADD's, if it has one.
     fn imported_source(&self, instance: &VmInstanceFact) -> Option<&Allocation> {
-        let (key, pod, view) = (&self.add.key, &self.add.request.pod, self.world.view);
+        let key = &self.add.key;
+        let pod = &self.add.request.pod;
+        let view = self.world.view;
         view.imported_launchers().find(|row| {
             (&row.key.cluster, &row.pod.namespace, &row.key.interface)
                 == (&key.cluster, &pod.namespace, &key.interface)
