@@ -180,8 +180,11 @@ impl AddResults {
     ) {
         match answer {
             Ok(answer) => {
-                let addresses = answer.addresses.into_iter();
-                let addresses: Vec<_> = addresses.map(|given| given.address).collect();
+                let addresses: Vec<_> = answer
+                    .addresses
+                    .into_iter()
+                    .map(|given| given.address)
+                    .collect();
                 self.book.record_add(holder, &addresses);
                 self.succeeded.push((begun, Instant::now()));
             }
@@ -239,8 +242,10 @@ impl Callers {
             endpoints: from.clone(),
             reason: reason.to_owned(),
         };
-        let process = victims.get(&from).copied().and_then(Pid::from_raw);
-        let process = process
+        let process = victims
+            .get(&from)
+            .copied()
+            .and_then(Pid::from_raw)
             .ok_or_else(|| unknown("this server is the leader, but no --kill option names it"))?;
         let at = Instant::now();
         let killed = kill_process(process, Signal::KILL);

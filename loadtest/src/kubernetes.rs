@@ -46,8 +46,11 @@ pub fn run<T>(
 ) -> Result<T, Error> {
     block_on(async {
         let api = Api::connect(&options.connection).await?;
-        let nodes = api.list("/api/v1/nodes", &options.node_selector, "").await;
-        let nodes = nodes.map_err(api.cannot("list the nodes"))?.items;
+        let nodes = api
+            .list("/api/v1/nodes", &options.node_selector, "")
+            .await
+            .map_err(api.cannot("list the nodes"))?
+            .items;
         let plan = Plan::new(scenario, &nodes, options.image.as_deref()).map_err(Error::Refused)?;
         let namespace = Namespace::new(&api, names::temporary());
         interrupt::install()?;

@@ -207,8 +207,11 @@ async fn ledger(prepared: &Prepared) -> Result<(u64, u64), Error> {
         page_size: 500,
         ..Default::default()
     };
-    let nodes = prepared.client.list_all(request).await;
-    let nodes = nodes.map_err(|source| setup::failed("list the nodes", source))?;
+    let nodes = prepared
+        .client
+        .list_all(request)
+        .await
+        .map_err(|source| setup::failed("list the nodes", source))?;
     let pods = nodes.items.iter().map(|node| u64::from(node.allocations));
     Ok((nodes.revision, pods.sum()))
 }

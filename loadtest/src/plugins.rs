@@ -51,8 +51,9 @@ pub fn measure(plan: &Plan, on_level: impl Fn(&str)) -> Result<Plugins, Error> {
 
 async fn run_benchmark(plan: &Plan, on_level: impl Fn(&str)) -> Result<Plugins, Error> {
     let mut pool = Pool::make(plan).await?;
-    let host_local = plan.host_local.is_file();
-    let mut host_local = host_local
+    let mut host_local = plan
+        .host_local
+        .is_file()
         .then(|| HostLocal::make(&plan.host_local, &plan.data, pool.size()))
         .transpose()?;
     let series = Series {

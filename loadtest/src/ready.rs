@@ -92,8 +92,10 @@ async fn status(
 }
 
 async fn count_bound(client: &Client) -> Result<(u64, u64), Error> {
-    let vswitches = client.list_all(ListVSwitchesRequest::default()).await;
-    let vswitches = vswitches.map_err(|source| failed("list vSwitches", source))?;
+    let vswitches = client
+        .list_all(ListVSwitchesRequest::default())
+        .await
+        .map_err(|source| failed("list vSwitches", source))?;
     let counts = vswitches.items.iter().flat_map(|vswitch| &vswitch.counts);
     let bound = counts.filter_map(|counts| counts.bound.parse::<u64>().ok());
     Ok((bound.sum(), vswitches.revision))

@@ -218,8 +218,10 @@ impl Report {
         let missed = self.thresholds.iter().filter(|verdict| !verdict.met);
         // If the run was interrupted, do not count thresholds without a measurement as missed. The
         // run may have stopped before there was anything to measure.
-        let missed = missed.filter(|verdict| verdict.measured.is_some() || !self.interrupted);
-        let missed: Vec<&str> = missed.map(|verdict| verdict.name.as_str()).collect();
+        let missed: Vec<&str> = missed
+            .filter(|verdict| verdict.measured.is_some() || !self.interrupted)
+            .map(|verdict| verdict.name.as_str())
+            .collect();
         let missed = (!missed.is_empty()).then(|| format!("missed {}", missed.join(", ")));
         let best = self.search.iter().rfind(|trial| trial.passed).map(|best| {
             format!(
@@ -311,13 +313,14 @@ impl Round {
     /// Formats the round's results as one line, which is printed when the round ends.
     pub fn line(&self) -> String {
         let measured = self.latency.iter().filter(|(_, latency)| latency.count > 0);
-        let latencies = measured.map(|(request, latency)| {
-            let ms = |us: u64| us as f64 / 1_000.0;
-            let p50 = ms(latency.p50_us);
-            let p99 = ms(latency.p99_us);
-            format!(", {request} p50 {p50:.2} ms p99 {p99:.2} ms")
-        });
-        let latencies = latencies.collect::<String>();
+        let latencies = measured
+            .map(|(request, latency)| {
+                let ms = |us: u64| us as f64 / 1_000.0;
+                let p50 = ms(latency.p50_us);
+                let p99 = ms(latency.p99_us);
+                format!(", {request} p50 {p50:.2} ms p99 {p99:.2} ms")
+            })
+            .collect::<String>();
         let failed: u64 = self.failed.values().sum();
         let failed = if failed == 0 {
             String::new()
@@ -357,11 +360,15 @@ impl Round {
 
     fn rows(&self) -> String {
         let ms = |us: u64| format!("{:.2}", us as f64 / 1_000.0);
-        let costs = self.cost.iter().map(|cost| {
-            let mebibytes = cost.resident_bytes >> 20;
-            format!("{} {:.0}/{mebibytes}", cost.name, cost.cpu_percent)
-        });
-        let costs = costs.collect::<Vec<_>>().join(" ");
+        let costs = self
+            .cost
+            .iter()
+            .map(|cost| {
+                let mebibytes = cost.resident_bytes >> 20;
+                format!("{} {:.0}/{mebibytes}", cost.name, cost.cpu_percent)
+            })
+            .collect::<Vec<_>>()
+            .join(" ");
         let mut text = String::new();
         for (at, (request, latency)) in self.latency.iter().enumerate() {
             let first = |text: &str| {

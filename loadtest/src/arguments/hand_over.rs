@@ -26,8 +26,9 @@ pub struct HandOverArguments {
 }
 
 fn parse_kill_target(text: &str) -> Result<(String, i32), String> {
-    let parts = text.rsplit_once('=');
-    let parts = parts.and_then(|(url, id)| Some((url.to_owned(), id.parse().ok()?)));
+    let parts = text
+        .rsplit_once('=')
+        .and_then(|(url, id)| Some((url.to_owned(), id.parse().ok()?)));
     parts
         .filter(|(_, id)| *id > 0)
         .ok_or_else(|| format!("{text:?} is not in the form URL=PROCESS_ID"))

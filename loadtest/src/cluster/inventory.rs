@@ -126,7 +126,9 @@ async fn list<R: PagedRequest>(
     what: &str,
     request: R,
 ) -> Result<Vec<R::Item>, Error> {
-    let rows = client.list_all(request).await;
-    let rows = rows.map_err(|source| failed(format!("list the {what}"), source))?;
+    let rows = client
+        .list_all(request)
+        .await
+        .map_err(|source| failed(format!("list the {what}"), source))?;
     Ok(rows.items)
 }

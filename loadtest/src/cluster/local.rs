@@ -82,10 +82,10 @@ pub fn supervise(count: u8) -> Result<(), Error> {
     let members = (1..=count)
         .map(Member::new)
         .collect::<io::Result<Vec<_>>>()?;
-    let servers = members
+    let mut servers = members
         .iter()
-        .map(|own| Server::start(own, &members, folder.path()));
-    let mut servers = servers.collect::<Result<Vec<_>, _>>()?;
+        .map(|own| Server::start(own, &members, folder.path()))
+        .collect::<Result<Vec<_>, _>>()?;
     let ids = servers.iter().map(|server| server.process.id());
     let processes: Vec<_> = members
         .iter()

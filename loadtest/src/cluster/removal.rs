@@ -116,8 +116,9 @@ async fn delete_templates(
     client: &Client,
     is_ours: impl Fn(&str, &str) -> bool,
 ) -> Result<(), Error> {
-    let all = client.list_claim_templates(Default::default()).await;
-    let all = all
+    let all = client
+        .list_claim_templates(Default::default())
+        .await
         .map_err(|source| failed("list the claim templates", source))?
         .templates;
     for row in all.iter().filter(|row| is_ours(&row.name, &row.vswitch)) {

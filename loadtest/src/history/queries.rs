@@ -203,8 +203,11 @@ impl QueryClient {
             Scope::Workload => asked.holders.get_or_insert_default().workload = RARE.into(),
             Scope::VSwitch => asked.holders.get_or_insert_default().vswitch = RARE_VSWITCH.into(),
         }
-        let page = self.client.list_history(asked).await;
-        let page = page.map_err(|source| failed("query the history", source))?;
+        let page = self
+            .client
+            .list_history(asked)
+            .await
+            .map_err(|source| failed("query the history", source))?;
         if page.groups.len() < FIRST_PAGE_SIZE as usize {
             return Err(Error::Refused(format!(
                 "a first page has only {} events; check that this release's berth-long-history wrote the data",

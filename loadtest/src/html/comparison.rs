@@ -55,10 +55,9 @@ fn key_figures(report: &Report) -> Vec<KeyFigure> {
             Unit::Count,
             report.forecast.as_ref().map(Forecast::needed_addresses),
         ),
-    ];
-    let of_run = of_run
-        .into_iter()
-        .filter_map(|(name, unit, value)| Some((name.to_owned(), unit, value?)));
+    ]
+    .into_iter()
+    .filter_map(|(name, unit, value)| Some((name.to_owned(), unit, value?)));
     report
         .rounds
         .iter()

@@ -143,11 +143,10 @@ pub(super) fn correctness(report: &Report) -> Option<Html> {
             },
             audit.left_over,
         ),
-    ];
-    let rows = rows
-        .into_iter()
-        .filter(|(_, all, wrong)| *all > 0 || *wrong > 0);
-    let rows = rows.map(|(rule, all, wrong)| {
+    ]
+    .into_iter()
+    .filter(|(_, all, wrong)| *all > 0 || *wrong > 0)
+    .map(|(rule, all, wrong)| {
         [
             text(rule),
             Count.show(all as f64),

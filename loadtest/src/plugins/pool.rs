@@ -157,8 +157,8 @@ impl Pool {
             .prepared
             .client
             .get_vswitch(GetVSwitchRequest { name, stale: false })
-            .await;
-        let vswitch = vswitch.map_err(|source| setup::failed(what, source))?;
+            .await
+            .map_err(|source| setup::failed(what, source))?;
         let counts = vswitch.counts.into_iter().next();
         counts.ok_or_else(|| {
             self.unusable("the server returned no address counts for the test's vSwitch".to_owned())

@@ -112,8 +112,12 @@ impl Plugins {
 
     pub fn table(&self) -> String {
         let line = |level: &AtLevel| {
-            let lines = level.plugins.iter().map(PluginResult::line);
-            let lines: Vec<String> = lines.map(|line| format!("  {line}\n")).collect();
+            let lines: Vec<String> = level
+                .plugins
+                .iter()
+                .map(PluginResult::line)
+                .map(|line| format!("  {line}\n"))
+                .collect();
             format!("{} in use\n{}", level.in_use, lines.concat())
         };
         let missing = self.missing.iter().map(|what| format!("missing: {what}\n"));

@@ -94,8 +94,9 @@ fn build_round(
     }
     // If a watched process has died, only print a warning. A server that crashes under load is a
     // result, and the report must still be written.
-    let cost = sample.map_or(Ok(Vec::new()), |sample| sample?.costs(watched, seconds));
-    let cost = cost.inspect_err(|error| note(&format!("warning: {error}")));
+    let cost = sample
+        .map_or(Ok(Vec::new()), |sample| sample?.costs(watched, seconds))
+        .inspect_err(|error| note(&format!("warning: {error}")));
     let latency = measured.recorder.latency();
     if let Some(arrivals) = measured.arrivals {
         let counted = latency.count + measured.recorder.failures().values().sum::<u64>();

@@ -330,8 +330,7 @@ impl Churn {
         let late = self
             .schedules()
             .into_iter()
-            .filter(|(_, at, _)| *at >= seconds);
-        let late = late.map(|(key, at, _)| format!("{key} with at_seconds = {at} is left out, because the run lasts {seconds} s; raise seconds"));
+            .filter(|(_, at, _)| *at >= seconds).map(|(key, at, _)| format!("{key} with at_seconds = {at} is left out, because the run lasts {seconds} s; raise seconds"));
         let mut warnings: Vec<String> = late.collect();
         if self.statics.unwrap_or(0) == 0 && self.reschedules_per_second > 0.0 {
             warnings.push("reschedules_per_second has no effect; set statics too".to_owned());

@@ -38,11 +38,12 @@ pub fn load(path: &Path) -> Result<Churn, Error> {
         path: path.to_owned(),
         source,
     })?;
-    let trace = export::read(file).and_then(Trace::new);
-    let trace = trace.map_err(|reason| Error::Scenario {
-        scenario: history.clone(),
-        reason: format!("{reason}; export the history with `berthctl history --all -o json`"),
-    })?;
+    let trace = export::read(file)
+        .and_then(Trace::new)
+        .map_err(|reason| Error::Scenario {
+            scenario: history.clone(),
+            reason: format!("{reason}; export the history with `berthctl history --all -o json`"),
+        })?;
     let seconds = u32::try_from(trace.length_ms / 1_000 + 1).unwrap_or(u32::MAX);
     Ok(Churn {
         seconds,

@@ -104,8 +104,10 @@ impl Simulation {
     /// Builds a replacement sandbox on a surviving node for each pod on the first `dying` nodes.
     pub(super) fn reschedule(&self, pods: &[Pod], dying: u32) -> Vec<Pod> {
         let (dead, alive) = self.prepared.nodes.split_at(dying as usize);
-        let lost = pods.iter().enumerate();
-        let lost = lost.filter(|(_, pod)| dead.iter().any(|node| node.name == pod.node));
+        let lost = pods
+            .iter()
+            .enumerate()
+            .filter(|(_, pod)| dead.iter().any(|node| node.name == pod.node));
         let next = |(place, (index, _)): (usize, (usize, &Pod))| {
             let number = (pods.len() + place) as u64;
             let node = &alive[place % alive.len()].name;
@@ -195,8 +197,11 @@ impl Simulation {
         match self.clients[&pod.node].allocate(request).await {
             Ok(answer) => {
                 let at = Instant::now();
-                let addresses = answer.addresses.into_iter();
-                let addresses: Vec<String> = addresses.map(|given| given.address).collect();
+                let addresses: Vec<String> = answer
+                    .addresses
+                    .into_iter()
+                    .map(|given| given.address)
+                    .collect();
                 let name = &pod.name;
                 let holder = &pod.container_id;
                 let mut book = self.book.borrow_mut();
@@ -243,8 +248,12 @@ impl Simulation {
                 stale: false,
             };
             async {
-                let answer = self.prepared.client.who_has(request).await;
-                let answer = answer.map_err(|source| failed("query the history", source))?;
+                let answer = self
+                    .prepared
+                    .client
+                    .who_has(request)
+                    .await
+                    .map_err(|source| failed("query the history", source))?;
                 let key = answer.allocation.and_then(|held| held.attachment);
                 Ok::<_, Error>(key.map(|key| key.container_id))
             }

@@ -82,11 +82,11 @@ impl Target for BerthAdd {
             .channel
             .clone()
             .unary::<AllocateResponse>("/berth.v1.Allocator/Allocate", request)
-            .await;
-        let answer = answer.map_err(|status| {
-            self.prepared.report(|| fact(number, true));
-            reason(&status)
-        })?;
+            .await
+            .map_err(|status| {
+                self.prepared.report(|| fact(number, true));
+                reason(&status)
+            })?;
         let given = answer.get_ref().addresses.iter();
         let addresses = given.map(|given| given.address.clone()).collect();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);

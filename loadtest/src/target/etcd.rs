@@ -168,7 +168,7 @@ async fn status(endpoint: &str, pem: Option<&Pem>) -> Result<(Channel, StatusRes
         .map_err(|error| error.to_string())?;
     let answer = MaintenanceClient::new(channel.clone())
         .status(StatusRequest {})
-        .await;
-    let answer = answer.map_err(|status| status.to_string())?;
+        .await
+        .map_err(|status| status.to_string())?;
     Ok((channel, answer.into_inner()))
 }

@@ -79,8 +79,10 @@ impl Subnet {
                 AddressRange::from_numbers(last.saturating_sub(VPC_LAST - 1), last),
             ],
             (NetworkKind::Routed, IpNet::V4(net)) => {
-                let ends = [first, last].map(single).into_iter();
-                let ends = ends.filter(|_| net.prefix_len() < 31);
+                let ends = [first, last]
+                    .map(single)
+                    .into_iter()
+                    .filter(|_| net.prefix_len() < 31);
                 ends.chain(self.gateway.map(|at| single(number(at))))
                     .collect()
             }

@@ -85,8 +85,10 @@ impl Cluster {
         settings: Settings,
     ) -> Result<Self, Error> {
         let file = state_dir.join("cluster");
-        let overlay = settings.overlay.as_ref();
-        let overlay = overlay.map(|_| Overlay::open(host, settings.clone()));
+        let overlay = settings
+            .overlay
+            .as_ref()
+            .map(|_| Overlay::open(host, settings.clone()));
         let mut routes = Routes::default();
         routes.overlay = overlay.transpose()?;
         let mirror = Mirror::load(&file, node);

@@ -125,8 +125,7 @@ impl Service {
         attributes::container(rpc, &key.container_id);
         required::field("invoked_at_ms", &request.invoked_at_ms)?;
         let work = attach::run(call, self.parts, key.clone(), request).instrument(span);
-        let outcome = self.parts.pods.in_flight.run(key, work).await;
-        let outcome = outcome.unwrap_or_else(|| {
+        let outcome = self.parts.pods.in_flight.run(key, work).await.unwrap_or_else(|| {
             Err(refusal::refusal(
                 RefusalCode::Tombstone,
                 "the ADD was cancelled, because the container runtime sent a DEL for the same interface before it finished; no action is \

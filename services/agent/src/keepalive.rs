@@ -256,8 +256,11 @@ impl Keepalive {
                     revision: response.revision,
                 },
             );
-            let fenced = held.iter().filter(|(_, allocation)| allocation.is_fenced());
-            let fenced: BTreeSet<Key> = fenced.map(|(key, _)| key.clone()).collect();
+            let fenced: BTreeSet<Key> = held
+                .iter()
+                .filter(|(_, allocation)| allocation.is_fenced())
+                .map(|(key, _)| key.clone())
+                .collect();
             if let Some(fences) = &self.parts.kernel.fences {
                 let of_held = |key: &Key| held.iter().any(|(held, _)| held == key);
                 fences.retain(of_held);
@@ -454,8 +457,10 @@ impl Keepalive {
             let (gone, living): (Vec<_>, Vec<_>) = held
                 .iter()
                 .partition(|(_, allocation)| allocation.is_gone());
-            let living = living.iter().map(|(_, allocation)| allocation.generation);
-            let living = living.filter(|generation| *generation > 0);
+            let living = living
+                .iter()
+                .map(|(_, allocation)| allocation.generation)
+                .filter(|generation| *generation > 0);
             let gone = gone.into_iter().map(|(key, allocation)| AbsentSandbox {
                 attachment: Some(AttachmentKey::from(key)),
                 generation: allocation.generation,

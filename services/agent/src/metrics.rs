@@ -185,8 +185,11 @@ impl Metrics {
         self.session.set(f64::from(is_open));
         self.warm.set(parts.session.warm_pool.len() as f64);
         self.waiting.set(parts.session.outbox.len() as f64);
-        let left = parts.session.client.certificates();
-        let left = left.and_then(|all| all.current().time_left());
+        let left = parts
+            .session
+            .client
+            .certificates()
+            .and_then(|all| all.current().time_left());
         self.certificate
             .set(left.map_or(0.0, |left| left.as_secs_f64()));
         let problems = parts.cluster.for_renewal().1.into_iter();

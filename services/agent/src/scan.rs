@@ -178,11 +178,10 @@ impl Scanner {
         let mut addresses = inventory.addresses();
         // Do not report an address as unknown if its ADD finished during the scan.
         let later = inventory::records(&self.pods.attachments());
-        let added = later
+        let added: Vec<String> = later
             .iter()
             .filter(|(inode, all)| records.get(inode) != Some(all))
-            .flat_map(|(_, all)| all);
-        let added: Vec<String> = added
+            .flat_map(|(_, all)| all)
             .flat_map(|(.., allocation)| allocation)
             .flat_map(|allocation| &allocation.addresses)
             .map(IpAddr::to_string)

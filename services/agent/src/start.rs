@@ -368,8 +368,11 @@ fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &
         metrics.round_ended(task, problems)
     }));
     if let Some(address) = arguments.listen {
-        let tls = parts.session.client.certificates();
-        let tls = tls.filter(|_| !arguments.is_plaintext());
+        let tls = parts
+            .session
+            .client
+            .certificates()
+            .filter(|_| !arguments.is_plaintext());
         tokio::spawn(metrics::serve(metrics, parts, address, tls));
     }
 }

@@ -185,8 +185,10 @@ impl PeerTask {
         slot: &mut Option<Connection>,
         reporter: &mut Reporter<impl Fn(Status)>,
     ) -> Result<(), Error> {
-        let local = peer.source.or_else(|| self.host.source(peer.address.ip()));
-        let local = local.ok_or_else(|| Error::Unreachable("there is no route to it".into()))?;
+        let local = peer
+            .source
+            .or_else(|| self.host.source(peer.address.ip()))
+            .ok_or_else(|| Error::Unreachable("there is no route to it".into()))?;
         let Some(stream) = self.connect(peer, local).await? else {
             return Ok(());
         };

@@ -215,8 +215,11 @@ impl Client {
             return vec![Arc::clone(route)];
         }
         let known = self.shared.known();
-        let others = known.given.iter().chain(&known.hinted);
-        let others = others.filter(|route| !Arc::ptr_eq(route, &known.preferred));
+        let others = known
+            .given
+            .iter()
+            .chain(&known.hinted)
+            .filter(|route| !Arc::ptr_eq(route, &known.preferred));
         std::iter::once(&known.preferred)
             .chain(others)
             .cloned()

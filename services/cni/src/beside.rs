@@ -51,8 +51,10 @@ pub fn route(
     if !Config::is_main_plugin(input) || (plugin::is_nested() && environment.verb != Verb::Add) {
         return call_berth(None);
     }
-    let setting = Some(&input["beside"]).filter(|setting| !setting.is_null());
-    let setting = setting.map(Beside::parse).transpose();
+    let setting = Some(&input["beside"])
+        .filter(|setting| !setting.is_null())
+        .map(Beside::parse)
+        .transpose();
     if matches!(environment.verb, Verb::Del | Verb::Check) {
         // Ignore an invalid `beside` setting here, because it must not prevent a pod from
         // terminating.
@@ -68,8 +70,13 @@ pub fn route(
         Verb::Add => {
             let pod = Arguments::parse(&environment.arguments)?.pod;
             let looked_up = look_up_annotations(environment, input, &beside, &pod);
-            let annotations = looked_up.clone().or_else(|| config::annotations(input));
-            let annotations = annotations.unwrap_or_default().own.into_iter().collect();
+            let annotations = looked_up
+                .clone()
+                .or_else(|| config::annotations(input))
+                .unwrap_or_default()
+                .own
+                .into_iter()
+                .collect();
             if beside.chooses(&pod.namespace, &annotations) {
                 return call_berth(looked_up);
             }

@@ -62,12 +62,13 @@ async fn answer(sign_in: &SignIn, request: Request) -> Result<Response, Status> 
         });
         return Ok(response_with_type(JSON, rights.to_string()));
     }
-    let method = methods().find(|method| asked.ends_with(method.name()) && path(method) == asked);
-    let method = method.ok_or_else(|| {
-        Status::not_found(format!(
-            "there is no API method {asked}; /openapi.json lists the API's methods"
-        ))
-    })?;
+    let method = methods()
+        .find(|method| asked.ends_with(method.name()) && path(method) == asked)
+        .ok_or_else(|| {
+            Status::not_found(format!(
+                "there is no API method {asked}; /openapi.json lists the API's methods"
+            ))
+        })?;
     let mut message = message(&method, &head, body).await?;
     check_timestamps(&message)?;
     let cluster = check_cursor(&*session.backend, &method, &mut message).await?;

@@ -59,8 +59,9 @@ fn main() -> ExitCode {
     zone::choose(&context::time_zone());
     completion::complete_if_requested();
     // For an invalid command line, clap exits with status 2.
-    let matches = plugin::named(commands::command()).try_get_matches();
-    let matches = matches.unwrap_or_else(|error| typed::exit(&error));
+    let matches = plugin::named(commands::command())
+        .try_get_matches()
+        .unwrap_or_else(|error| typed::exit(&error));
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -114,9 +114,9 @@ impl CommandArguments {
         // If the message is about the cluster's name, blame `--cluster`. The error's field would
         // not identify that flag, because commands combine the cluster and the object's name into a
         // single API field.
-        let cluster =
-            Some(self.given_for_field("cluster")).filter(|_| cause.starts_with("cluster "));
-        let cluster = cluster.filter(|given| !given.is_empty());
+        let cluster = Some(self.given_for_field("cluster"))
+            .filter(|_| cause.starts_with("cluster "))
+            .filter(|given| !given.is_empty());
         let mut blamed = cluster.unwrap_or_else(|| self.given_for_field(field));
         let cited: Vec<_> = self
             .given()
@@ -266,8 +266,9 @@ impl Argument {
 /// Prints a clap error and exits with its status. Rust's messages about numbers, such as "0 is not
 /// in 1..=500", are replaced with plain English.
 pub fn exit(error: &clap::Error) -> ! {
-    let cause = std::error::Error::source(error).map(ToString::to_string);
-    let cause = cause.unwrap_or_default();
+    let cause = std::error::Error::source(error)
+        .map(ToString::to_string)
+        .unwrap_or_default();
     let bounds = cause.split_once(" is not in ");
     let words = match (
         bounds.and_then(|(_, range)| range.split_once("..")),

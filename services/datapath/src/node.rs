@@ -280,12 +280,13 @@ impl Node {
                     .ips()
                     .any(|address| request.ips().any(|other| address == other))
         };
-        let earlier = self
+        let earlier: Vec<Owner> = self
             .attachments
             .values()
             .map(|known| &known.request)
-            .filter(is_earlier);
-        let earlier: Vec<Owner> = earlier.map(|known| known.owner.clone()).collect();
+            .filter(is_earlier)
+            .map(|known| known.owner.clone())
+            .collect();
         earlier
             .iter()
             .try_for_each(|owner| self.end_attachment(kernel, owner))

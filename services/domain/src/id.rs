@@ -136,11 +136,13 @@ impl std::str::FromStr for EthernetAddress {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let bytes = text.split(':').map(|byte| match byte.len() {
-            2 => u8::from_str_radix(byte, 16).ok(),
-            _ => None,
-        });
-        let bytes: Option<Vec<u8>> = bytes.collect();
+        let bytes: Option<Vec<u8>> = text
+            .split(':')
+            .map(|byte| match byte.len() {
+                2 => u8::from_str_radix(byte, 16).ok(),
+                _ => None,
+            })
+            .collect();
         let bytes = bytes.and_then(|bytes| bytes.try_into().ok());
         bytes.map(Self).ok_or_else(|| Error {
             what: "Ethernet address",

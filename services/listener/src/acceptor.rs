@@ -312,12 +312,15 @@ impl ClientCertVerifier for ConnectionVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        let chain = [end_entity].into_iter().chain(intermediates);
-        let chain = chain
+        let chain = [end_entity]
+            .into_iter()
+            .chain(intermediates)
             .map(|certificate| certificate.clone().into_owned())
             .collect();
-        let peer = self.authorities.peer(chain);
-        let peer = peer.ok_or(CertificateError::BadEncoding)?;
+        let peer = self
+            .authorities
+            .peer(chain)
+            .ok_or(CertificateError::BadEncoding)?;
         let peer = self.presented.get_or_init(|| Arc::new(peer));
         let verified = self
             .verifier

@@ -138,8 +138,10 @@ impl Network {
         let record = with_timeout(maps.get_opt(RECORD)).await?;
         self.is_decided = has_run || record.is_some();
         let stored = record.as_ref().and_then(|record| record.data.clone());
-        let before = stored.clone().or_else(|| self.last.clone());
-        let mut before = before.unwrap_or_default();
+        let mut before = stored
+            .clone()
+            .or_else(|| self.last.clone())
+            .unwrap_or_default();
         // Publish the recorded policy mode now, in case the Helm values turn out to be invalid. The
         // agents then keep using the recorded mode.
         self.publish(plan::recorded_policy(&before));

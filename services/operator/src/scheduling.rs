@@ -96,10 +96,10 @@ impl<'a> Scheduling<'a> {
         );
         let record = with_timeout(maps.get_opt(network::RECORD)).await?;
         Ok(record.and_then(|record| record.data).map(|record| {
-            let conflist = record
+            let conflist: Value = record
                 .get("conflist")
-                .and_then(|text| serde_json::from_str(text).ok());
-            let conflist: Value = conflist.unwrap_or_default();
+                .and_then(|text| serde_json::from_str(text).ok())
+                .unwrap_or_default();
             Settings {
                 is_on: network::recorded_scheduling(&record) == Some(true),
                 network: PodNetwork {

@@ -202,10 +202,10 @@ impl Model {
     /// Replaces all addresses that the ledger has bound with `bindings`.
     pub fn replace_bindings(&mut self, bindings: HashMap<IpAddr, Binding>) {
         let known = self.cluster.bindings.iter();
-        let gone = known.filter(|(address, binding)| {
-            binding.generation != FOREIGN && !bindings.contains_key(address)
-        });
-        let gone: Vec<_> = gone
+        let gone: Vec<_> = known
+            .filter(|(address, binding)| {
+                binding.generation != FOREIGN && !bindings.contains_key(address)
+            })
             .map(|(address, binding)| (*address, binding.generation))
             .collect();
         gone.into_iter()

@@ -61,11 +61,13 @@ impl RuleGroup {
     }
 
     fn with_id(id: RuleGroupId, rules: Vec<PeerRule>) -> Arc<Self> {
-        let set_ids = rules.iter().filter_map(|rule| match rule.peer {
-            Some(Peer::Set(id)) => Some(id),
-            _ => None,
-        });
-        let set_ids = set_ids.collect();
+        let set_ids = rules
+            .iter()
+            .filter_map(|rule| match rule.peer {
+                Some(Peer::Set(id)) => Some(id),
+                _ => None,
+            })
+            .collect();
         Arc::new(Self { id, rules, set_ids })
     }
 }

@@ -48,8 +48,8 @@ impl<'a> Selection<'a> {
         pod: &'a Pod,
         direction: Direction,
     ) -> Self {
-        let policies = policies.into_iter();
         let mut policies: Vec<_> = policies
+            .into_iter()
             .filter(|policy| policy.selects(pod, direction))
             .collect();
         policies.sort_by_key(|policy| &policy.name);

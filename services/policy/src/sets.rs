@@ -118,8 +118,11 @@ impl SetDefinition {
     }
 
     fn members_in(&self, cluster: &Cluster, namespace: &str) -> Vec<Member> {
-        let pods = cluster.namespaces.get(namespace).into_iter();
-        let pods = pods.flat_map(|entry| entry.by_label.candidates(&entry.pods, &self.pods));
+        let pods = cluster
+            .namespaces
+            .get(namespace)
+            .into_iter()
+            .flat_map(|entry| entry.by_label.candidates(&entry.pods, &self.pods));
         pods.flat_map(|pod| self.members(&pod, || cluster.addresses(&pod)))
             .collect()
     }

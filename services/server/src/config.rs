@@ -301,8 +301,7 @@ fn cloud(options: &Options) -> Result<Option<(CloudName, Option<RegionId>)>, Err
         )),
         (Some(cloud), None) => Ok(Some((cloud, None))),
         (Some(cloud), Some(region)) => {
-            let region = RegionId::new(region);
-            let region = region.ok_or_else(|| {
+            let region = RegionId::new(region).ok_or_else(|| {
                 refuse(
                     "region",
                     "not a valid region id; expected one such as cn-hangzhou",
@@ -397,8 +396,9 @@ fn hold(options: &Options) -> Result<Hold, Error> {
     let key = "hold_cluster_version";
     let at = options.hold_cluster_version;
     let at = at.map(|at| positive(key, Some(at.into()), 1).map(|_| ClusterVersion(at)));
-    let off_s = options.cluster_version_hold_off_s;
-    let off_s = off_s.unwrap_or(options::CLUSTER_VERSION_HOLD_OFF_S);
+    let off_s = options
+        .cluster_version_hold_off_s
+        .unwrap_or(options::CLUSTER_VERSION_HOLD_OFF_S);
     Ok(Hold {
         delay: Duration::from_secs(off_s),
         waits_for_agents: options.cluster_version_waits_for_agents.unwrap_or(false),

@@ -46,11 +46,10 @@ fn clean(filter: &str) -> Result<String, FilterError> {
     if filter.contains('[') {
         return Ok(filter.trim().to_owned());
     }
-    let parts = filter
+    let parts: Vec<Directive> = filter
         .split(',')
         .map(str::trim)
-        .filter(|part| !part.is_empty());
-    let parts: Vec<Directive> = parts
+        .filter(|part| !part.is_empty())
         .map(|part| {
             Directive::read(part).ok_or_else(|| FilterError {
                 filter: filter.to_owned(),

@@ -40,8 +40,8 @@ fn main() -> Outcome<()> {
     };
     let place = arguments
         .iter()
-        .find(|argument| !argument.starts_with("--"));
-    let place = place.map_or_else(std::env::temp_dir, PathBuf::from);
+        .find(|argument| !argument.starts_with("--"))
+        .map_or_else(std::env::temp_dir, PathBuf::from);
     let directory = place.join(format!("berth-append-speed-{}", std::process::id()));
     fs::create_dir_all(&directory)?;
     let log_too = !arguments.iter().any(|argument| argument == "--history");

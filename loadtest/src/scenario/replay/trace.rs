@@ -179,13 +179,13 @@ fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
             .key
             .parse::<IpAddr>()
             .ok()
-            .filter(|_| holders(row).next().is_some());
-        let address = address.ok_or_else(|| {
-            format!(
-                "revision {} does not name an address, a pod and a node",
-                row.revision
-            )
-        })?;
+            .filter(|_| holders(row).next().is_some())
+            .ok_or_else(|| {
+                format!(
+                    "revision {} does not name an address, a pod and a node",
+                    row.revision
+                )
+            })?;
         if address.is_ipv4() || !holders(row).any(|holder| with_ipv4.contains(&holder)) {
             changes.push((
                 newest_first

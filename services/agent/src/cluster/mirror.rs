@@ -327,17 +327,17 @@ impl Mirror {
                 IpAddr::V6(address) => ipv6.extend(address.octets()),
             }
         }
-        let lists = lists.into_iter();
-        let lists = lists.map(
-            |((node, is_static, handover), (ipv4, ipv6))| AddressLocations {
-                node,
-                is_static,
-                handover,
-                ipv4: ipv4.into(),
-                ipv6: ipv6.into(),
-                ipv4_deltas: Vec::new(),
-            },
-        );
+        let lists =
+            lists.into_iter().map(
+                |((node, is_static, handover), (ipv4, ipv6))| AddressLocations {
+                    node,
+                    is_static,
+                    handover,
+                    ipv4: ipv4.into(),
+                    ipv6: ipv6.into(),
+                    ipv4_deltas: Vec::new(),
+                },
+            );
         lists.collect()
     }
 }

@@ -304,9 +304,9 @@ async fn finish_add(
         })
         .await
     };
-    let needs_renewal = prepared.unwrap_or_else(|panic| Err(panic.to_string()));
-    let needs_renewal =
-        needs_renewal.map_err(|reason| refusal(RefusalCode::Unavailable, reason))?;
+    let needs_renewal = prepared
+        .unwrap_or_else(|panic| Err(panic.to_string()))
+        .map_err(|reason| refusal(RefusalCode::Unavailable, reason))?;
     if needs_renewal && !wait_for_open_fence(&call, &key).await {
         let reason = "cannot activate the pod's static address: its vSwitch uses fencing \"lease\", and the node's session was not renewed \
             in time; see `berthctl session list`";

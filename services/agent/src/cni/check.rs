@@ -66,11 +66,11 @@ fn compare(
             "no address is allocated to this container interface on this node; if the pod is still running, re-create it",
         ));
     };
-    let expected = request
+    let expected: Option<BTreeSet<IpAddr>> = request
         .addresses
         .iter()
-        .map(|text| parse::address(text).ok());
-    let expected: Option<BTreeSet<IpAddr>> = expected.collect();
+        .map(|text| parse::address(text).ok())
+        .collect();
     // The runtime may list more addresses than we allocated, because later plugins in the chain can
     // add their own.
     let has_all = |expected: &BTreeSet<IpAddr>| known.iter().all(|held| expected.contains(held));

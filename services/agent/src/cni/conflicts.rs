@@ -180,8 +180,8 @@ pub(super) async fn release_conflicting_address(
 /// `is_fixed` is true if the pod must keep this exact address. We then never advise giving the
 /// address up, because it may be on allowlists.
 pub(super) fn conflict_refusal(conflicts: &[Conflict], is_fixed: bool) -> Box<Refusal> {
-    let named = conflicts.iter();
-    let named: Vec<String> = named
+    let named: Vec<String> = conflicts
+        .iter()
         .map(|conflict| format!("{} is used by {}", conflict.address, conflict.host))
         .collect();
     let advice = if is_fixed {

@@ -36,8 +36,10 @@ pub(super) async fn bind(
     let fits = |set: &LentSet| fits(request, set);
     let mut next = offer.filter(|offer| fits(offer.set()));
     for _ in 0..ATTEMPTS_MAX {
-        let given = next.take().or_else(|| call.session.warm_pool.give(fits));
-        let given = given.ok_or("no warm address is left on this node")?;
+        let given = next
+            .take()
+            .or_else(|| call.session.warm_pool.give(fits))
+            .ok_or("no warm address is left on this node")?;
         let response = AllocateResponse {
             addresses: given.set().addresses.clone(),
             fencing: given.set().fencing.clone(),
@@ -74,8 +76,10 @@ pub(super) async fn bind(
 /// they must also use that gateway.
 fn fits(request: &AllocateRequest, set: &LentSet) -> bool {
     let vswitch = vswitch(request);
-    let bridge = request.main_plugin.as_ref();
-    let bridge = bridge.filter(|plugin| plugin.is_gateway && !plugin.addresses.is_empty());
+    let bridge = request
+        .main_plugin
+        .as_ref()
+        .filter(|plugin| plugin.is_gateway && !plugin.addresses.is_empty());
     set.addresses.iter().all(|assigned| {
         let is_named = vswitch.is_empty() || assigned.vswitch == vswitch;
         let has_gateway = |plugin: &MainPlugin| plugin.addresses.contains(&assigned.gateway);

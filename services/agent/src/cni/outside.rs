@@ -67,8 +67,9 @@ pub(super) async fn admit(
         };
     }
     let check = move |address| check_link(cluster, address);
-    let checked = spawn_blocking(move || addresses.into_iter().try_for_each(check)).await;
-    let checked = checked.map_err(|panic| refusal(RefusalCode::Unavailable, panic.to_string()))?;
+    let checked = spawn_blocking(move || addresses.into_iter().try_for_each(check))
+        .await
+        .map_err(|panic| refusal(RefusalCode::Unavailable, panic.to_string()))?;
     checked.map_err(from_link_error)
 }
 

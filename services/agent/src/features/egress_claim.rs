@@ -67,8 +67,8 @@ impl EgressClaims {
         let records = journal::read(&fs::read(&file).unwrap_or_default()).records;
         let saved = records
             .first()
-            .and_then(|record| NodeEgress::decode(&record[..]).ok());
-        let saved = saved.unwrap_or_default();
+            .and_then(|record| NodeEgress::decode(&record[..]).ok())
+            .unwrap_or_default();
         let mut role = Role::default();
         for claim in &saved.claims {
             if let Some(rank) = orders::rank(claim, node) {

@@ -80,8 +80,7 @@ impl ProbeCache {
     pub fn take(&self, addresses: &[IpAddr], now_ms: u64) -> bool {
         let mut probed_at_ms = self.0.lock();
         let is_new = |at_ms: u64| now_ms.saturating_sub(at_ms) < PROBE_TTL_MS;
-        let known = addresses.iter().map(|at| probed_at_ms.remove(at));
-        let known: Vec<Option<u64>> = known.collect();
+        let known: Vec<Option<u64>> = addresses.iter().map(|at| probed_at_ms.remove(at)).collect();
         !known.is_empty() && known.into_iter().all(|at_ms| at_ms.is_some_and(is_new))
     }
 

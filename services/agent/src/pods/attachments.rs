@@ -144,8 +144,9 @@ impl Attachments {
     /// If no key matches exactly, the network may have been renamed since the ADD. We then match by
     /// container and interface only, as the servers do.
     pub fn matching(&self, key: &Key) -> Vec<Key> {
-        let keys = self.iter().map(|(known, _)| known);
-        let keys: Vec<Key> = keys
+        let keys: Vec<Key> = self
+            .iter()
+            .map(|(known, _)| known)
             .filter(|known| key.may_refer_to(known))
             .cloned()
             .collect();
@@ -298,8 +299,9 @@ impl Attachments {
     /// Sets or removes the interface record of an attachment, and returns the previous record.
     pub fn set_link(&mut self, owner: &Owner, link: Option<Link>) -> Option<Link> {
         let mut records = self.records.iter();
-        let holder = records.find(|(key, record)| key.is_of(owner) && record.link.is_some());
-        let holder = holder.map(|(key, _)| key.clone());
+        let holder = records
+            .find(|(key, record)| key.is_of(owner) && record.link.is_some())
+            .map(|(key, _)| key.clone());
         let before = holder.and_then(|key| self.edit(&key, |record| record.link.take()));
         if let Some(link) = link {
             let key = Key::of_link(&link, self.records.keys());

@@ -81,11 +81,10 @@ impl Inventory {
             self.search_at_ms = 0;
         }
         let mut outcome = self.list(records, now_ms);
-        let foreign = self
+        let foreign: BTreeSet<(u64, u64)> = self
             .entries
             .values()
-            .filter(|entry| entry.is_container && entry.attachments.is_empty());
-        let foreign: BTreeSet<(u64, u64)> = foreign
+            .filter(|entry| entry.is_container && entry.attachments.is_empty())
             .map(|entry| (entry.read_ms, entry.sandbox.inode))
             .collect();
         let in_turn: Vec<u64> = foreign
@@ -148,8 +147,10 @@ impl Inventory {
             {
                 continue;
             }
-            let attachments = records.remove(&sandbox.inode).into_iter().flatten();
-            let attachments: Vec<_> = attachments
+            let attachments: Vec<_> = records
+                .remove(&sandbox.inode)
+                .into_iter()
+                .flatten()
                 .map(|(key, _, allocation)| (key, allocation))
                 .collect();
             let known = before

@@ -74,8 +74,8 @@ impl LedgerFile {
         let records = journal::read(&fs::read(path)?).records;
         let saved = records
             .first()
-            .and_then(|record| Saved::decode(&record[..]).ok());
-        let saved = saved.unwrap_or_default();
+            .and_then(|record| Saved::decode(&record[..]).ok())
+            .unwrap_or_default();
         Ok(Self {
             node: node.to_owned(),
             file,

@@ -95,8 +95,9 @@ impl<H: Handler> Updates<H> {
     /// Returns the next complete batch, or the reason why the stream ended.
     pub async fn next(&mut self) -> Result<Batch<H::Update>, String> {
         loop {
-            let next = timeout(SILENCE_TIMEOUT, self.stream.next()).await;
-            let next = next.map_err(|_| "timed out waiting for updates from the server")?;
+            let next = timeout(SILENCE_TIMEOUT, self.stream.next())
+                .await
+                .map_err(|_| "timed out waiting for updates from the server")?;
             self.arrivals.record(boot_time_ms());
             for received in next.ok_or("the server closed the stream")? {
                 let received = received?;

@@ -106,8 +106,10 @@ impl Plan {
             return false;
         }
         if self.routes.contains(&RouteState::Asked) {
-            let hedge = self.asked_at.filter(|_| self.repeatable);
-            let hedge = hedge.map(|asked_at| asked_at + ANSWER_HEDGE);
+            let hedge = self
+                .asked_at
+                .filter(|_| self.repeatable)
+                .map(|asked_at| asked_at + ANSWER_HEDGE);
             if hedge.is_none_or(|hedge| now < hedge) {
                 self.ahead.push_front(at);
                 self.next_start = hedge;

@@ -90,8 +90,10 @@ pub(crate) fn refusal(action: &'static str, answer: &Answer) -> Error {
 }
 
 fn shortened(mut text: String) -> String {
-    let end = (0..=MESSAGE_LIMIT.min(text.len())).rev();
-    let end = end.into_iter().find(|at| text.is_char_boundary(*at));
+    let end = (0..=MESSAGE_LIMIT.min(text.len()))
+        .rev()
+        .into_iter()
+        .find(|at| text.is_char_boundary(*at));
     text.truncate(end.unwrap_or(0));
     text
 }

@@ -65,10 +65,10 @@ impl FromStr for Limits {
                 .trim()
                 .parse()
                 .ok()
-                .filter(|number| (1..=RATE_MAX).contains(number));
-            let number = number.ok_or_else(|| {
-                format!("{entry:?} needs a number from 1 to {RATE_MAX}, as in percent=50")
-            })?;
+                .filter(|number| (1..=RATE_MAX).contains(number))
+                .ok_or_else(|| {
+                    format!("{entry:?} needs a number from 1 to {RATE_MAX}, as in percent=50")
+                })?;
             match (name.trim(), Action::named(name.trim())) {
                 ("percent", _) => percent = number,
                 (_, Some(action)) => drop(named.insert(action, number)),

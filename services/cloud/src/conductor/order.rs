@@ -41,8 +41,11 @@ impl Conductor {
                 addresses: self.still_there(self.ipv6()),
             },
             Step::Detach => {
-                let on = self.on.clone().or_else(|| self.origin());
-                let on = on.unwrap_or_else(|| self.setting.instance.clone());
+                let on = self
+                    .on
+                    .clone()
+                    .or_else(|| self.origin())
+                    .unwrap_or_else(|| self.setting.instance.clone());
                 Call::DetachNetworkInterface(self.attachment(on, self.on_trunk.clone()))
             }
             Step::Delete => Call::DeleteNetworkInterface { eni },

@@ -169,8 +169,10 @@ fn group_types(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
     let cidrs = seen
         .vswitches
         .iter()
-        .flat_map(|vswitch| std::iter::once(&vswitch.cidr).chain(&vswitch.ipv6_cidr));
-    let cidrs = cidrs.cloned().collect::<Vec<_>>().join(", ");
+        .flat_map(|vswitch| std::iter::once(&vswitch.cidr).chain(&vswitch.ipv6_cidr))
+        .cloned()
+        .collect::<Vec<_>>()
+        .join(", ");
     for group in seen
         .security_groups
         .iter()
@@ -227,12 +229,15 @@ fn quota(seen: &Seen, findings: &mut Vec<Finding>) {
     let Some(quota) = seen.eni_quota else {
         return;
     };
-    let room = seen.instances.iter().filter_map(|instance| {
-        let mut types = seen.types.iter();
-        let facts = types.find(|facts| facts.name == instance.instance_type);
-        facts.map(|facts| u64::from(facts.enis.saturating_sub(1)))
-    });
-    let room: u64 = room.sum();
+    let room: u64 = seen
+        .instances
+        .iter()
+        .filter_map(|instance| {
+            let mut types = seen.types.iter();
+            let facts = types.find(|facts| facts.name == instance.instance_type);
+            facts.map(|facts| u64::from(facts.enis.saturating_sub(1)))
+        })
+        .sum();
     if room > quota {
         findings.push(advice(format!(
             "the instances have room for {room} secondary ENIs, but the account's quota is {quota}; request a higher quota"

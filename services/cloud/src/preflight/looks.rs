@@ -52,8 +52,10 @@ impl Inspector<'_> {
     }
 
     async fn types(&mut self) {
-        let names = self.seen.instances.iter();
-        let names: BTreeSet<_> = names
+        let names: BTreeSet<_> = self
+            .seen
+            .instances
+            .iter()
             .map(|instance| instance.instance_type.clone())
             .collect();
         let names: Vec<_> = names.into_iter().collect();
@@ -63,11 +65,12 @@ impl Inspector<'_> {
                 types: types.clone(),
                 page,
             };
-            let found = self.pages(call, |body| match body {
-                Body::InstanceTypes(page) => Some(page),
-                _ => None,
-            });
-            let found = found.await;
+            let found = self
+                .pages(call, |body| match body {
+                    Body::InstanceTypes(page) => Some(page),
+                    _ => None,
+                })
+                .await;
             self.seen.types.extend(found);
         }
     }
@@ -93,11 +96,12 @@ impl Inspector<'_> {
                     ..asked.clone()
                 })
             };
-            let found = self.pages(call, |body| match body {
-                Body::VSwitches(page) => Some(page),
-                _ => None,
-            });
-            let found = found.await;
+            let found = self
+                .pages(call, |body| match body {
+                    Body::VSwitches(page) => Some(page),
+                    _ => None,
+                })
+                .await;
             self.seen.vswitches.extend(found);
         }
     }
@@ -110,11 +114,11 @@ impl Inspector<'_> {
                     is_ipv6,
                     page,
                 };
-                let found = self.pages(call, |body| match body {
-                    Body::Reservations(page) => Some(page),
-                    _ => None,
-                });
-                let found = found
+                let found = self
+                    .pages(call, |body| match body {
+                        Body::Reservations(page) => Some(page),
+                        _ => None,
+                    })
                     .await
                     .into_iter()
                     .map(|block| (vswitch.id.clone(), block));
@@ -140,11 +144,12 @@ impl Inspector<'_> {
                 vpc: None,
                 page,
             };
-            let found = self.pages(call, |body| match body {
-                Body::SecurityGroups(page) => Some(page),
-                _ => None,
-            });
-            let found = found.await;
+            let found = self
+                .pages(call, |body| match body {
+                    Body::SecurityGroups(page) => Some(page),
+                    _ => None,
+                })
+                .await;
             self.seen.security_groups.extend(found);
         }
     }
@@ -161,11 +166,12 @@ impl Inspector<'_> {
                     ..DescribeNetworkInterfaces::default()
                 })
             };
-            let found = self.pages(call, |body| match body {
-                Body::Enis(page) => Some(page),
-                _ => None,
-            });
-            let found = found.await;
+            let found = self
+                .pages(call, |body| match body {
+                    Body::Enis(page) => Some(page),
+                    _ => None,
+                })
+                .await;
             let own = found.iter().filter(|eni| eni.kind != EniKind::Primary);
             self.seen.enis += own.count();
             // To test the permission, prefer an ENI of one of the instances. Credentials that are

@@ -35,16 +35,18 @@ impl Config {
 
     fn guess(input: &Value, agent: &Path) -> Option<Self> {
         let nothing = Value::Object(Map::new());
-        let ipam = find(input, "ipam").filter(|ipam| ipam.is_object());
-        let ipam = ipam.unwrap_or(&nothing);
+        let ipam = find(input, "ipam")
+            .filter(|ipam| ipam.is_object())
+            .unwrap_or(&nothing);
         let server = server(ipam).or_else(|| server(input));
         let of_agent = || Some(Server::Socket(agent.to_str()?.to_owned()));
         let server = server.or_else(|| of_agent().filter(|_| agent.exists()))?;
         let top = Section::new("", input).ok();
         let network = top.and_then(|top| network_name(&top).ok());
         let section = Section::new("ipam", ipam).ok()?;
-        let deadline = find(ipam, "deadline_ms").and_then(Value::as_u64);
-        let deadline = deadline.filter(|deadline_ms| DEADLINE_MS.contains(deadline_ms));
+        let deadline = find(ipam, "deadline_ms")
+            .and_then(Value::as_u64)
+            .filter(|deadline_ms| DEADLINE_MS.contains(deadline_ms));
         Some(Self {
             version: SpecVersion::read(input).unwrap_or(SpecVersion::V1_1_0),
             network: network
@@ -102,10 +104,10 @@ fn server(object: &Value) -> Option<Server> {
         return Some(Server::Socket(path));
     }
     let tls = find(object, "tls").and_then(tls);
-    let endpoints = texts
+    let endpoints: Vec<String> = texts
         .iter()
-        .filter_map(|text| endpoint(text, tls.is_some()));
-    let endpoints: Vec<String> = endpoints.collect();
+        .filter_map(|text| endpoint(text, tls.is_some()))
+        .collect();
     (!endpoints.is_empty()).then_some(Server::Endpoints { endpoints, tls })
 }
 

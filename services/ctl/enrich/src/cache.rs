@@ -266,8 +266,10 @@ impl HolderCache {
         let start = entry
             .holders
             .partition_point(|(_, latest_ms)| *latest_ms < searched.from_ms);
-        let holders = entry.holders[start..].iter().map(|(holder, _)| holder);
-        let holders = holders.take_while(|holder| holder.period.from_ms <= near.until_ms);
+        let holders = entry.holders[start..]
+            .iter()
+            .map(|(holder, _)| holder)
+            .take_while(|holder| holder.period.from_ms <= near.until_ms);
         let is_used = holders
             .clone()
             .any(|holder| holder.uses_address() && holder.likely.overlaps(period));

@@ -113,20 +113,23 @@ impl Callers {
     /// Stores the server's result for the next lookup. Results must be added in the order of
     /// `sightings`.
     pub fn add(&mut self, answer: v1::Callers) {
-        let candidates = answer.candidates.into_iter().filter_map(|candidate| {
-            let holding = candidate.holding?;
-            let holder = self
-                .holders
-                .entry((holding.address.clone(), holding.from_wall_ms));
-            Some(Caller {
-                holder: Rc::clone(
-                    holder.or_insert_with(|| Rc::new(Holder::from_holding(&holding))),
-                ),
-                is_certain: candidate.certain,
-                has_called: candidate.called,
+        let candidates = answer
+            .candidates
+            .into_iter()
+            .filter_map(|candidate| {
+                let holding = candidate.holding?;
+                let holder = self
+                    .holders
+                    .entry((holding.address.clone(), holding.from_wall_ms));
+                Some(Caller {
+                    holder: Rc::clone(
+                        holder.or_insert_with(|| Rc::new(Holder::from_holding(&holding))),
+                    ),
+                    is_certain: candidate.certain,
+                    has_called: candidate.called,
+                })
             })
-        });
-        let candidates = candidates.collect();
+            .collect();
         self.answers.push(Answer {
             candidates,
             count: answer.count as usize,
@@ -170,8 +173,11 @@ fn sighting(
     is_egress: bool,
 ) -> Option<Sighting> {
     let event = &text[mention.event.clone()];
-    let columns = record.table.as_ref().map(|table| table.fields(event));
-    let columns = columns.unwrap_or_default();
+    let columns = record
+        .table
+        .as_ref()
+        .map(|table| table.fields(event))
+        .unwrap_or_default();
     let period = mention.period?;
     let other_end = other_end(event, &columns, mention.address, peer);
     Some(Sighting {

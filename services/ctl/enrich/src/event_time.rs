@@ -62,8 +62,10 @@ pub fn role(name: &[u8]) -> Option<Role> {
 /// hold either a start and an end, or the parts of a single timestamp, such as a date and a time of
 /// day.
 pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) -> Option<Period> {
-    let values = wanted.iter().map(|name| fields::select(fields, name));
-    let values: Vec<&[u8]> = values.collect::<Option<_>>()?;
+    let values: Vec<&[u8]> = wanted
+        .iter()
+        .map(|name| fields::select(fields, name))
+        .collect::<Option<_>>()?;
     if let [start, end] = values[..]
         && let Some(period) = between(start, end, calendar)
     {

@@ -167,10 +167,10 @@ impl Enrich {
             }
             let callers = self
                 .look_up(batch, &servers, &mut cache, &mut summary)
-                .await;
-            let callers = callers.inspect_err(|_| {
-                note_about(batch.records[0].line, "the output ends before this line")
-            })?;
+                .await
+                .inspect_err(|_| {
+                    note_about(batch.records[0].line, "the output ends before this line")
+                })?;
             match self.print(batch, &cache, &callers, &mut summary) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => {
                     return Ok(Box::new(Summary::default()));

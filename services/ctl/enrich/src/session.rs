@@ -177,8 +177,10 @@ impl<'a> Session<'a> {
     fn by_duration(&self, logged: Period, calendar: &mut Calendar) -> Option<Span> {
         let key = self.duration?;
         let is_firewall = self.is_firewall();
-        let unit_ns = calendar.duration_unit_ns.or(self.unit_ns);
-        let unit_ns = unit_ns.or(is_firewall.then_some(SECOND_NS));
+        let unit_ns = calendar
+            .duration_unit_ns
+            .or(self.unit_ns)
+            .or(is_firewall.then_some(SECOND_NS));
         // If we do not know the log's format, ignore a duration that is a whole number of minutes.
         // Such a round value is usually a setting, like the length of a ban or a lease, and not a
         // measured time.

@@ -74,8 +74,8 @@ impl HostLocal {
             path: self.directory.clone(),
             source,
         };
-        let found = directory::read(&self.directory, self.network.as_deref());
-        let found = found.map_err(unreadable)?;
+        let found =
+            directory::read(&self.directory, self.network.as_deref()).map_err(unreadable)?;
         let machine = Machine::this(self.node)?;
         machine.check_same_boot(session).await?;
         let importer = Importer {

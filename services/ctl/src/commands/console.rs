@@ -46,10 +46,10 @@ impl Console {
         )
         .await
         .map_err(failed)?;
-        let secret = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new());
-        let secret = secret.map_err(|_| {
-            Error::with_remedy("cannot generate a random sign-in token", "try again")
-        })?;
+        let secret =
+            ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new()).map_err(|_| {
+                Error::with_remedy("cannot generate a random sign-in token", "try again")
+            })?;
         let token = BASE64_URL_SAFE_NO_PAD.encode(secret.expose());
         let address = listener.address;
         berth_conventions::output::print(&format!("http://{address}/#token={token}"))

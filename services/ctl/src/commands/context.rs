@@ -155,8 +155,9 @@ pub fn time_zone() -> Source {
 
 /// Returns the last value given for `option` on the raw command line, without using clap.
 fn raw_option_value(option: &str) -> Option<String> {
-    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-    let mut words = words.take_while(|word| word != "--");
+    let mut words = std::env::args_os()
+        .map(|word| word.to_string_lossy().into_owned())
+        .take_while(|word| word != "--");
     let mut found = None;
     while let Some(word) = words.next() {
         match word.split_once('=') {

@@ -158,13 +158,15 @@ async fn wait_for_certificate(
     loop {
         let request = kubectl.json(&["get", "certificatesigningrequest", name])?;
         if let Some(certificate) = request["status"]["certificate"].as_str() {
-            let certificate = BASE64_STANDARD.decode(certificate);
-            let certificate = certificate.map_err(|_| Error::NothingFound {
-                what: format!(
-                    "cannot decode the certificate in the CertificateSigningRequest {name}"
-                ),
-                next: "try again".into(),
-            })?;
+            let certificate =
+                BASE64_STANDARD
+                    .decode(certificate)
+                    .map_err(|_| Error::NothingFound {
+                        what: format!(
+                            "cannot decode the certificate in the CertificateSigningRequest {name}"
+                        ),
+                        next: "try again".into(),
+                    })?;
             return Ok(String::from_utf8_lossy(&certificate).into_owned());
         }
         let conditions = items(&request["status"]["conditions"]);

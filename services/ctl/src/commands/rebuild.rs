@@ -144,8 +144,9 @@ impl Options {
         volumes::set_aside(servers)?;
         let survivor = source
             .survivor
-            .map(|place| survivors::task_on(servers, &place));
-        let survivor = survivor.transpose()?.unwrap_or_default();
+            .map(|place| survivors::task_on(servers, &place))
+            .transpose()?
+            .unwrap_or_default();
         let first = volumes::create_first(servers)?;
         note("writing the new cluster's data to the first server's volume");
         let mut arguments = source.arguments;

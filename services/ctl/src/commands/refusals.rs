@@ -93,8 +93,7 @@ fn merged(answers: Vec<v1::ListRefusedPodsResponse>, since_wall_ms: u64) -> Refu
     let dropped = answers
         .iter()
         .map(|answer| answer.dropped_until_wall_ms)
-        .max();
-    let dropped = dropped.filter(|until| *until > since_wall_ms).map(|until| {
+        .max().filter(|until| *until > since_wall_ms).map(|until| {
         format!(
             "pods that were refused an address up to {} may be missing from the list: the servers keep only the newest refusals",
             view::moment(until)

@@ -127,8 +127,9 @@ impl<'a> Change<'a> {
             _ => "it".to_owned(),
         };
         let name = metadata["name"].as_str()?;
-        let namespace = metadata["namespace"].as_str();
-        let namespace = namespace.map_or_else(String::new, |name| format!(" --namespace {name}"));
+        let namespace = metadata["namespace"]
+            .as_str()
+            .map_or_else(String::new, |name| format!(" --namespace {name}"));
         let target = format!("{}.berth.io {name}{namespace}", kind.to_lowercase());
         let verb = if self.command.ends_with("delete") {
             "delete"

@@ -103,8 +103,10 @@ fn exec_arguments(pod: &Value) -> Vec<String> {
 /// Finds the servers' pods. Searches the namespace of the last login first, then all namespaces,
 /// and then kubectl's current namespace.
 pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
-    let saved = Files::of_user().and_then(|files| files.namespace());
-    let saved = saved.ok().map(|name| format!("--namespace={name}"));
+    let saved = Files::of_user()
+        .and_then(|files| files.namespace())
+        .ok()
+        .map(|name| format!("--namespace={name}"));
     let mut reason = "there are none".to_owned();
     for scope in saved
         .as_deref()

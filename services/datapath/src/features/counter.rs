@@ -99,8 +99,8 @@ impl FlowSets {
     /// Returns the nftables rules that count packets in these sets. Each rule is a list of steps,
     /// and every packet matches exactly one rule.
     pub fn rules(&self) -> Vec<Vec<Step>> {
-        let transports = [Transport::Tcp, Transport::Udp, Transport::Sctp];
-        let transports = transports.map(|transport| Field::Protocol.is(&[transport as u8]));
+        let transports = [Transport::Tcp, Transport::Udp, Transport::Sctp]
+            .map(|transport| Field::Protocol.is(&[transport as u8]));
         let mut rules = Vec::new();
         for shape in shapes() {
             let family = Step::family(shape.is_ipv6);

@@ -269,8 +269,9 @@ impl FastPath {
         let fast = self
             .pods
             .values()
-            .filter(|pod| self.is_enabled && pod.mode() != PodMode::Ordinary);
-        let fast = fast.map(|pod| (pod.address, pod.link)).collect();
+            .filter(|pod| self.is_enabled && pod.mode() != PodMode::Ordinary)
+            .map(|pod| (pod.address, pod.link))
+            .collect();
         self.adoption.update(&self.folder, &fast, own);
     }
 
@@ -280,8 +281,8 @@ impl FastPath {
     fn write_maps(&mut self, pods: &BTreeMap<IpAddr, Pod>, lists: &Lists) -> Result<bool, Error> {
         let pods = pods
             .iter()
-            .map(|(address, pod)| (bpf::mapped(*address), pod.encode(*address)));
-        let pods = pods.collect();
+            .map(|(address, pod)| (bpf::mapped(*address), pod.encode(*address)))
+            .collect();
         let mut has_changed = self.policy.add(lists)?;
         has_changed |= self.pods.retain(&pods)?;
         has_changed |= self.pods.add(&pods)?;

@@ -254,8 +254,12 @@ impl CountingTable {
         is_counted: impl FnMut(&Pair) -> bool,
     ) -> Result<CountedConnections, Error> {
         let mut calls = self.read_calls(plan, resumed_at)?;
-        let from = self.read_until.replace(until).or(resumed_at);
-        let from = from.filter(|_| !calls.is_incomplete).unwrap_or(until);
+        let from = self
+            .read_until
+            .replace(until)
+            .or(resumed_at)
+            .filter(|_| !calls.is_incomplete)
+            .unwrap_or(until);
         calls.lacks_open = self.connections.is_partial;
         match Reading::take(from, is_counted) {
             Ok(reading) => {

@@ -112,8 +112,10 @@ impl ReversePathFilters {
         if self.is_saved {
             return Ok(());
         }
-        let lines = self.loosened.iter();
-        let lines = lines.map(|(link, value)| format!("{} {link} {value}\n", self.boot_id));
+        let lines = self
+            .loosened
+            .iter()
+            .map(|(link, value)| format!("{} {link} {value}\n", self.boot_id));
         let draft = self.file.with_extension("new");
         fs::write(&draft, String::from_iter(lines))
             .and_then(|()| fs::rename(&draft, &self.file))

@@ -123,8 +123,9 @@ impl RuleReader<'_> {
     /// is cached, because reading it takes a second on a node with many Services.
     pub fn nftables_chains(&mut self) -> io::Result<Vec<BaseChain>> {
         let monitor = &self.host.monitor;
-        let version = monitor.version(Source::Nftables);
-        let version = version.map(|_| monitor.rule_filter().bases_version);
+        let version = monitor
+            .version(Source::Nftables)
+            .map(|_| monitor.rule_filter().bases_version);
         let chains = self.host.base_chains.get(version, || {
             let chains = self.nftables.foreign_base_chains()?;
             monitor.rule_filter().bases.clone_from(&chains);
@@ -254,8 +255,9 @@ impl Lookups for RuleReader<'_> {
         if index == 0 {
             return Some(String::new());
         }
-        let links = self.host.links();
-        let links = links
+        let links = self
+            .host
+            .links()
             .map_err(|error| self.error = Some(io::Error::other(error)))
             .ok()?;
         Some(links.iter().find(|link| link.index == index)?.name.clone())

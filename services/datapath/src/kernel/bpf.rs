@@ -208,11 +208,13 @@ impl<K: Layout, V: Layout> Pinned<K, V> {
     /// from those of `K` and `V`.
     pub fn open(&self, folder: &Path) -> Result<Map<K, V>, Error> {
         let name = self.name;
-        let entries = self.untyped(folder).and_then(|map| match map {
-            AnyMap::Array(data) | AnyMap::LpmTrie(data) => AnyMap::HashMap(data).try_into(),
-            other => other.try_into(),
-        });
-        let entries = entries.map_err(|error| map_error("open", name, error))?;
+        let entries = self
+            .untyped(folder)
+            .and_then(|map| match map {
+                AnyMap::Array(data) | AnyMap::LpmTrie(data) => AnyMap::HashMap(data).try_into(),
+                other => other.try_into(),
+            })
+            .map_err(|error| map_error("open", name, error))?;
         Ok(Map { name, entries })
     }
 }
@@ -220,8 +222,11 @@ impl<K: Layout, V: Layout> Pinned<K, V> {
 /// Methods for an eBPF array that holds a single value.
 impl<V: Layout> Pinned<u32, V> {
     pub fn read(&self, folder: &Path) -> Result<V, Error> {
-        let bytes = self.open(folder)?.entries.get(&[0; 4], 0);
-        let bytes = bytes.map_err(|error| map_error("read", self.name, error))?;
+        let bytes = self
+            .open(folder)?
+            .entries
+            .get(&[0; 4], 0)
+            .map_err(|error| map_error("read", self.name, error))?;
         Ok(V::read(bytes.as_ref()))
     }
 
@@ -236,8 +241,9 @@ impl Pinned<u32, u64> {
     /// Reads a per-CPU array, and returns each element summed over all CPUs.
     pub fn sums(&self, folder: &Path) -> Result<Vec<u64>, Error> {
         let map = self.untyped(folder);
-        let array = map.and_then(PerCpuArray::<MapData, u64>::try_from);
-        let array = array.map_err(|error| map_error("open", self.name, error))?;
+        let array = map
+            .and_then(PerCpuArray::<MapData, u64>::try_from)
+            .map_err(|error| map_error("open", self.name, error))?;
         let sums = array.iter().map(|values| Ok(values?.iter().sum()));
         Result::from_iter(sums).map_err(|error| map_error("read", self.name, error))
     }
@@ -261,8 +267,10 @@ impl<K: Layout, V: Layout> Map<K, V> {
 
     /// Adds an entry, or replaces an existing one. Failures are counted for the agent's metrics.
     pub fn insert(&mut self, key: &K, value: &V) -> Result<(), Error> {
-        let inserted = self.entries.insert(key.to_bytes(), value.to_bytes(), 0);
-        let inserted = inserted.inspect_err(|_| count_refused_entry(self.name));
+        let inserted = self
+            .entries
+            .insert(key.to_bytes(), value.to_bytes(), 0)
+            .inspect_err(|_| count_refused_entry(self.name));
         inserted.map_err(|error| map_error("add an entry to", self.name, error))
     }
 

@@ -77,8 +77,9 @@ impl Node {
         }
         let left = self
             .requests()
-            .filter(|request| held.is_some_and(|held| may_have_moved(request, held)));
-        let left = left.map(|request| request.owner.clone()).collect();
+            .filter(|request| held.is_some_and(|held| may_have_moved(request, held)))
+            .map(|request| request.owner.clone())
+            .collect();
         let were_withdrawn = std::mem::replace(&mut self.withdrawn, left);
         self.fast_path.is_confirmed = held.is_some();
         // Restore the nftables table before the interfaces' sysctls. The sysctl `route_localnet`

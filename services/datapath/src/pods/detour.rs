@@ -108,8 +108,7 @@ pub fn for_groups(requests: &[&Request]) -> Vec<Chain> {
     }
     let neighbours = requests
         .iter()
-        .filter(|request| request.can_detour && request.side_link().is_some());
-    let neighbours = neighbours
+        .filter(|request| request.can_detour && request.side_link().is_some())
         .flat_map(|request| request.ips())
         .map(start_detour_rule);
     // Give the connection a different source port. If the backend is a local pod on a shared ENI,

@@ -375,8 +375,11 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
         .filter(|route| route.via_node && is_same_family(route.to.addr(), address));
     // Add explicit routes to the overlay's subnet, so that other pods stay reachable if another
     // interface takes over the default route.
-    let subnets = request.addresses.iter().map(|own| own.address.trunc());
-    let subnets = subnets.filter(|own| request.mode == Mode::Overlay && own.contains(&address));
+    let subnets = request
+        .addresses
+        .iter()
+        .map(|own| own.address.trunc())
+        .filter(|own| request.mode == Mode::Overlay && own.contains(&address));
     for to in routes
         .map(|route| route.to)
         .chain(subnets)

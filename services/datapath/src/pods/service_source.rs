@@ -84,8 +84,10 @@ fn service_matches(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool)
         return Vec::new();
     }
     let routes = callers.iter().flat_map(|request| &request.routes);
-    let cidrs = routes.filter(|route| route.via_node).map(|route| route.to);
-    let cidrs = cidrs.chain(service_cidrs.iter().map(IpNet::trunc));
+    let cidrs = routes
+        .filter(|route| route.via_node)
+        .map(|route| route.to)
+        .chain(service_cidrs.iter().map(IpNet::trunc));
     // Leave out routes to single addresses. Such a route leads to a node-local DNS cache, not to a
     // Service CIDR.
     let cidrs =

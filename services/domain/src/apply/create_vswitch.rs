@@ -129,8 +129,9 @@ pub(super) fn exclusions_with_cloud_reserved(
         let place = context.ledger.addresses.get(*at);
         place.is_some_and(|place| !is_forgettable(place.phase()))
     };
-    let unused = numbers.filter(|at| !is_used(at));
-    let unused = unused.map(|at| AddressRange::from_numbers(at, at));
+    let unused = numbers
+        .filter(|at| !is_used(at))
+        .map(|at| AddressRange::from_numbers(at, at));
     merge(row.excluded.iter().copied().chain(unused).collect())
 }
 

@@ -123,8 +123,7 @@ fn grant(
         return Ok(());
     }
     check_all_reported(context)?;
-    let ports = egress.free_ports(node, context.now_ms);
-    let ports = ports.ok_or_else(|| Refusal::InUse {
+    let ports = egress.free_ports(node, context.now_ms).ok_or_else(|| Refusal::InUse {
         what: "claim",
         name: claim.name.to_string(),
         by: "all its blocks of ports are taken or cooling; lower its portsPerNode, or run its pods on fewer nodes".into(),

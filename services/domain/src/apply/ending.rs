@@ -39,8 +39,10 @@ pub(super) fn end(
     allocation: &Arc<Allocation>,
     ending: Ending,
 ) {
-    let claim = allocation.claim.and_then(|id| context.ledger.claim(id));
-    let claim = claim.filter(|_| ending.kept != allocation.addresses);
+    let claim = allocation
+        .claim
+        .and_then(|id| context.ledger.claim(id))
+        .filter(|_| ending.kept != allocation.addresses);
     if claim.is_some_and(|claim| {
         migration::end_one_sandbox(context, changes, (claim, allocation), ending.settle_ms)
     }) {

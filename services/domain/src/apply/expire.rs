@@ -70,10 +70,14 @@ fn due_rows(context: &Context, limit: usize) -> Vec<(u64, Due)> {
         .map(|(at, number)| (at, Due::Cooling(number)));
     // No claim expires during a recovery, because a running pod may still use it.
     let claims = ledger.claims_due().map(|(at, id)| (at, Due::Claim(id)));
-    let tombstones = ledger.attachments.tombstones();
-    let tombstones = tombstones.map(|(at, hash, slot)| (at, Due::Tombstone { hash, slot }));
-    let requests = ledger.requests.due();
-    let requests = requests.map(|(at, hash, slot)| (at, Due::Request { hash, slot }));
+    let tombstones = ledger
+        .attachments
+        .tombstones()
+        .map(|(at, hash, slot)| (at, Due::Tombstone { hash, slot }));
+    let requests = ledger
+        .requests
+        .due()
+        .map(|(at, hash, slot)| (at, Due::Request { hash, slot }));
     let mut due = Vec::new();
     take_due(cooling, context.now_ms, limit, &mut due);
     take_due(claims, context.now_ms, limit, &mut due);

@@ -101,9 +101,13 @@ pub(super) fn revoke_node_certificate(
             .is_some_and(|at| at <= context.now_ms)
     };
     own.revocations.push(certificate.revocation(context.now_ms));
-    let others = context.ledger.identities().values();
-    let others = others.filter(|row| row.name != name && row.revocations.iter().any(is_expired));
-    let others = others.take(FORGOTTEN_MAX).map(|row| (**row).clone());
+    let others = context
+        .ledger
+        .identities()
+        .values()
+        .filter(|row| row.name != name && row.revocations.iter().any(is_expired))
+        .take(FORGOTTEN_MAX)
+        .map(|row| (**row).clone());
     for mut row in others.chain([own]) {
         row.revocations.retain(|revocation| !is_expired(revocation));
         changes.extend(change(context, row));

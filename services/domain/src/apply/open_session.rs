@@ -121,10 +121,12 @@ fn begin_session(context: &Context, command: &OpenSession) -> Decision {
         ending::end(context, &mut changes, allocation, Ending::default());
         changes.push(ending::allocation_removal(allocation));
     }
-    let strays = context.ledger.strays();
-    let strays =
-        strays.filter(|row| row.node == command.node && is_earlier_boot(&row.boot, command));
-    let strays: Vec<_> = strays.cloned().collect();
+    let strays: Vec<_> = context
+        .ledger
+        .strays()
+        .filter(|row| row.node == command.node && is_earlier_boot(&row.boot, command))
+        .cloned()
+        .collect();
     recovering::end_strays(context, &mut changes, &strays, 0);
     // After a recovery, opening a session also counts as the node's report of its pods. Older
     // agents cannot send a late report. They accept the ledger's list of pods as it is.

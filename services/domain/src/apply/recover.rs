@@ -135,8 +135,10 @@ fn check(context: &Context, command: &Recover) -> Result<(), Refusal> {
 /// Below cluster version 3, the list is empty. Such clusters have no ENIs, and their servers could
 /// not read the field.
 fn earlier_cluster_ids(context: &Context) -> Vec<ClusterId> {
-    let before = context.ledger.recovery();
-    let before = before.filter(|_| context.ledger.version() >= V3);
+    let before = context
+        .ledger
+        .recovery()
+        .filter(|_| context.ledger.version() >= V3);
     before.map_or_else(Vec::new, |row| row.former_cluster_ids().cloned().collect())
 }
 

@@ -24,10 +24,12 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
     }
     // Require an exact name match, because older releases treated names that differ in letter case
     // as different nodes.
-    let named = ledger.node_named(&command.name);
-    let named = named.filter(|other| other.name == command.name);
-    let known = ledger.node_identified(&command.identity);
-    let known = known.or_else(|| named.filter(|other| may_gain_identity(context, other)));
+    let named = ledger
+        .node_named(&command.name)
+        .filter(|other| other.name == command.name);
+    let known = ledger
+        .node_identified(&command.identity)
+        .or_else(|| named.filter(|other| may_gain_identity(context, other)));
     if let Some(other) = named
         && known.is_none_or(|known| known.id != other.id)
     {

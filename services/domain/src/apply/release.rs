@@ -32,8 +32,11 @@ pub(super) fn decide(context: &Context, command: &Release) -> Decided {
 fn release_attachment(context: &Context, command: &Release) -> Decided {
     let attachment = context.ledger.attachments.get(&command.key);
     let namesake = || {
-        let rows = context.ledger.attachments.iter();
-        let mut rows = rows.filter(|(_, row)| is_namesake(row.key(), &command.key));
+        let mut rows = context
+            .ledger
+            .attachments
+            .iter()
+            .filter(|(_, row)| is_namesake(row.key(), &command.key));
         rows.find_map(|(_, row)| row.allocation().map(|_| row))
     };
     let attachment = match attachment.and_then(|row| row.allocation()) {
@@ -54,8 +57,9 @@ fn release_attachment(context: &Context, command: &Release) -> Decided {
         if strays.is_empty() && session::is_of_ended_boot(context, command, NodeId(0)) {
             return Ok(Decision::nothing(Outcome::Released { released: false }));
         }
-        let key = attachment.map(|row| row.key().clone());
-        let key = key.unwrap_or_else(|| Arc::new(command.key.clone()));
+        let key = attachment
+            .map(|row| row.key().clone())
+            .unwrap_or_else(|| Arc::new(command.key.clone()));
         recovering::end_strays(context, &mut changes, &strays, settle_ms(command));
         changes.extend(tombstone_change(context, command, &key, None));
         return Ok(Decision {

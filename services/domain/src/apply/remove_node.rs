@@ -27,11 +27,12 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
     }
     let recovery = context.ledger.recovery();
     let is_report_pending = recovery.is_some_and(|row| row.waiting.contains(&command.node));
-    let strays = context
+    let strays: Vec<_> = context
         .ledger
         .strays()
-        .filter(|row| row.node == command.node);
-    let strays: Vec<_> = strays.cloned().collect();
+        .filter(|row| row.node == command.node)
+        .cloned()
+        .collect();
     if (is_report_pending || !strays.is_empty()) && !command.confirmed_dead {
         return Err(Refusal::InUse {
             what: "node",
@@ -43,9 +44,11 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
             ),
         });
     }
-    let lent = context.ledger.node_unbound_addresses(command.node);
-    let lent = lent.filter(|(_, state)| matches!(state, AddressState::Lent { .. }));
-    let lent = lent.count();
+    let lent = context
+        .ledger
+        .node_unbound_addresses(command.node)
+        .filter(|(_, state)| matches!(state, AddressState::Lent { .. }))
+        .count();
     if lent > 0 && !command.confirmed_dead {
         return Err(Refusal::InUse {
             what: "node",

@@ -72,8 +72,9 @@ fn free_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refus
         let reason = "it does not refer to a missing pod, node or claim";
         return Err(not_broken_error("address", address, reason));
     };
-    let vswitch = context.ledger.vswitch_containing(address);
-    let vswitch = vswitch
+    let vswitch = context
+        .ledger
+        .vswitch_containing(address)
         .ok_or_else(|| not_broken_error("address", address, why))?
         .id;
     let before = context.ledger.address_state(address);

@@ -79,8 +79,10 @@ fn check_vswitches(context: &Context, command: &SetNodePool) -> Result<(), Refus
         let reason = format!("must have 1 to {VSWITCHES_MAX} entries, but has {count}");
         return Err(invalid("vswitches", reason));
     }
-    let rows = command.vswitches.iter().map(|id| context.vswitch(*id));
-    let rows: Vec<&Arc<VSwitch>> = rows
+    let rows: Vec<&Arc<VSwitch>> = command
+        .vswitches
+        .iter()
+        .map(|id| context.vswitch(*id))
         .map(|entry| entry.map(|entry| &entry.row))
         .collect::<Result<_, _>>()?;
     rows.iter()
@@ -227,11 +229,11 @@ fn blocked(enis: &[EniId]) -> Result<Vec<EniId>, Refusal> {
 fn check_nodes(context: &Context, before: &NodePool, after: &NodePool) -> Result<(), Refusal> {
     let nodes: Vec<_> = context.ledger.nodes_of(before.id).collect();
     if before.mode != after.mode && !nodes.is_empty() {
-        let names = nodes
+        let names: Vec<String> = nodes
             .iter()
             .take(NODES_LISTED_MAX)
-            .map(|node| node.name.to_string());
-        let names: Vec<String> = names.collect();
+            .map(|node| node.name.to_string())
+            .collect();
         return Err(Refusal::InUse {
             what: "node pool",
             name: before.name.to_string(),

@@ -72,8 +72,10 @@ fn check_vswitches(context: &Context, spec: &PodNetworkingSpec) -> Result<(), Re
         let reason = format!("has {count} entries, at most {VSWITCHES_MAX} are allowed");
         return Err(invalid("vswitches", reason));
     }
-    let rows = spec.vswitches.iter().map(|id| context.vswitch(*id));
-    let rows: Vec<&Arc<VSwitch>> = rows
+    let rows: Vec<&Arc<VSwitch>> = spec
+        .vswitches
+        .iter()
+        .map(|id| context.vswitch(*id))
         .map(|entry| entry.map(|entry| &entry.row))
         .collect::<Result<_, _>>()?;
     if let Some((_, row)) = rows.iter().enumerate().find(|(place, row)| {

@@ -134,8 +134,11 @@ fn check_family(
 }
 
 fn check_overlap(context: &Context, after: &VSwitch) -> Result<(), Refusal> {
-    let others = context.ledger.vswitches.iter();
-    let mut others = others.filter(|entry: &&Entry| entry.row.id != after.id);
+    let mut others = context
+        .ledger
+        .vswitches
+        .iter()
+        .filter(|entry: &&Entry| entry.row.id != after.id);
     let hit = others.find_map(|entry| {
         let other_subnet = entry.row.subnets();
         let mut pairs = other_subnet.flat_map(|other_subnet| {
@@ -170,11 +173,13 @@ fn check_use(
     warm: &[Change],
     is_removed: impl Fn(IpAddr) -> bool,
 ) -> Result<(), Refusal> {
-    let freed = warm.iter().filter_map(|change| match change {
-        Change::Address { address, .. } => Some(*address),
-        _ => None,
-    });
-    let freed: BTreeSet<IpAddr> = freed.collect();
+    let freed: BTreeSet<IpAddr> = warm
+        .iter()
+        .filter_map(|change| match change {
+            Change::Address { address, .. } => Some(*address),
+            _ => None,
+        })
+        .collect();
     let mut used = Vec::new();
     let mut count = 0;
     for subnet in before.subnets() {

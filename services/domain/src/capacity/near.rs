@@ -11,8 +11,8 @@ pub(super) fn closest_names<'a>(typed: &str, names: impl Iterator<Item = &'a str
     // Skip names of a very different length. They cannot be close, and computing the distance is
     // expensive for long strings.
     let about = names.filter(|name| name.len().abs_diff(typed.len()) <= CHANGES_MAX);
-    let measured = about.map(|name| (edit_distance(typed, name), name));
-    let mut measured: Vec<(usize, &str)> = measured
+    let mut measured: Vec<(usize, &str)> = about
+        .map(|name| (edit_distance(typed, name), name))
         .filter(|(changes, _)| *changes <= CHANGES_MAX)
         .collect();
     measured.sort_by_key(|(changes, _)| *changes);

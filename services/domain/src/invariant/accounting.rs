@@ -156,8 +156,9 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
 pub(super) fn free_counts_are_correct(ledger: &Ledger) -> Result<(), Violation> {
     for vswitch in ledger.vswitches() {
         for subnet in vswitch.subnets() {
-            let taken = ledger.addresses.span(subnet.span());
-            let taken = taken
+            let taken = ledger
+                .addresses
+                .span(subnet.span())
                 .filter(|(_, place)| place.phase() != Phase::Free)
                 .count();
             let counts = initial_counts(vswitch);

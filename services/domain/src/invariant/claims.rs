@@ -101,8 +101,10 @@ fn has_its_template(ledger: &Ledger, claim: &Claim) -> bool {
     let ClaimIdentity::Slot { number, .. } = &claim.name.identity else {
         return true;
     };
-    let template = claim.name.template();
-    let template = template.and_then(|name| ledger.claim_template(&name));
+    let template = claim
+        .name
+        .template()
+        .and_then(|name| ledger.claim_template(&name));
     template.is_some_and(|row| {
         *number < row.slots && row.vswitch == claim.vswitch && row.permits(&claim.addresses)
     })
@@ -131,8 +133,10 @@ pub fn claim_given_to_entitled_pod(
             (ClaimIdentity::Pod(pod), _) => *pod == bind.pod.name,
             (ClaimIdentity::Interface(of), _) => of.pod == bind.pod.name,
             (ClaimIdentity::Slot { .. }, BindClaim::Slot { workload, .. }) => {
-                let template = claim.name.template();
-                let template = template.and_then(|name| was.claim_template(&name));
+                let template = claim
+                    .name
+                    .template()
+                    .and_then(|name| was.claim_template(&name));
                 template.is_some_and(|row| row.workload == *workload)
             }
             (ClaimIdentity::Key(own), BindClaim::Key { key, .. }) => own == key,

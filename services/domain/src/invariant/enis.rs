@@ -39,8 +39,9 @@ pub(super) fn addresses_match_enis(ledger: &Ledger) -> Result<(), Violation> {
         }
     }
     for node in ledger.nodes() {
-        let vlans = { ledger.enis_of(node.id) }.filter_map(|eni| eni.vlan);
-        let mut vlans: Vec<u16> = vlans.collect();
+        let mut vlans: Vec<u16> = { ledger.enis_of(node.id) }
+            .filter_map(|eni| eni.vlan)
+            .collect();
         vlans.sort_unstable();
         if let Some(pair) = vlans.windows(2).find(|pair| pair[0] == pair[1]) {
             let what = format!("VLAN {} on node {} is used by two ENIs", pair[0], node.name);

@@ -193,8 +193,10 @@ impl Ledger {
             after.is_some_and(|row| row.contains(at) && !row.excludes(at))
         };
         let subnets = before.iter().flat_map(|row| row.subnets());
-        let used = subnets.flat_map(|subnet| self.addresses.span(subnet.span()));
-        let used: Vec<u128> = used.map(|(number, _)| number).collect();
+        let used: Vec<u128> = subnets
+            .flat_map(|subnet| self.addresses.span(subnet.span()))
+            .map(|(number, _)| number)
+            .collect();
         let (stay, go): (Vec<u128>, Vec<u128>) = used.into_iter().partition(is_kept);
         for number in go {
             self.install_address(id, number, None);

@@ -194,8 +194,10 @@ impl Nodes {
 
     /// Iterates in order over the addresses on the node that are not assigned to a pod.
     pub(crate) fn unbound_addresses(&self, id: NodeId) -> impl Iterator<Item = u128> {
-        let here = self.get(id).into_iter();
-        let here = here.flat_map(|entry| entry.unbound.iter());
+        let here = self
+            .get(id)
+            .into_iter()
+            .flat_map(|entry| entry.unbound.iter());
         let kept = (id == NO_NODE).then(|| self.on_detached_enis.iter());
         here.chain(kept.into_iter().flatten())
             .map(|(number, ())| number)

@@ -154,8 +154,11 @@ impl Records {
                 Part::PodNetworkings,
             ),
             Part::PodNetworkings => {
-                let rows = ledger.pod_networkings().cloned();
-                let rows = rows.map(Record::PodNetworking).collect();
+                let rows = ledger
+                    .pod_networkings()
+                    .cloned()
+                    .map(Record::PodNetworking)
+                    .collect();
                 (rows, Part::ClaimTemplates)
             }
             Part::ClaimTemplates => {
@@ -258,8 +261,9 @@ impl Records {
 }
 
 fn slots_by_generation(ledger: &Ledger) -> Vec<u32> {
-    let rows = ledger.attachments.iter();
-    let mut rows: Vec<_> = rows
+    let mut rows: Vec<_> = ledger
+        .attachments
+        .iter()
         .filter_map(|(slot, row)| Some((row.allocation()?.generation, slot)))
         .collect();
     rows.sort_unstable();
@@ -295,11 +299,11 @@ fn addresses(ledger: &Ledger, from: u128, implied: &[u128]) -> (Vec<Record>, Par
 }
 
 fn tombstones(ledger: &Ledger) -> Vec<Record> {
-    let rows = ledger
+    let mut rows: Vec<&Tombstone> = ledger
         .attachments
         .iter()
-        .filter_map(|(_, row)| row.tombstone());
-    let mut rows: Vec<&Tombstone> = rows.collect();
+        .filter_map(|(_, row)| row.tombstone())
+        .collect();
     rows.sort_by_key(|row| (row.expires_at_ms, &row.key));
     rows.into_iter().cloned().map(Record::Tombstone).collect()
 }

@@ -97,8 +97,8 @@ fn between<'a>(
 ) -> impl Iterator<Item = Finding> + 'a {
     let pairs = vswitch
         .cidrs()
-        .flat_map(|cidr| other.cidrs().map(move |other_cidr| (cidr, other_cidr)));
-    let pairs = pairs.filter(|(cidr, other_cidr)| overlap(cidr, other_cidr));
+        .flat_map(|cidr| other.cidrs().map(move |other_cidr| (cidr, other_cidr)))
+        .filter(|(cidr, other_cidr)| overlap(cidr, other_cidr));
     pairs.map(|(cidr, other_cidr)| Finding::PodOverlap {
         cidr,
         vswitch: vswitch.name.clone(),

@@ -46,8 +46,10 @@ fn check_instance_type(plan: &Plan, pool: &NodePool, instance_type: &InstanceTyp
     });
     // Skip the conflict between eRDMA and dual stack, because it is already reported once for the
     // pool.
-    let obstacles = capacity.obstacles.into_iter();
-    let obstacles = obstacles.filter(|obstacle| *obstacle != Obstacle::RdmaWithDualStack);
+    let obstacles = capacity
+        .obstacles
+        .into_iter()
+        .filter(|obstacle| *obstacle != Obstacle::RdmaWithDualStack);
     let mut findings: Vec<Finding> = obstacles
         .map(|obstacle| {
             let (pool, instance_type) = name();

@@ -83,8 +83,10 @@ fn requirement(text: &str) -> Result<LabelRequirement, String> {
     } else {
         (text, LabelOperator::Exists, None)
     };
-    let values = values.into_iter().flat_map(|values| values.split(','));
-    let values = values.map(|value| LabelValue::new(value.trim()));
+    let values = values
+        .into_iter()
+        .flat_map(|values| values.split(','))
+        .map(|value| LabelValue::new(value.trim()));
     Ok(LabelRequirement {
         key: LabelKey::new(key.trim()).map_err(|error| format!("{error}; {FORM}"))?,
         operator,

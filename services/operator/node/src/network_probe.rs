@@ -155,8 +155,7 @@ fn routes(ipv4: &str, ipv6: &str) -> Vec<String> {
     let all = ipv4
         .lines()
         .filter_map(of_ipv4)
-        .chain(ipv6.lines().filter_map(of_ipv6));
-    let all = all
+        .chain(ipv6.lines().filter_map(of_ipv6))
         .filter(|route| route.prefix_len() >= 8)
         .map(|route| route.trunc());
     let merged = IpNet::aggregate(&all.collect());

@@ -224,8 +224,9 @@ impl ClientCertificate {
     /// Creates a CertificateSigningRequest for `key`, and returns the signed certificate. There is
     /// no timeout, because the operator may start later than this node.
     async fn request_certificate(&self, key: &KeyPair) -> Result<String, Trouble> {
-        let client = cluster::client(self.kubeconfig.as_deref()).await;
-        let client = client.map_err(|error| Trouble::Unconfigured(chain(&error)))?;
+        let client = cluster::client(self.kubeconfig.as_deref())
+            .await
+            .map_err(|error| Trouble::Unconfigured(chain(&error)))?;
         let requests: Api<CertificateSigningRequest> = Api::all(client);
         let request = self.request(key)?;
         let made = with_timeout(requests.create(&PostParams::default(), &request)).await?;

@@ -249,8 +249,9 @@ impl Secrets {
     /// Returns the cluster IPs of the named Service.
     pub async fn addresses(&self, service: &str) -> Result<Vec<String>, Trouble> {
         let found = with_timeout(self.services.get_opt(service)).await?;
-        let spec = found.and_then(|found| found.spec);
-        let spec = spec.ok_or_else(|| Trouble::NoService(service.to_owned()))?;
+        let spec = found
+            .and_then(|found| found.spec)
+            .ok_or_else(|| Trouble::NoService(service.to_owned()))?;
         let all = spec
             .cluster_ips
             .into_iter()

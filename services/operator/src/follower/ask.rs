@@ -129,8 +129,9 @@ async fn page<K: Object>(
         continue_token,
         ..ListParams::default()
     };
-    let request = Request::new(K::path()).list(&parameters);
-    let request = request.map_err(kube::Error::BuildRequest)?;
+    let request = Request::new(K::path())
+        .list(&parameters)
+        .map_err(kube::Error::BuildRequest)?;
     let list: List<K> = timeout(ANSWER_WITHIN, client.request(request)).await??;
     let items = list.items.unwrap_or_default().into_iter();
     Ok(Page {
@@ -146,8 +147,9 @@ async fn changes<K: Object>(client: &kube::Client, since: String) -> Result<Chan
         timeout: Some(WATCH_FOR.as_secs() as u32),
         ..WatchParams::default()
     };
-    let request = Request::new(K::path()).watch(&parameters, &since);
-    let request = request.map_err(kube::Error::BuildRequest)?;
+    let request = Request::new(K::path())
+        .watch(&parameters, &since)
+        .map_err(kube::Error::BuildRequest)?;
     let events = timeout(ENDED_WITHIN, client.request_events::<K>(request)).await??;
     let events = Box::pin(events.map(|event| match event? {
         WatchEvent::Added(object) | WatchEvent::Modified(object) => {

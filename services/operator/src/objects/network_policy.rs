@@ -118,12 +118,15 @@ fn port(port: NetworkPolicyPort) -> Option<PolicyPort> {
 }
 
 fn selector(selector: LabelSelector) -> PolicySelector {
-    let labels = selector.match_labels.into_iter().flatten();
-    let labels = labels.map(|(key, value)| PolicyRequirement {
-        key,
-        operator: "In".to_owned(),
-        values: vec![value],
-    });
+    let labels = selector
+        .match_labels
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| PolicyRequirement {
+            key,
+            operator: "In".to_owned(),
+            values: vec![value],
+        });
     let expressions = each(selector.match_expressions, |expression| PolicyRequirement {
         key: expression.key,
         operator: expression.operator,

@@ -143,12 +143,13 @@ impl Pod {
     /// returns `None` if it could not.
     fn unconfined_reason(&self) -> Option<String> {
         let spec = &self.spec;
-        let containers = [
+        let mut containers = [
             &spec.containers,
             &spec.init_containers,
             &spec.ephemeral_containers,
-        ];
-        let mut containers = containers.into_iter().flatten();
+        ]
+        .into_iter()
+        .flatten();
         self.own_kernel_reason()
             .or_else(|| containers.find_map(Container::unconfined_reason))
     }
@@ -189,8 +190,8 @@ impl Pod {
         let annotated = interfaces
             .into_iter()
             .filter_map(|interface| interface.ips)
-            .flatten();
-        let annotated = annotated.filter_map(|text| Some(parse::address(&text).ok()?.to_string()));
+            .flatten()
+            .filter_map(|text| Some(parse::address(&text).ok()?.to_string()));
         PodAddresses {
             annotated: annotated
                 .filter(|address| !status.contains(address))

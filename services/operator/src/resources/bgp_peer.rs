@@ -87,8 +87,11 @@ impl Spec for BgpPeer {
             with_sessions: true,
         };
         let mut all = at.berth.list_bgp_peers(request).await?;
-        let row = all.peers.into_iter().find(|row| row.name == at.name);
-        let row = row.ok_or_else(|| not_found(at.name))?;
+        let row = all
+            .peers
+            .into_iter()
+            .find(|row| row.name == at.name)
+            .ok_or_else(|| not_found(at.name))?;
         all.sessions.retain(|session| session.peer == at.name);
         let established = all
             .sessions
@@ -182,8 +185,9 @@ impl SecretReference {
             return Err(Problem::invalid("passwordSecret.namespace", why));
         }
         let secrets = Api::<Secret>::namespaced(context.kubernetes.clone(), namespace);
-        let found = with_timeout(secrets.get_opt(name)).await;
-        let found = found.map_err(|failure| Problem::unresolved("passwordSecret", &failure))?;
+        let found = with_timeout(secrets.get_opt(name))
+            .await
+            .map_err(|failure| Problem::unresolved("passwordSecret", &failure))?;
         found.ok_or_else(|| {
             let message = format!(
                 "passwordSecret: the namespace {namespace} has no Secret {name}; create it, with the key {PASSWORD_KEY}"
@@ -197,8 +201,10 @@ impl SecretReference {
 /// Secret created from a file may contain.
 fn password(secret: &Secret) -> Result<String, Problem> {
     let bytes = secret.data.as_ref().and_then(|data| data.get(PASSWORD_KEY));
-    let text = bytes.and_then(|bytes| str::from_utf8(&bytes.0).ok());
-    let text = text.unwrap_or_default().trim_start_matches('\u{feff}');
+    let text = bytes
+        .and_then(|bytes| str::from_utf8(&bytes.0).ok())
+        .unwrap_or_default()
+        .trim_start_matches('\u{feff}');
     match text.trim_end_matches(['\r', '\n']) {
         "" => {
             let name = secret.name_any();
@@ -221,14 +227,15 @@ async fn select_nodes(
     let nodes = Api::<Node>::all(kubernetes.clone());
     let mut names = BTreeSet::new();
     for selector in selectors {
-        let selector = Selector::try_from(selector.clone());
-        let selector = selector.map_err(|why| Problem::invalid(field, why))?;
+        let selector =
+            Selector::try_from(selector.clone()).map_err(|why| Problem::invalid(field, why))?;
         if selector.selects_all() {
             return Ok(None);
         }
         let matching = ListParams::default().labels_from(&selector);
-        let list = with_timeout(nodes.list_metadata(&matching)).await;
-        let list = list.map_err(|failure| Problem::unresolved(field, &failure))?;
+        let list = with_timeout(nodes.list_metadata(&matching))
+            .await
+            .map_err(|failure| Problem::unresolved(field, &failure))?;
         names.extend(list.iter().map(ResourceExt::name_any));
     }
     Ok((!selectors.is_empty()).then(|| Vec::from_iter(names)))

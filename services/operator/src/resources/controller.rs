@@ -140,8 +140,8 @@ impl<'a, S: Spec> Controller<'a, S> {
     where
         'a: 'o,
     {
-        let spec = S::deserialize(&object.data["spec"]);
-        let spec = spec.map_err(|error| Problem::invalid("spec", error))?;
+        let spec = S::deserialize(&object.data["spec"])
+            .map_err(|error| Problem::invalid("spec", error))?;
         let at = Target {
             berth: self.context.berth,
             cluster: self.context.cluster,
@@ -402,7 +402,7 @@ fn describe_reverted_change(before: Option<&Value>, after: &Value) -> String {
     };
     let changed = before
         .iter()
-        .filter(|(field, value)| after[field] != **value);
-    let changed = changed.map(|(field, value)| format!("{field} was set to {value}"));
+        .filter(|(field, value)| after[field] != **value)
+        .map(|(field, value)| format!("{field} was set to {value}"));
     changed.collect::<Vec<_>>().join(", ")
 }

@@ -86,8 +86,7 @@ async fn outcomes(
     let troubles = berth
         .list_troubles(ListTroublesRequest { cluster })
         .await?
-        .troubles;
-    let troubles = troubles
+        .troubles
         .into_iter()
         .filter(|trouble| trouble.kind == Kind::IPAM_CLAIM.name);
     let refused = |trouble: Trouble| {

@@ -154,8 +154,9 @@ pub(super) fn selector_text(
     field: &str,
     selector: &Option<LabelSelector>,
 ) -> Result<Option<String>, Problem> {
-    let read = selector.clone().map(kube::core::Selector::try_from);
-    let read = read
+    let read = selector
+        .clone()
+        .map(kube::core::Selector::try_from)
         .transpose()
         .map_err(|why| Problem::invalid(field, why))?;
     Ok(read.map(|selector| selector.to_string()))

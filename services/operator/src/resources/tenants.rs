@@ -5,8 +5,9 @@
 /// Replaces HOLDER in the message "address A is held by HOLDER (state: S)" if it is a pod or claim
 /// outside `namespace`.
 pub fn hide_holder(message: &str, cluster: &str, namespace: &str) -> String {
-    let parts = message.split_once(" is held by ");
-    let parts = parts.and_then(|(before, rest)| Some((before, rest.split_once(" (state: ")?)));
+    let parts = message
+        .split_once(" is held by ")
+        .and_then(|(before, rest)| Some((before, rest.split_once(" (state: ")?)));
     let Some((before, (holder, after))) = parts else {
         return message.to_owned();
     };

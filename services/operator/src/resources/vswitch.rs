@@ -268,8 +268,10 @@ impl VSwitch {
             ("auto_assign", self.auto_assign.is_none()),
         ];
         let present = absent.into_iter().filter(|(_, is_absent)| !is_absent);
-        let paths = present.map(|(path, _)| path.to_owned());
-        let paths = paths.chain(self.outside.paths(at.status)).collect();
+        let paths = present
+            .map(|(path, _)| path.to_owned())
+            .chain(self.outside.paths(at.status))
+            .collect();
         SetVSwitchRequest {
             change: whole.change,
             name: whole.name,

@@ -89,8 +89,8 @@ impl<'a> Webhook<'a> {
         settings: watch::Receiver<Option<Settings>>,
     ) -> Result<(), Error> {
         let address = self.address;
-        let listener = Listener::bind(address, Port::Http).await;
-        let listener = listener
+        let listener = Listener::bind(address, Port::Http)
+            .await
             .map_err(|error| format!("cannot listen on {address} ({error}); free that port"))?;
         let files = TlsFiles {
             authority: files.authority,

@@ -65,9 +65,10 @@ pub struct Inventory {
 /// members.
 pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bool) {
     let clients = berth.within(ANSWER_WITHIN).each();
-    let asked = snapshot.servers.iter_mut();
-    let asked =
-        asked.filter(|server| server.is_running() && !(has_leader && is_ready(&server.pod)));
+    let asked = snapshot
+        .servers
+        .iter_mut()
+        .filter(|server| server.is_running() && !(has_leader && is_ready(&server.pod)));
     future::join_all(asked.map(async |server| {
         let name = server.pod.name_any();
         let (_, client) = clients.get(super::record::ordinal(&name)?)?;
@@ -165,12 +166,15 @@ impl Inventory {
     /// marked unless that copy has the same cluster id as `list`, or no cluster has been created
     /// yet.
     pub fn mark_other_ledgers(&mut self, list: Option<&ListMembersResponse>, has_begun: bool) {
-        let running = self.lineage.as_ref().zip(list);
-        let running = running.filter(|(copy, list)| copy.summary.cluster_id == list.cluster_id);
-        let running = running.map(|(copy, list)| Summary {
-            revision: list.revision,
-            ..copy.summary.clone()
-        });
+        let running = self
+            .lineage
+            .as_ref()
+            .zip(list)
+            .filter(|(copy, list)| copy.summary.cluster_id == list.cluster_id)
+            .map(|(copy, list)| Summary {
+                revision: list.revision,
+                ..copy.summary.clone()
+            });
         if running.is_some() || !has_begun {
             for data in &mut self.data {
                 data.other_ledger = data.other_ledger(running.as_ref());

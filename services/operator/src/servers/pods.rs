@@ -66,11 +66,14 @@ pub async fn reconcile(
             .rebuild
             .is_some_and(|lock| lock.order_for(server).is_some())
     };
-    let builder = snapshot.servers.iter().find(is_builder);
-    let builder = builder.map(|server| Members {
-        voters: [server.pod.name_any()].into(),
-        ..Members::default()
-    });
+    let builder = snapshot
+        .servers
+        .iter()
+        .find(is_builder)
+        .map(|server| Members {
+            voters: [server.pod.name_any()].into(),
+            ..Members::default()
+        });
     if let Some(intruder) = intruder(&snapshot.servers, builder.as_ref().unwrap_or(state.members)) {
         evict(apis, intruder, &snapshot.servers).await?;
     }

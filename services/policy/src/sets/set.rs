@@ -78,8 +78,13 @@ impl Set {
         if let Some(snapshot) = &self.snapshot {
             return snapshot.clone();
         }
-        let members = self.key.1.scan(cluster).into_iter();
-        let members: Vec<_> = members.map(|member| (member, true)).collect();
+        let members: Vec<_> = self
+            .key
+            .1
+            .scan(cluster)
+            .into_iter()
+            .map(|member| (member, true))
+            .collect();
         self.members = members.len();
         let mut changes = self.encode(id, &members);
         if changes.is_empty() {

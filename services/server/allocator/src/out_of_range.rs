@@ -47,8 +47,8 @@ pub fn check<'a>(
 
 fn outside<'a>(vswitches: impl Iterator<Item = &'a Arc<VSwitch>> + Clone) -> String {
     let count = vswitches.clone().count();
-    let named = vswitches.take(CIDRS_NAMED_MAX);
-    let mut named: Vec<String> = named
+    let mut named: Vec<String> = vswitches
+        .take(CIDRS_NAMED_MAX)
         .map(|row| format!("{} {}", row.name, cidrs(row)))
         .collect();
     if count > CIDRS_NAMED_MAX {

@@ -113,11 +113,12 @@ impl AddressRequest {
     fn choose_claim(&mut self, pod: &Pod, interface: &Interface<'_>, rows: &impl Rows) {
         let row = |identity| rows.claim_row(&pod.claim_name(identity)).cloned();
         let asked = &self.asked;
-        let owned = pod.owned_claim(interface.link.interface);
-        let owned = owned.filter(|identity| match identity {
-            ClaimIdentity::Vm(_) => asked.key().is_none() && row(identity.clone()).is_some(),
-            _ => true,
-        });
+        let owned = pod
+            .owned_claim(interface.link.interface)
+            .filter(|identity| match identity {
+                ClaimIdentity::Vm(_) => asked.key().is_none() && row(identity.clone()).is_some(),
+                _ => true,
+            });
         if let Some(own) = interface.own_claim {
             self.claim = Part::Set(Wanted::Own, Source::Claim(Arc::clone(own)));
             self.existing = Some(Arc::clone(own));
@@ -183,7 +184,7 @@ impl AddressRequest {
             Wanted::Slot(_) => "a slot".to_owned(),
             Wanted::Owned(identity) => format!("claim {identity}"),
         });
-        let parts = [
+        let mut parts: Vec<_> = [
             claim,
             self.addresses.described(ToString::to_string),
             self.vswitches.described(|ids| vswitch_names(ids, rows)),
@@ -191,8 +192,10 @@ impl AddressRequest {
                 .described(|groups| format!("security groups {}", joined(groups, ", "))),
             self.policy
                 .described(|policy| format!("release policy {}", policy_annotation_value(*policy))),
-        ];
-        let mut parts: Vec<_> = parts.into_iter().flatten().collect();
+        ]
+        .into_iter()
+        .flatten()
+        .collect();
         parts.dedup();
         let phrase = |alike: &[(String, String)]| {
             let values = joined(alike.iter().map(|(value, _)| value), ", ");

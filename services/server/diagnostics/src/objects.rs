@@ -117,11 +117,13 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let of_node = |name: &str, reason, message| Finding::new(reason, Subject::node(name), message);
     // Report a node as unknown only if the operator has sent a report since the node was refused.
     // Until then, a new machine's Node object may simply not have been reported yet.
-    let refused = facts.refused_nodes().into_iter().filter(|(_, wait)| {
-        wait.reason != Some(Reason::UnknownNode) || !facts.any_may_predate(wait.since_ms)
-    });
-    let refused =
-        refused.filter_map(|(name, wait)| Some(of_node(name.as_str(), wait.reason?, wait.why)));
+    let refused = facts
+        .refused_nodes()
+        .into_iter()
+        .filter(|(_, wait)| {
+            wait.reason != Some(Reason::UnknownNode) || !facts.any_may_predate(wait.since_ms)
+        })
+        .filter_map(|(name, wait)| Some(of_node(name.as_str(), wait.reason?, wait.why)));
     let moved = ledger.nodes().filter_map(|node| {
         let moved = backend.registration.relabelled_warning(ledger, node.id)?;
         Some(of_node(node.name.as_str(), Reason::Relabelled, moved))
@@ -138,18 +140,22 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     });
     // Don't report unresponsive agents until the operator has reported to this leader. Without that
     // report, we don't know which nodes are being removed on purpose.
-    let silent = nodes_that_need_agent(ledger).filter(|node| {
-        backend.sessions.is_agent_silent(ledger, node.id) && !backend.sessions.awaits_operator()
-    });
-    let silent = silent.map(|node| {
-        of_node(
-            node.name.as_str(),
-            Reason::AgentSilent,
-            silent_agent(node.name.as_str()),
-        )
-    });
-    let terway = backend.terway.leftover_warnings(ledger, facts).into_iter();
-    let terway = terway.map(|(node, message)| of_node(&node, Reason::TerwayRemains, message));
+    let silent = nodes_that_need_agent(ledger)
+        .filter(|node| {
+            backend.sessions.is_agent_silent(ledger, node.id) && !backend.sessions.awaits_operator()
+        })
+        .map(|node| {
+            of_node(
+                node.name.as_str(),
+                Reason::AgentSilent,
+                silent_agent(node.name.as_str()),
+            )
+        });
+    let terway = backend
+        .terway
+        .leftover_warnings(ledger, facts)
+        .into_iter()
+        .map(|(node, message)| of_node(&node, Reason::TerwayRemains, message));
     refused
         .chain(moved)
         .chain(missing)

@@ -481,8 +481,10 @@ impl Facts {
     ) -> Kubelet {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
-        let list = state.clusters.get(cluster);
-        let list = list.and_then(|known| known.usable(now_ms).ok().flatten());
+        let list = state
+            .clusters
+            .get(cluster)
+            .and_then(|known| known.usable(now_ms).ok().flatten());
         let is_fresh = |list: &&List| now_ms <= list.last_report_ms + FRESH_MS;
         let Some(list) = list.filter(is_fresh) else {
             return Kubelet::Unknown;
@@ -503,9 +505,10 @@ impl Facts {
     pub fn has_lost_node(&self, name: &str, is_ours: impl Fn(&str) -> bool + Copy) -> bool {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
-        let lists = state.real_clusters().map(|(_, known)| known);
-        let lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
-        let mut lists = lists
+        let mut lists = state
+            .real_clusters()
+            .map(|(_, known)| known)
+            .filter_map(|known| known.usable(now_ms).ok().flatten())
             .filter(|list| now_ms <= list.last_report_ms + FRESH_MS)
             .peekable();
         lists.peek().is_some() && lists.all(|list| list.has_lost_node(name, is_ours))

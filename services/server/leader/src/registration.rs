@@ -151,8 +151,9 @@ impl Registration {
         if known.last.is_none() {
             self.check_first_agent(&known.node, opening).await?;
         }
-        let is_wiped = self.is_wiped(&known, opening);
-        let is_wiped = is_wiped.map_err(|failure| self.or_locked_out(&known.node, failure))?;
+        let is_wiped = self
+            .is_wiped(&known, opening)
+            .map_err(|failure| self.or_locked_out(&known.node, failure))?;
         let is_another = matches!(
             relation,
             Relation::OtherMachine | Relation::SharesKernel | Relation::Namesake

@@ -209,8 +209,10 @@ impl NodeSessions {
         let epoch = renewal.epoch;
         // Record the renewal before confirming the leadership with a quorum. If the leader decides
         // to end the session after this point, the agent is sure to learn of it.
-        let recorded = self.sessions.record_renewal(epoch, renewal.sent_at_ms);
-        let recorded = recorded.map_err(|failure| self.with_leader_hint(failure));
+        let recorded = self
+            .sessions
+            .record_renewal(epoch, renewal.sent_at_ms)
+            .map_err(|failure| self.with_leader_hint(failure));
         if matches!(recorded, Err(Failure::Busy { .. })) {
             let renewal = renewal.clone();
             let reserved = Arc::clone(&self.reserved);
@@ -463,8 +465,10 @@ fn renewal_reply(
         }
     })?;
     let missed = renewal.absent.iter().filter_map(|(key, generation)| {
-        let stray = ledger.node_strays(node).find(|row| *row.key == *key);
-        let stray = stray.map(|row| Arc::new(row.allocation()));
+        let stray = ledger
+            .node_strays(node)
+            .find(|row| *row.key == *key)
+            .map(|row| Arc::new(row.allocation()));
         let row = stray.or_else(|| ledger.allocation(key).cloned())?;
         (row.generation == *generation && row.node == node).then_some(row)
     });

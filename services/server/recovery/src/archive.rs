@@ -111,8 +111,12 @@ impl fmt::Display for Location {
 pub(crate) async fn download(bucket: &str, key: &str, into: &Path) -> Result<(), Error> {
     let (prefix, name) = key.rsplit_once('/').unwrap_or(("", key));
     let mut options = File::options();
-    let file = options.write(true).create_new(true).mode(0o600).open(into);
-    let mut file = file.map_err(Error::disk("create", into))?;
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(into)
+        .map_err(Error::disk("create", into))?;
     let write = |bytes: &[u8]| {
         io::Write::write_all(&mut file, bytes)
             .map(|()| true)

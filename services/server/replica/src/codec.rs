@@ -39,10 +39,10 @@ pub(crate) fn decode_chunk(bytes: &[u8]) -> Result<Vec<Record>, Error> {
     let [COMPRESSED_TAG, compressed @ ..] = bytes else {
         return Ok(Chunk::from_bytes(bytes)?.records);
     };
-    let plain = lz4_flex::block::decompress(compressed, CHUNK_BYTES_MAX);
-    let plain = plain.map_err(|_| Error::Malformed {
-        what: "a compressed chunk",
-    })?;
+    let plain =
+        lz4_flex::block::decompress(compressed, CHUNK_BYTES_MAX).map_err(|_| Error::Malformed {
+            what: "a compressed chunk",
+        })?;
     Ok(Chunk::from_bytes(&plain)?.records)
 }
 

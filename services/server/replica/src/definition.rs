@@ -57,8 +57,11 @@ pub struct DefinedSubnet {
 /// Formats address ranges for a message, for example "10.0.0.5-10.0.0.9, 10.0.0.20". Lists at most
 /// `RANGES_NAMED_MAX` of them.
 pub fn describe_ranges(ranges: &[AddressRange]) -> String {
-    let named = ranges.iter().take(RANGES_NAMED_MAX);
-    let mut named: Vec<String> = named.map(ToString::to_string).collect();
+    let mut named: Vec<String> = ranges
+        .iter()
+        .take(RANGES_NAMED_MAX)
+        .map(ToString::to_string)
+        .collect();
     if ranges.len() > RANGES_NAMED_MAX {
         named.push(format!("{} more ranges", ranges.len() - RANGES_NAMED_MAX));
     }

@@ -138,8 +138,8 @@ impl Gauges {
         let asked = backend.clone();
         let seen = backend
             .reads
-            .read_frozen(move |ledger, status| take_readings(ledger, status, &asked));
-        let seen = seen.await?;
+            .read_frozen(move |ledger, status| take_readings(ledger, status, &asked))
+            .await?;
         self.show_addresses(&seen);
         self.show_raft(&seen.status);
         let Sizes {

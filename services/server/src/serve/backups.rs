@@ -69,8 +69,8 @@ pub(super) fn start(
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .build();
-    let runtime = runtime.map_err(|source| super::system("runtime", source))?;
+        .build()
+        .map_err(|source| super::system("runtime", source))?;
     let run = move || {
         if let Err(error) = rustix::process::nice(NICE) {
             debug!(%error, "the backups' thread keeps its priority");

@@ -37,8 +37,9 @@ async fn own_region(note: &Note) -> Result<RegionId, Error> {
     if let Some(region) = note.read().and_then(RegionId::new) {
         return Ok(region);
     }
-    let region = client::instance_region(&|name| std::env::var(name).ok()).await;
-    let region = region.map_err(|error| Error::Region(error.to_string()))?;
+    let region = client::instance_region(&|name| std::env::var(name).ok())
+        .await
+        .map_err(|error| Error::Region(error.to_string()))?;
     tracing::info!(%region, "read the region from the instance metadata");
     if let Err(error) = note.write(region.as_str()) {
         tracing::warn!(%error, "cannot save the region, so the next start asks the instance metadata again; check the data directory's disk");

@@ -207,7 +207,9 @@ fn acceptor(
     certificates: Option<Certificates>,
     revocations: Arc<Revocations>,
 ) -> Result<Option<Acceptor>, Error> {
-    let acceptor = certificates.map(Acceptor::new).transpose();
-    let acceptor = acceptor.map_err(Error::Certificates)?;
+    let acceptor = certificates
+        .map(Acceptor::new)
+        .transpose()
+        .map_err(Error::Certificates)?;
     Ok(acceptor.map(|acceptor| acceptor.with_denylist(revocations)))
 }

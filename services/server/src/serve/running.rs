@@ -285,14 +285,13 @@ impl Running {
     ) {
         let metrics = MetricRegistry::new();
         let calls = Calls::register(&metrics);
-        let own = [
+        let own: Vec<_> = [
             ("client", &client_certificates),
             ("peer", &self.dialer.certificates),
-        ];
-        let own: Vec<_> = own
-            .into_iter()
-            .filter_map(|(listener, files)| Some((listener, files.clone()?)))
-            .collect();
+        ]
+        .into_iter()
+        .filter_map(|(listener, files)| Some((listener, files.clone()?)))
+        .collect();
         let forecaster = Forecaster::new(self.engine.backend().reads, self.queries.runtime());
         let findings = LeaderFindings::new(self.engine.backend(), self.policies.clone());
         let gauges = Gauges::register(

@@ -103,8 +103,9 @@ impl<M: StateMachine> Seat<M> {
         N: StateMachine<Effect = M::Effect>,
     {
         let outputs = outputs.into_iter();
-        let events = outputs.filter_map(|output| self.desk.event(output, machine));
-        let events: Vec<Event<M>> = events.collect();
+        let events: Vec<Event<M>> = outputs
+            .filter_map(|output| self.desk.event(output, machine))
+            .collect();
         if !events.is_empty() {
             (self.sink)(events);
         }

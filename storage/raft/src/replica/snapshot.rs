@@ -272,8 +272,8 @@ impl<M: StateMachine> Replica<M> {
             .snapshots
             .arrived
             .take()
-            .filter(|arrived| offered.as_ref() == Some(&arrived.meta));
-        let arrived = arrived.ok_or(Fatal::SnapshotMissing { index })?;
+            .filter(|arrived| offered.as_ref() == Some(&arrived.meta))
+            .ok_or(Fatal::SnapshotMissing { index })?;
         self.node
             .mut_store()
             .reset(arrived.meta.index, arrived.meta.term);

@@ -220,8 +220,10 @@ impl HistoryReader {
         } else {
             &[]
         };
-        let newest = postings.iter().filter(|posting| posting.hash() == hash);
-        let newest = newest.map(|posting| query.rank(state.block_first_revisions[posting.block()]));
+        let newest = postings
+            .iter()
+            .filter(|posting| posting.hash() == hash)
+            .map(|posting| query.rank(state.block_first_revisions[posting.block()]));
         let mut indexes = state.indexes.clone();
         indexes.retain(|index| query.overlaps(index.revisions, index.wall_ms));
         indexes.sort_by_key(|index| query.rank_of(index));

@@ -254,8 +254,11 @@ impl Staging {
             } else {
                 0
             };
-            let superfluous = staged.chunks.into_keys().filter(|number| *number >= kept);
-            let superfluous = superfluous.chain(staged.empty);
+            let superfluous = staged
+                .chunks
+                .into_keys()
+                .filter(|number| *number >= kept)
+                .chain(staged.empty);
             garbage.extend(superfluous.map(|number| IVec::from(&key(staged.generation, number))));
         }
         garbage

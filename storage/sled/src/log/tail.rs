@@ -112,8 +112,12 @@ impl<'a> Change<'a> {
         first: u64,
         changes: &mut sled::Batch,
     ) -> Result<(), Error> {
-        let kept = self.before.chunks.range(..first).next_back();
-        let kept = kept.map(|(start, chunk)| (*start, *chunk));
+        let kept = self
+            .before
+            .chunks
+            .range(..first)
+            .next_back()
+            .map(|(start, chunk)| (*start, *chunk));
         for (start, chunk) in self.before.chunks.range(first..) {
             database.remove_parts(changes, &chunk::key(*start), chunk.parts);
         }

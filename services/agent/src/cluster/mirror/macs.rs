@@ -82,8 +82,11 @@ impl Mirror {
     /// Returns the MACs that a switch may still have cached for the address: those of its previous
     /// node, and those of removed nodes.
     pub fn stale_macs(&self, address: IpAddr) -> Vec<Mac> {
-        let holder = self.former.holders.get(&address);
-        let holder = holder.and_then(|id| self.state.nodes.get(id));
+        let holder = self
+            .former
+            .holders
+            .get(&address)
+            .and_then(|id| self.state.nodes.get(id));
         let macs = holder.into_iter().flat_map(|node| &node.macs);
         macs.chain(&self.former.macs).copied().collect()
     }

@@ -7,8 +7,10 @@ use ipnet::IpNet;
 
 pub fn decode(subnet: &PodSubnet) -> Option<Outside> {
     let outside = subnet.outside.as_ref()?;
-    let exempt = outside.masquerade_exempt.iter();
-    let exempt = exempt.filter_map(|cidr| Some(parse::network(cidr).ok()?.trunc()));
+    let exempt = outside
+        .masquerade_exempt
+        .iter()
+        .filter_map(|cidr| Some(parse::network(cidr).ok()?.trunc()));
     let routers = outside.routers.iter().flat_map(|text| parse::address(text));
     Some(Outside {
         vswitch: subnet.vswitch.clone(),

@@ -159,8 +159,11 @@ impl Exporter {
             from_wall_ms,
             until_wall_ms,
         };
-        let answer = self.client.export_flows(request).await;
-        let answer = answer.map_err(|error| error.to_string())?;
+        let answer = self
+            .client
+            .export_flows(request)
+            .await
+            .map_err(|error| error.to_string())?;
         self.interval = INTERVAL_MIN.max(Duration::from_millis(answer.interval_ms));
         answer
             .listing
@@ -182,8 +185,9 @@ impl Exporter {
                 None => spool.begin(wall_ms())?,
             }
             spool.drain(output::print)
-        });
-        let written = written.await.map_err(|panic| panic.to_string())?;
+        })
+        .await
+        .map_err(|panic| panic.to_string())?;
         written.map_err(|error| format!("cannot write to stdout or --state-dir: {error}"))
     }
 }
@@ -191,8 +195,10 @@ impl Exporter {
 /// Formats a listing as JSON lines: first the gaps in the records, then the flows, oldest first.
 fn lines(node: &str, listing: &ListFlowsResponse) -> impl Iterator<Item = Value> {
     let gaps = listing.gaps.iter().map(|gap| json!({"gap": gap}));
-    let flows = listing.flows.iter().rev();
-    let flows = flows
+    let flows = listing
+        .flows
+        .iter()
+        .rev()
         .filter(|flow| flow.calls > 0 || flow.open > 0)
         .map(move |flow| json!({"flow": flow, "duplicate": is_duplicate(flow, node)}));
     gaps.chain(flows).map(move |mut line| {

@@ -81,8 +81,8 @@ async fn receive_all(
         let query = queries
             .message()
             .await
-            .map_err(|status| status.message().to_owned())?;
-        let query = query.ok_or("the server closed the stream")?;
+            .map_err(|status| status.message().to_owned())?
+            .ok_or("the server closed the stream")?;
         if query.now_wall_ms > 0 {
             flows
                 .offset

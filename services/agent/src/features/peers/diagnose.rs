@@ -33,10 +33,10 @@ impl<'a> PeerSnapshot<'a> {
         uplink: &'a Uplink,
         (paths, subnets): (Option<BTreeMap<NodeId, Path>>, Vec<IpNet>),
     ) -> Self {
-        let holders = subnets
+        let holders: BTreeMap<_, _> = subnets
             .into_iter()
-            .map(|subnet| (subnet, state.nodes_with_addresses_in(subnet)));
-        let holders: BTreeMap<_, _> = holders.collect();
+            .map(|subnet| (subnet, state.nodes_with_addresses_in(subnet)))
+            .collect();
         let mut peers = state.nodes.clone();
         peers.retain(|node, peer| {
             let has_path = paths.as_ref().is_some_and(|paths| paths.contains_key(node));

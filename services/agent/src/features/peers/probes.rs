@@ -96,8 +96,8 @@ impl Probes {
         let cursor = self.cursor.or_else(anywhere).unwrap_or(0);
         let around = targets
             .range(cursor.saturating_add(1)..)
-            .chain(targets.range(..=cursor));
-        let around = around.map(|(node, _)| *node);
+            .chain(targets.range(..=cursor))
+            .map(|(node, _)| *node);
         let mut chosen = Vec::from_iter(around.clone().take(PEERS_PER_ROUND));
         self.cursor = chosen.last().copied();
         let has_failed = |node: &NodeId| {
@@ -155,8 +155,11 @@ fn probe_link(
     let small = neighbour::ping(interface, source, &asked, 0)?;
     let alive = asked.iter().zip(&small).filter(|(_, mac)| mac.is_some());
     let alive = Vec::from_iter(alive.map(|((address, _), mac)| (*address, *mac)));
-    let large = mtu.map(|mtu| neighbour::ping(interface, source, &alive, mtu as usize));
-    let mut large = large.transpose()?.into_iter().flatten();
+    let mut large = mtu
+        .map(|mtu| neighbour::ping(interface, source, &alive, mtu as usize))
+        .transpose()?
+        .into_iter()
+        .flatten();
     let outcome = |mac: Option<Mac>| match (mac.map(|_| large.next()), mtu) {
         (None, _) => Outcome::Silent,
         (Some(Some(None)), Some(mtu)) => Outcome::TooLarge(mtu),

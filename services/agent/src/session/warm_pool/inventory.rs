@@ -95,8 +95,11 @@ impl Inventory {
     }
 
     pub fn on_links(&self) -> Vec<IpAddr> {
-        let sets = self.open.iter().chain(&self.locked);
-        let sets = sets.filter(|set| is_on_link(&set.fencing));
+        let sets = self
+            .open
+            .iter()
+            .chain(&self.locked)
+            .filter(|set| is_on_link(&set.fencing));
         sets.flat_map(|set| addresses(&texts(set))).collect()
     }
 
@@ -153,8 +156,11 @@ impl Inventory {
         let (opened, closed) = kept.partition(is_open);
         let is_busy =
             |at: &String| changed.contains(at) || self.reserved.contains(at) || is_used(at);
-        let back = back.iter().filter(|set| !texts(set).iter().any(is_busy));
-        let back: Vec<String> = back.flat_map(texts).collect();
+        let back: Vec<String> = back
+            .iter()
+            .filter(|set| !texts(set).iter().any(is_busy))
+            .flat_map(texts)
+            .collect();
         let is_news = !back.is_empty() && back != self.returned.0;
         self.returned = (back, list.revision, false);
         self.open = opened;

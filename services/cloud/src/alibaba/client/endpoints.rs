@@ -133,8 +133,8 @@ impl Endpoints {
         region: &RegionId,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, NotAnEndpoint> {
-        let inside = variable("ALIBABA_CLOUD_VPC_ENDPOINT_ENABLED");
-        let inside = inside.is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        let inside = variable("ALIBABA_CLOUD_VPC_ENDPOINT_ENABLED")
+            .is_some_and(|text| text.eq_ignore_ascii_case("true"));
         let non_empty = |name: &str| variable(name).filter(|text| !text.is_empty());
         let of = |name: &str, product: Product| {
             let text = non_empty(name).unwrap_or_else(|| default_host(product, region, inside));

@@ -111,12 +111,15 @@ impl Metadata<'_> {
         let request: Outgoing = request
             .body(Default::default())
             .map_err(|error| wrong(Cause::Credentials, error.to_string()))?;
-        let answer = self.transport.send(endpoint, request, &|| true).await;
-        let answer = answer.map_err(|failure| match failure {
-            // Report `NotSent` even if the outcome of this request is unknown. What matters to the
-            // caller is its own API call, which needed this metadata and was never sent.
-            Failure::NotSent(why) | Failure::Unknown(why) => wrong(Cause::NotSent, why),
-        })?;
+        let answer = self
+            .transport
+            .send(endpoint, request, &|| true)
+            .await
+            .map_err(|failure| match failure {
+                // Report `NotSent` even if the outcome of this request is unknown. What matters to the
+                // caller is its own API call, which needed this metadata and was never sent.
+                Failure::NotSent(why) | Failure::Unknown(why) => wrong(Cause::NotSent, why),
+            })?;
         match answer.status {
             200 => Ok(String::from_utf8(answer.body).unwrap_or_default()),
             status => Err(wrong(

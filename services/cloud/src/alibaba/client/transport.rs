@@ -72,8 +72,9 @@ impl Transport {
     pub fn new(roots: RootCertStore) -> Result<Self, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider);
-        let config = config.with_safe_default_protocol_versions();
-        let config = config.map_err(|error| error.to_string())?;
+        let config = config
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?;
         let config = config.with_root_certificates(roots).with_no_client_auth();
         Ok(Self {
             tls: TlsConnector::from(Arc::new(config)),
@@ -136,11 +137,12 @@ impl Transport {
             firewall"
             ))
         };
-        let connected = timeout(CONNECT_LIMIT, self.connect(endpoint)).await;
-        let connected = connected.unwrap_or_else(|_| {
-            let seconds = CONNECT_LIMIT.as_secs();
-            Err(format!("the connection timed out after {seconds} s"))
-        });
+        let connected = timeout(CONNECT_LIMIT, self.connect(endpoint))
+            .await
+            .unwrap_or_else(|_| {
+                let seconds = CONNECT_LIMIT.as_secs();
+                Err(format!("the connection timed out after {seconds} s"))
+            });
         Ok((connected.map_err(not_sent)?, true))
     }
 
@@ -162,14 +164,15 @@ impl Transport {
 
     async fn connect(&self, endpoint: &Endpoint) -> Result<SendRequest<Full<Bytes>>, String> {
         let describe = |error: std::io::Error| error.to_string();
-        let stream = TcpStream::connect((endpoint.host(), endpoint.port())).await;
-        let stream = stream.map_err(describe)?;
+        let stream = TcpStream::connect((endpoint.host(), endpoint.port()))
+            .await
+            .map_err(describe)?;
         stream.set_nodelay(true).map_err(describe)?;
         if !endpoint.is_tls() {
             return handshake(Box::new(stream)).await;
         }
-        let name = ServerName::try_from(endpoint.host().to_owned());
-        let name = name.map_err(|error| error.to_string())?;
+        let name =
+            ServerName::try_from(endpoint.host().to_owned()).map_err(|error| error.to_string())?;
         let stream = self.tls.connect(name, stream).await.map_err(describe)?;
         handshake(Box::new(stream)).await
     }
@@ -210,8 +213,10 @@ async fn exchange(
 }
 
 async fn read_body(body: Incoming) -> Result<Vec<u8>, String> {
-    let body = Limited::new(body, BODY_MAX).collect().await;
-    let body = body.map_err(|error| chain(error.as_ref()))?;
+    let body = Limited::new(body, BODY_MAX)
+        .collect()
+        .await
+        .map_err(|error| chain(error.as_ref()))?;
     Ok(body.to_bytes().to_vec())
 }
 

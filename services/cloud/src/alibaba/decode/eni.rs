@@ -46,15 +46,21 @@ pub fn assigned4(document: Assigned4Document) -> Result<Decoded, Unreadable> {
     let set = document.assigned_private_ip_addresses_set;
     let set = list("AssignedPrivateIpAddressesSet", set)?;
     let addresses = list("PrivateIpSet", set.private_ip_set)?;
-    let addresses = addresses.0.into_iter().map(|text| address(Some(text)));
-    let addresses = addresses.collect::<Result<_, _>>()?;
+    let addresses = addresses
+        .0
+        .into_iter()
+        .map(|text| address(Some(text)))
+        .collect::<Result<_, _>>()?;
     Ok((document.request_id, Body::Assigned4(addresses)))
 }
 
 pub fn assigned6(document: Assigned6Document) -> Result<Decoded, Unreadable> {
     let addresses = list("Ipv6Sets", document.ipv6_sets)?;
-    let addresses = addresses.0.into_iter().map(|text| address(Some(text)));
-    let addresses = addresses.collect::<Result<_, _>>()?;
+    let addresses = addresses
+        .0
+        .into_iter()
+        .map(|text| address(Some(text)))
+        .collect::<Result<_, _>>()?;
     Ok((document.request_id, Body::Assigned6(addresses)))
 }
 
@@ -70,12 +76,18 @@ fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
         .ipv4_prefix_sets
         .0
         .into_iter()
-        .chain(document.ipv6_prefix_sets.0);
-    let prefixes = prefixes.map(|entry| address(entry.prefix));
-    let groups = document.security_group_ids.0.into_iter();
-    let groups = groups.map(|group| required("SecurityGroupId", Some(group), SecurityGroupId::new));
-    let ipv6 = document.ipv6_sets.0.into_iter();
-    let ipv6 = ipv6.map(|entry| address(entry.ipv6_address));
+        .chain(document.ipv6_prefix_sets.0)
+        .map(|entry| address(entry.prefix));
+    let groups = document
+        .security_group_ids
+        .0
+        .into_iter()
+        .map(|group| required("SecurityGroupId", Some(group), SecurityGroupId::new));
+    let ipv6 = document
+        .ipv6_sets
+        .0
+        .into_iter()
+        .map(|entry| address(entry.ipv6_address));
     let (primary, secondary) =
         addresses4(document.private_ip_address, document.private_ip_sets.0).map_err(of)?;
     Ok(Eni {

@@ -41,16 +41,22 @@ fn instance_type(document: InstanceTypeDocument) -> Result<InstanceTypeFacts, Un
 
 pub fn instances(document: InstancesDocument) -> Result<Decoded, Unreadable> {
     let instances = list("Instances", document.instances)?;
-    let instances = instances.0.into_iter().map(instance);
-    let instances = instances.collect::<Result<_, _>>()?;
+    let instances = instances
+        .0
+        .into_iter()
+        .map(instance)
+        .collect::<Result<_, _>>()?;
     Ok((document.request_id, Body::Instances(instances)))
 }
 
 fn instance(document: InstanceDocument) -> Result<Instance, Unreadable> {
     let vpc = document.vpc_attributes.unwrap_or_default().vpc_id;
     let kind = document.instance_type;
-    let groups = document.security_group_ids.0.into_iter();
-    let groups = groups.map(|group| required("SecurityGroupId", Some(group), SecurityGroupId::new));
+    let groups = document
+        .security_group_ids
+        .0
+        .into_iter()
+        .map(|group| required("SecurityGroupId", Some(group), SecurityGroupId::new));
     Ok(Instance {
         id: required("InstanceId", document.instance_id, InstanceId::new)?,
         instance_type: required("InstanceType", kind, InstanceTypeName::new)?,
@@ -89,10 +95,12 @@ pub fn eni_quota(document: AccountAttributesDocument) -> Result<Decoded, Unreada
         found.and_then(|item| item.attribute_values),
     )?;
     let value = values.0.into_iter().next().and_then(|item| item.value);
-    let quota = value.as_deref().and_then(|text| text.parse().ok());
-    let quota = quota.ok_or_else(|| {
-        format!("the cloud account's ENI quota {ENI_QUOTA} is {value:?}, which is not a number")
-    })?;
+    let quota = value
+        .as_deref()
+        .and_then(|text| text.parse().ok())
+        .ok_or_else(|| {
+            format!("the cloud account's ENI quota {ENI_QUOTA} is {value:?}, which is not a number")
+        })?;
     Ok((document.request_id, Body::EniQuota(quota)))
 }
 

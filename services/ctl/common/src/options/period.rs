@@ -23,13 +23,15 @@ impl Period {
     /// Returns an error message if the period is empty because it ends before it starts, or if it
     /// starts in the future.
     pub fn validation_error(&self) -> Option<String> {
-        let future = self.since.filter(|since| *since > Moment::now());
-        let future = future.map(|since| {
-            format!(
-                "--since is in the future ({}); choose an earlier time, or wait with --follow",
-                moment(since.0)
-            )
-        });
+        let future = self
+            .since
+            .filter(|since| *since > Moment::now())
+            .map(|since| {
+                format!(
+                    "--since is in the future ({}); choose an earlier time, or wait with --follow",
+                    moment(since.0)
+                )
+            });
         self.reversed_error().or(future)
     }
 

@@ -97,13 +97,13 @@ impl ImpliedValues {
     pub fn warnings(&self, rows: &Rows, existing: &[v1::VSwitch]) -> Vec<String> {
         let new = rows
             .iter()
-            .filter_map(|(_, entry)| entry.as_ref()?.settings());
-        let new = new.flat_map(|settings| {
-            [
-                [&settings.ipv4_cidr, &settings.ipv4_gateway, &settings.zone],
-                [&settings.ipv6_cidr, &settings.ipv6_gateway, &settings.zone],
-            ]
-        });
+            .filter_map(|(_, entry)| entry.as_ref()?.settings())
+            .flat_map(|settings| {
+                [
+                    [&settings.ipv4_cidr, &settings.ipv4_gateway, &settings.zone],
+                    [&settings.ipv6_cidr, &settings.ipv6_gateway, &settings.zone],
+                ]
+            });
         let old = existing.iter().flat_map(|existing_subnet| {
             [
                 [

@@ -26,13 +26,13 @@ pub(super) fn boot_time_ms() -> Result<u64, Error> {
     let seconds = text
         .split(' ')
         .next()
-        .and_then(|text| text.parse::<f64>().ok());
-    let seconds = seconds.ok_or_else(|| Error::Unreadable {
-        path: UPTIME_FILE.into(),
-        source: io::Error::other(
-            "the file does not begin with a number; run the command directly on the node",
-        ),
-    })?;
+        .and_then(|text| text.parse::<f64>().ok())
+        .ok_or_else(|| Error::Unreadable {
+            path: UPTIME_FILE.into(),
+            source: io::Error::other(
+                "the file does not begin with a number; run the command directly on the node",
+            ),
+        })?;
     Ok((seconds * 1_000.0) as u64)
 }
 

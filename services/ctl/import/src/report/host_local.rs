@@ -77,8 +77,9 @@ impl Import {
 
     fn summary(&self) -> String {
         let counted = Outcome::ALL.map(|outcome| (self.count(outcome), outcome.label()));
-        let counted = counted.iter().filter(|(count, _)| *count > 0);
         let counted: Vec<String> = counted
+            .iter()
+            .filter(|(count, _)| *count > 0)
             .map(|(count, word)| format!("{count} {word}"))
             .collect();
         let tried = if self.dry_run {

@@ -180,8 +180,10 @@ fn compare_rest<'a>(
             leak("is gone");
             continue;
         };
-        let own = shown.interfaces.range((podref.as_str(), "")..);
-        let mut own = own.take_while(|((path, _), _)| *path == podref);
+        let mut own = shown
+            .interfaces
+            .range((podref.as_str(), "")..)
+            .take_while(|((path, _), _)| *path == podref);
         if own.any(|((_, name), is_confirmed)| {
             (ifname.is_empty() || *name == ifname)
                 && (*is_confirmed || shown.addresses.contains(&address))

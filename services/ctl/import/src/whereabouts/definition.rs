@@ -135,12 +135,12 @@ impl Definition {
                 ),
             };
         };
-        let original = object
+        let original: Option<Value> = object
             .metadata
             .annotations
             .get(ORIGINAL)
-            .filter(|_| is_switched);
-        let original: Option<Value> = original.and_then(|text| serde_json::from_str(text).ok());
+            .filter(|_| is_switched)
+            .and_then(|text| serde_json::from_str(text).ok());
         let ipam = original
             .as_ref()
             .and_then(|original| original.pointer(&at))

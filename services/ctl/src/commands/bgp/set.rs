@@ -161,12 +161,14 @@ impl Set {
     }
 
     fn check_required(&self) -> Result<(), Error> {
-        let missing = [
+        let missing: Vec<&str> = [
             self.my_asn.is_none().then_some("--my-asn"),
             self.peer_asn.is_none().then_some("--peer-asn"),
             self.peer_address.is_none().then_some("--peer-address"),
-        ];
-        let missing: Vec<&str> = missing.into_iter().flatten().collect();
+        ]
+        .into_iter()
+        .flatten()
+        .collect();
         if missing.is_empty() {
             Ok(())
         } else {

@@ -20,8 +20,9 @@ pub(super) fn asn(text: &str) -> Result<u32, String> {
     let lower = text.trim().to_lowercase();
     let digits = ["asn", "as"]
         .iter()
-        .find_map(|prefix| lower.strip_prefix(*prefix));
-    let digits = digits.unwrap_or(&lower).trim_start();
+        .find_map(|prefix| lower.strip_prefix(*prefix))
+        .unwrap_or(&lower)
+        .trim_start();
     // Reject leading zeros in asdot notation. Routers never print them, so the dot in "65.001" is
     // probably a thousands separator.
     let half = |half: &str| {

@@ -41,8 +41,10 @@ async fn verify_server(
     // The fallback style is never needed, because the template is a valid constant.
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     loop {
-        let message = stream.message().await;
-        let message = message.map_err(|status| Error::CutShort(status.message().to_owned()))?;
+        let message = stream
+            .message()
+            .await
+            .map_err(|status| Error::CutShort(status.message().to_owned()))?;
         let Some(message) = message else {
             return Err(Error::CutShort("the server closed the stream".to_owned()));
         };

@@ -178,8 +178,9 @@ async fn compare_histories(
         .await?;
     // Skip servers that do not answer. Either they are too old to support this call, or another
     // part of the check reports them as unreachable.
-    let answered = answers.into_iter();
-    let answered = answered.filter_map(|(endpoint, answer)| Some((endpoint, answer.ok()?)));
+    let answered = answers
+        .into_iter()
+        .filter_map(|(endpoint, answer)| Some((endpoint, answer.ok()?)));
     let (endpoints, through): (Vec<String>, Vec<u64>) = answered
         .map(|(endpoint, answer)| (endpoint, answer.through_revision))
         .unzip();

@@ -17,8 +17,9 @@ pub(super) async fn repair(
     dry_run: bool,
 ) -> Result<Box<dyn Document>, Error> {
     let client = session.client();
-    let planned = client.plan_repair(v1::PlanRepairRequest { limit: 0 });
-    let planned = planned.await?;
+    let planned = client
+        .plan_repair(v1::PlanRepairRequest { limit: 0 })
+        .await?;
     let mut repairs = Repairs::new(dry_run, planned.revision);
     for finding in planned.findings {
         let mut mended = Repair::planned(finding.clone());

@@ -137,13 +137,13 @@ fn choose(nodes: &[Node], named: &[String]) -> Result<(Node, Option<Node>), Erro
     let first = named
         .first()
         .copied()
-        .or_else(|| ready().min_by_key(|node| rank(node)));
-    let first = first.ok_or_else(|| {
-        Error::with_remedy(
-            "no node is ready",
-            "see `kubectl describe nodes`, and the log of berth-agent",
-        )
-    })?;
+        .or_else(|| ready().min_by_key(|node| rank(node)))
+        .ok_or_else(|| {
+            Error::with_remedy(
+                "no node is ready",
+                "see `kubectl describe nodes`, and the log of berth-agent",
+            )
+        })?;
     let others = ready().filter(|node| *node != first);
     let second = named
         .get(1)

@@ -136,11 +136,11 @@ impl Client {
     pub fn run(self, timeout: Duration) -> Box<dyn Document> {
         let deadline = Instant::now() + timeout;
         let failures = thread::scope(|scope| {
-            let running = self
+            let running: Vec<_> = self
                 .probes
                 .iter()
-                .map(|probe| scope.spawn(move || probe.retry_until(deadline)));
-            let running: Vec<_> = running.collect();
+                .map(|probe| scope.spawn(move || probe.retry_until(deadline)))
+                .collect();
             let join = |handle: thread::ScopedJoinHandle<'_, _>| {
                 handle
                     .join()

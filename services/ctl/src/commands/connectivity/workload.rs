@@ -148,8 +148,11 @@ impl Workload {
         let Some(pod) = paths.first().map(|path| path.pod.name()) else {
             return Ok(());
         };
-        let probes = paths.iter().map(|path| serde_json::to_string(&path.probe));
-        let probes: Vec<String> = probes.collect::<Result<_, _>>().map_err(Error::Json)?;
+        let probes: Vec<String> = paths
+            .iter()
+            .map(|path| serde_json::to_string(&path.probe))
+            .collect::<Result<_, _>>()
+            .map_err(Error::Json)?;
         let timeout = format!("--timeout={}ms", timeout.as_millis());
         let mut command = vec![
             "exec",

@@ -37,8 +37,10 @@ pub(super) fn asks_for(filters: &[Filter], columns: &[&str]) -> bool {
 /// Adds conditions to `request` so that the server skips events that `filters` would reject. A
 /// condition may be looser than its filter, but is never stricter, so no matching event is lost.
 pub(super) fn narrow(request: &mut v1::ListHistoryRequest, filters: &[Filter]) {
-    let conditions = filters.iter().filter_map(condition);
-    let conditions = conditions.filter(|text| text.len() <= CONDITION_BYTES_MAX);
+    let conditions = filters
+        .iter()
+        .filter_map(condition)
+        .filter(|text| text.len() <= CONDITION_BYTES_MAX);
     request.conditions = conditions.take(CONDITIONS_MAX).collect();
     for filter in filters.iter().filter(|candidate| candidate.is_on("time")) {
         let wall_ms = time::parse(&filter.value).map_or(0, |moment| moment.0);

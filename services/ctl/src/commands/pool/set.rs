@@ -179,11 +179,13 @@ impl Set {
             network_policy_exempt: self.network_policy_exempt.unwrap_or(false),
             update_mask: named,
         };
-        let known = session.client().get_node_pool(v1::GetNodePoolRequest {
-            name: request.name.clone(),
-            stale: false,
-        });
-        let known = known.await;
+        let known = session
+            .client()
+            .get_node_pool(v1::GetNodePoolRequest {
+                name: request.name.clone(),
+                stale: false,
+            })
+            .await;
         let is_new = known
             .as_ref()
             .is_err_and(|error| error.code() == v1::RefusalCode::NotFound);

@@ -148,11 +148,12 @@ fn compare(
     registered: &BTreeSet<String>,
     status: v1::GetRecoveryResponse,
 ) -> (Rebuilt, bool) {
-    let waiting = status
+    let waiting: BTreeSet<&String> = status
         .recovery
         .iter()
-        .flat_map(|recovery| &recovery.waiting);
-    let waiting: BTreeSet<&String> = waiting.map(|node| &node.name).collect();
+        .flat_map(|recovery| &recovery.waiting)
+        .map(|node| &node.name)
+        .collect();
     let is_unregistered = |node: &&Node| !registered.contains(&node.name);
     let mut answering = nodes.iter().filter(|node| node.is_reachable);
     let is_more_to_come =

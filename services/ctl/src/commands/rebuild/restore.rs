@@ -146,11 +146,10 @@ impl Restore {
             node: backup.node.clone(),
             ..Task::default()
         };
-        let others = backups
+        let others: Vec<String> = backups
             .iter()
             .rev()
-            .filter(|other| other.name != backup.name);
-        let others: Vec<String> = others
+            .filter(|other| other.name != backup.name)
             .map(|other| format!("{}{}", other.name, node_suffix(&other.node)))
             .collect();
         let recovery = task.run(servers)?.map_err(|reason| {
@@ -357,19 +356,20 @@ fn list(
 /// server's data. Errors are printed but not returned, because an unreachable backup store must not
 /// block a recovery.
 pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
-    let listed = location(servers).and_then(|location| {
-        list(
-            servers,
-            location,
-            &Restore::default().places(servers, location)?,
-        )
-    });
-    let listed = listed.inspect_err(|error| {
-        note(&format!(
-            "not comparing with the backups: {}",
-            error.to_full_message()
-        ))
-    });
+    let listed = location(servers)
+        .and_then(|location| {
+            list(
+                servers,
+                location,
+                &Restore::default().places(servers, location)?,
+            )
+        })
+        .inspect_err(|error| {
+            note(&format!(
+                "not comparing with the backups: {}",
+                error.to_full_message()
+            ))
+        });
     let unusable = |backup: &Backup| Candidate {
         obstacle: Some("only `kubectl berth restore` takes a backup".to_owned()),
         ..backup.candidate()

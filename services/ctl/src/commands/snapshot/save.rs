@@ -58,8 +58,10 @@ impl Save {
         let bar = bar();
         let mut revision = 0;
         loop {
-            let message = stream.message().await;
-            let message = message.map_err(|status| Error::CutOff(status.message().to_owned()))?;
+            let message = stream
+                .message()
+                .await
+                .map_err(|status| Error::CutOff(status.message().to_owned()))?;
             let Some(message) = message else {
                 return Err(Error::CutOff(
                     "the server stopped sending before the backup was complete".to_owned(),

@@ -134,8 +134,10 @@ pub(super) fn encode(set: u64, peer: PeerKind, ports: &[PortRange]) -> Vec<RuleV
     if ports.is_empty() {
         return vec![rule(0, 0, 0)];
     }
-    let known = ports.iter().filter(|range| range.protocol > 0);
-    let known = known.map(|range| rule(range.protocol.unsigned_abs(), range.first, range.last));
+    let known = ports
+        .iter()
+        .filter(|range| range.protocol > 0)
+        .map(|range| rule(range.protocol.unsigned_abs(), range.first, range.last));
     known.collect()
 }
 

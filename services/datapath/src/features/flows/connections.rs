@@ -47,8 +47,9 @@ impl Reading {
         let mut reading = Self::default();
         activity::visit(&timeouts, |entry| {
             let now = Instant::now();
-            let used_at = now.checked_sub(Duration::from_secs(entry.idle_seconds.into()));
-            let used_at = used_at.filter(|at| *at >= from);
+            let used_at = now
+                .checked_sub(Duration::from_secs(entry.idle_seconds.into()))
+                .filter(|at| *at >= from);
             let may_go_on = entry.is_open || entry.is_answered && entry.protocol != TCP;
             if used_at.is_none() && !may_go_on {
                 return;

@@ -20,8 +20,11 @@ pub(super) fn build(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
         // Exclude local destinations. A LAN or VPC range also contains the node's own address,
         // whose NodePorts and host ports need NAT.
         let is_remote = !Field::DestinationType.is(&LOCAL.to_ne_bytes());
-        let to_pods = scope.pods.matches(is_ipv6, destination).into_iter();
-        let to_pods = to_pods.map(|to_pod| vec![to_pod, is_remote.clone()]);
+        let to_pods = scope
+            .pods
+            .matches(is_ipv6, destination)
+            .into_iter()
+            .map(|to_pod| vec![to_pod, is_remote.clone()]);
         let name = format!("to_pods{version}");
         rules.extend(add_class(&mut table, &name, is_ipv6, to_pods, &proof.pods));
         let nodes = Set::of_addresses(&format!("nodes{version}"), is_ipv6, &scope.nodes);

@@ -222,17 +222,19 @@ fn from_tunnel(has_fences: bool) -> Vec<Rule> {
             Step::Drop,
         ])
     });
-    let fenced = [false, true].map(|is_ipv6| {
-        let sender = vec![Field::Source { is_ipv6 }, Field::EtherSource];
-        Rule::from([
-            Step::family(is_ipv6),
-            Field::InputType.is(&ETHERNET.to_ne_bytes()),
-            Step::lookup(sender, FENCED_SENDERS[usize::from(is_ipv6)]),
-            Step::Count,
-            Step::Drop,
-        ])
-    });
-    let fenced = fenced.into_iter().filter(|_| has_fences);
+    let fenced = [false, true]
+        .map(|is_ipv6| {
+            let sender = vec![Field::Source { is_ipv6 }, Field::EtherSource];
+            Rule::from([
+                Step::family(is_ipv6),
+                Field::InputType.is(&ETHERNET.to_ne_bytes()),
+                Step::lookup(sender, FENCED_SENDERS[usize::from(is_ipv6)]),
+                Step::Count,
+                Step::Drop,
+            ])
+        })
+        .into_iter()
+        .filter(|_| has_fences);
     moved.into_iter().chain(fenced).collect()
 }
 

@@ -288,8 +288,12 @@ impl Plan {
         // Give the VXLAN device the node's addresses, which the node's own packets use as their
         // source in the tunnel. Also add the pods' gateway address, because other nodes'
         // connectivity probes ask for it.
-        let own = uplink.addresses.iter().copied();
-        let own: Vec<IpAddr> = own.filter(|ip| self.has_family(ip.is_ipv6())).collect();
+        let own: Vec<IpAddr> = uplink
+            .addresses
+            .iter()
+            .copied()
+            .filter(|ip| self.has_family(ip.is_ipv6()))
+            .collect();
         for address in own.into_iter().chain([GATEWAY_IPV4.into()]) {
             self.items.insert(Item::Address { link, address });
         }

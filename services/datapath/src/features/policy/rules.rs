@@ -145,8 +145,10 @@ pub fn peer_sets(id: u64, peers: &PeerSet) -> [Set; 2] {
         Element::from(key)
     };
     [false, true].map(|is_ipv6| {
-        let members = peers.members.iter();
-        let members = members.filter(|member| member.address.is_ipv6() == is_ipv6);
+        let members = peers
+            .members
+            .iter()
+            .filter(|member| member.address.is_ipv6() == is_ipv6);
         Set {
             name: format!("pods{}_{id:016x}", if is_ipv6 { 6 } else { 4 }),
             key: if peers.has_ports {

@@ -162,8 +162,10 @@ impl Catalog {
     }
 
     fn slices_of(&self, name: &Name) -> Vec<EndpointSliceFact> {
-        let slices = self.slices.range((name.clone(), Name::default())..);
-        let slices = slices.take_while(|((service, _), _)| service == name);
+        let slices = self
+            .slices
+            .range((name.clone(), Name::default())..)
+            .take_while(|((service, _), _)| service == name);
         slices.map(|(_, slice)| slice.decode()).collect()
     }
 
@@ -240,8 +242,9 @@ impl Catalog {
         let slices = self.slices_of(&name);
         let slices = Vec::from_iter(&slices);
         let service = self.services.get(&name);
-        let planned = service.map(|service| plan(&service.decode(), &slices, &self.topology));
-        let planned = planned.unwrap_or_default();
+        let planned = service
+            .map(|service| plan(&service.decode(), &slices, &self.topology))
+            .unwrap_or_default();
         for &(frontend, kind) in self.claims_of_service.get(&name).into_iter().flatten() {
             let claim = (frontend, kind, name.clone());
             let next = planned.get(&(frontend, kind));

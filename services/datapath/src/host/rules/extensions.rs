@@ -147,8 +147,9 @@ impl Extension<'_> {
                 let sides = [
                     (Field::SourceType, self.u16_at(0)?, 1),
                     (Field::DestinationType, self.u16_at(2)?, 2),
-                ];
-                let sides = sides.into_iter().filter(|(_, mask, _)| *mask != 0);
+                ]
+                .into_iter()
+                .filter(|(_, mask, _)| *mask != 0);
                 sides
                     .map(|(field, mask, bit)| {
                         address_type(field, mask).inverted_if(inverted & bit != 0)

@@ -79,8 +79,10 @@ pub fn run_legacy(family: Family, arguments: &str) -> io::Result<String> {
             format!("`{program} {arguments}` fails or is not installed"),
         )
     };
-    let output = Command::new(&program).args(words).output();
-    let output = output.map_err(|error| failure(error.kind()))?;
+    let output = Command::new(&program)
+        .args(words)
+        .output()
+        .map_err(|error| failure(error.kind()))?;
     if !output.status.success() {
         return Err(failure(io::ErrorKind::Other));
     }

@@ -63,12 +63,13 @@ fn on_created<'a>(
     working.eni.mac = Some(mac.clone());
     // Retries use the same idempotency token, so a delayed call cannot create a second ENI.
     working.clear_doubt();
-    let missing = working
+    let missing: Vec<IpAddr> = working
         .job
         .addresses
         .iter()
-        .filter(|at| !assigned.contains(at));
-    let missing: Vec<IpAddr> = missing.copied().collect();
+        .filter(|at| !assigned.contains(at))
+        .copied()
+        .collect();
     working.free(&missing, &[]);
     if working.is_leaving() {
         working.go_to_step(Step::Delete);

@@ -160,8 +160,8 @@ fn check_room(context: &Context, row: &Node, asked: &EniRequest) -> Result<(), R
         let incoming = asked
             .addresses
             .iter()
-            .filter(|at| Family::of(**at) == family);
-        let incoming = incoming.count() as u32;
+            .filter(|at| Family::of(**at) == family)
+            .count() as u32;
         if incoming > row.addresses_per_eni {
             return Err(Refusal::EniFull {
                 eni: EniNumber(context.revision.0),

@@ -24,12 +24,15 @@ pub(super) fn repair_mapped_addresses(context: &Context, changes: &mut Vec<Chang
     if recovering::check_not_recovering(context).is_err() {
         return;
     }
-    let claims = ledger.claims().filter(|row| is_damaged(&row.addresses));
-    let claims: Vec<&Arc<Claim>> = claims.collect();
+    let claims: Vec<&Arc<Claim>> = ledger
+        .claims()
+        .filter(|row| is_damaged(&row.addresses))
+        .collect();
     let of_node = |id| ledger.node_allocations(id);
     let bound = ledger.nodes().flat_map(|node| of_node(node.id));
-    let dynamic = bound.filter(|row| row.claim.is_none() && is_damaged(&row.addresses));
-    let dynamic: Vec<&Arc<Allocation>> = dynamic.collect();
+    let dynamic: Vec<&Arc<Allocation>> = bound
+        .filter(|row| row.claim.is_none() && is_damaged(&row.addresses))
+        .collect();
     let mut wanted: BTreeMap<VSwitchId, usize> = BTreeMap::new();
     let of_claims = claims.iter().map(|row| row.vswitch);
     for vswitch in of_claims.chain(dynamic.iter().map(|row| row.vswitch)) {

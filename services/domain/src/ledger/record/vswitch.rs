@@ -46,8 +46,11 @@ fn parts(row: &VSwitch) -> Vec<Arc<VSwitch>> {
             ..bare.clone()
         })
     };
-    let count = row.reservations().len().div_ceil(RESERVATIONS_MAX);
-    let count = count.max(row.excluded.len().div_ceil(EXCLUDED_MAX));
+    let count = row
+        .reservations()
+        .len()
+        .div_ceil(RESERVATIONS_MAX)
+        .max(row.excluded.len().div_ceil(EXCLUDED_MAX));
     let of_network = |network| {
         let notes = Notes {
             networks: vec![network],

@@ -291,10 +291,12 @@ fn free_subnet(
         }
         let range = candidates()
             .filter(is_of_family)
-            .find(|range| !overlaps(&used, range));
-        let range = range.ok_or_else(|| {
-            UndecidedReason::Unsure("the cluster uses every range that Berth would choose".into())
-        })?;
+            .find(|range| !overlaps(&used, range))
+            .ok_or_else(|| {
+                UndecidedReason::Unsure(
+                    "the cluster uses every range that Berth would choose".into(),
+                )
+            })?;
         Ok(Some(range.to_string()))
     };
     Ok(Subnet {

@@ -206,8 +206,8 @@ fn orphans(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
     let orphans = audit
         .enis
         .iter()
-        .filter(|eni| audit.orphans.contains_key(&eni.id));
-    let orphans = orphans.map(|eni| (Kind::Orphan, eni));
+        .filter(|eni| audit.orphans.contains_key(&eni.id))
+        .map(|eni| (Kind::Orphan, eni));
     let unowned = audit.unowned.iter().map(|eni| (Kind::Unowned, eni));
     orphans
         .chain(unowned)

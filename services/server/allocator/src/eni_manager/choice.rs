@@ -188,8 +188,9 @@ pub(super) fn decide(
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Decision {
-    let bound = allocations.get(&add.key);
-    let bound = bound.or_else(|| interfaces::allocation_made_ahead(add, allocations, world));
+    let bound = allocations
+        .get(&add.key)
+        .or_else(|| interfaces::allocation_made_ahead(add, allocations, world));
     if let Some(allocation) = bound.filter(|allocation| allocation.boot == add.request.boot) {
         return match interfaces::check_allocation_made_ahead(add, allocation, world) {
             Ok(()) => Decision::Bind(repeat_allocation(allocation)),

@@ -237,8 +237,11 @@ impl Supply {
     pub(crate) fn new_urgency_notices(&mut self, is_static: bool) -> Vec<Urgent> {
         self.reported_urgent
             .retain(|(id, _)| self.jobs.contains_key(id));
-        let brings = self.jobs.values().filter(|job| job.work.adds_addresses());
-        let brings = brings.map(|job| job.id);
+        let brings = self
+            .jobs
+            .values()
+            .filter(|job| job.work.adds_addresses())
+            .map(|job| job.id);
         let new = brings.filter(|id| self.reported_urgent.insert((*id, is_static)));
         new.map(|job| Urgent { job, is_static }).collect()
     }

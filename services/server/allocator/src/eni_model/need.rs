@@ -230,10 +230,11 @@ impl NodeSpec {
         };
         let rows = listed.iter().filter_map(|id| settings.vswitch_row(*id));
         let near = rows.clone().filter(|row| row.zone == self.zone);
-        let allowed = near
+        let allowed: Vec<VSwitchId> = near
             .clone()
-            .filter(|row| self.objection(row, pod, settings).is_none());
-        let allowed: Vec<VSwitchId> = allowed.map(|row| row.id).collect();
+            .filter(|row| self.objection(row, pod, settings).is_none())
+            .map(|row| row.id)
+            .collect();
         if !allowed.is_empty() {
             return Ok(allowed);
         }

@@ -117,8 +117,9 @@ impl Asked {
             self.addresses.annotation(),
             self.vswitch.annotation(),
         ];
-        let all = parts.into_iter().flatten();
-        let mut all: Vec<String> = all
+        let mut all: Vec<String> = parts
+            .into_iter()
+            .flatten()
             .map(|annotation| format!("{}={}", annotation.name, annotation.value))
             .collect();
         all.dedup();

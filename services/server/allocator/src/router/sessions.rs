@@ -158,11 +158,12 @@ impl TermActors {
             // If the node stays registered, keep its certificate valid, because someone may have
             // issued that certificate manually.
             let keeps_certificate = !node.joined && self.term.view.borrow().version() >= V6;
-            let spare = keeps_certificate.then_some(SetNodeCertificate {
-                node: node.id,
-                certificate: None,
-            });
-            let spare = spare.map(Command::SetNodeCertificate);
+            let spare = keeps_certificate
+                .then_some(SetNodeCertificate {
+                    node: node.id,
+                    certificate: None,
+                })
+                .map(Command::SetNodeCertificate);
             for command in spare.into_iter().chain(node_cleanup_commands(&node)) {
                 let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
                 self.propose_with_reason(command, None, &reason, reply);

@@ -20,10 +20,10 @@ impl TermActors {
     /// is therefore repeated, even by a new leader.
     pub(super) fn switch_migrated_claims(&self) {
         let view = self.term.view.borrow();
-        let moved = view
+        let moved: Vec<_> = view
             .migrating()
-            .filter_map(|claim| switch_if_migrated(claim, &view, &self.term.facts));
-        let moved: Vec<_> = moved.collect();
+            .filter_map(|claim| switch_if_migrated(claim, &view, &self.term.facts))
+            .collect();
         drop(view);
         for (switch, version, reason) in moved {
             self.propose_with_reason(
@@ -39,10 +39,10 @@ impl TermActors {
     /// machine's current address, so that the address also survives a restart.
     pub(super) fn claim_imported(&self) {
         let view = self.term.view.borrow();
-        let due = view
+        let due: Vec<_> = view
             .imported_launchers()
-            .filter_map(|row| ipam_claim(row, &view, &self.term.facts));
-        let due: Vec<_> = due.collect();
+            .filter_map(|row| ipam_claim(row, &view, &self.term.facts))
+            .collect();
         drop(view);
         for (command, version) in due {
             self.propose_with_reason(command, Some(version), imported::REASON, ignore_result());

@@ -68,8 +68,9 @@ impl Missing {
             without_pod,
         } in missed
         {
-            let known = before.remove(&allocation.key);
-            let known = known.filter(|row| row.allocation.generation == allocation.generation);
+            let known = before
+                .remove(&allocation.key)
+                .filter(|row| row.allocation.generation == allocation.generation);
             let row = Row {
                 since_ms: known.as_ref().map_or(now_ms, |row| row.since_ms),
                 without_pod_since_ms: without_pod.map(|_| {
@@ -100,8 +101,11 @@ impl Missing {
     /// Returns true if this session's agent currently reports the sandbox of this allocation as
     /// missing.
     pub fn has(&self, session: SessionEpoch, generation: Generation) -> bool {
-        let rows = self.rows.get(&session);
-        let mut rows = rows.into_iter().flat_map(BTreeMap::values);
+        let mut rows = self
+            .rows
+            .get(&session)
+            .into_iter()
+            .flat_map(BTreeMap::values);
         rows.any(|row| row.allocation.generation == generation)
     }
 

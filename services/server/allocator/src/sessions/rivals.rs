@@ -101,8 +101,10 @@ impl Rivals {
         };
         rows.insert(claimant.boot.clone(), row);
         if rows.len() > RIVALS_MAX {
-            let oldest = rows.iter().min_by_key(|(_, row)| row.asked_at_ms);
-            let oldest = oldest.map(|(boot, _)| boot.clone());
+            let oldest = rows
+                .iter()
+                .min_by_key(|(_, row)| row.asked_at_ms)
+                .map(|(boot, _)| boot.clone());
             oldest.and_then(|boot| rows.remove(&boot));
         }
     }
@@ -150,8 +152,8 @@ impl Rivals {
             .rows
             .get(current_boot)
             .into_iter()
-            .flat_map(BTreeMap::values);
-        let rows = rows.filter(|row| row.is_another || row.has_other_identity);
+            .flat_map(BTreeMap::values)
+            .filter(|row| row.is_another || row.has_other_identity);
         let rivals = rows.map(|row| Rival {
             boot: row.claimant.boot.clone(),
             identity: row.claimant.identity.clone(),

@@ -364,8 +364,9 @@ impl CloudErrors {
         ];
         let own = own.iter().filter_map(|what| self.rests.get(what));
         let enis = self.rests.range(Scope::each_eni(node));
-        let all = own.chain(enis.map(|(_, rest)| rest));
-        let mut all = all.filter(|rest| !rest.why.is_empty());
+        let mut all = own
+            .chain(enis.map(|(_, rest)| rest))
+            .filter(|rest| !rest.why.is_empty());
         let mut slow = self.slow.range((node, JobId(0))..=(node, JobId(u64::MAX)));
         let slow = slow.next().map(|(_, why)| why.as_str());
         self.bad_vswitch(vswitch)
@@ -382,17 +383,24 @@ impl CloudErrors {
             why: why.clone(),
             rests_ms: 0,
         });
-        let rests = self.rests.iter().filter(|(_, rest)| !rest.why.is_empty());
-        let rests = rests.map(|(scope, rest)| Trouble {
-            node: scope.node(),
-            vswitch: scope.vswitch(),
-            why: rest.why.clone(),
-            rests_ms: rest.until_ms.saturating_sub(now_ms),
-        });
+        let rests = self
+            .rests
+            .iter()
+            .filter(|(_, rest)| !rest.why.is_empty())
+            .map(|(scope, rest)| Trouble {
+                node: scope.node(),
+                vswitch: scope.vswitch(),
+                why: rest.why.clone(),
+                rests_ms: rest.until_ms.saturating_sub(now_ms),
+            });
         // Report only the first delayed job of each node, as `why` does. The messages of its other
         // jobs differ only in their request IDs.
-        let slow = self.slow.iter().rev();
-        let slow: BTreeMap<NodeId, &String> = slow.map(|((node, _), why)| (*node, why)).collect();
+        let slow: BTreeMap<NodeId, &String> = self
+            .slow
+            .iter()
+            .rev()
+            .map(|((node, _), why)| (*node, why))
+            .collect();
         let slow = slow.into_iter().map(|(node, why)| Trouble {
             node: Some(node),
             vswitch: None,

@@ -261,8 +261,10 @@ impl LedgerView {
     /// Returns the keys of all claims that match `name`, ignoring the letter case of the key.
     pub(crate) fn keys_like(&self, name: &ClaimName) -> impl Iterator<Item = &str> {
         let span = |name: ClaimName| (name.clone(), ClaimId(0))..=(name, ClaimId(u64::MAX));
-        let alike = lower_key(name).map(|name| self.key_claims.range(span(name)));
-        let alike = alike.into_iter().flatten();
+        let alike = lower_key(name)
+            .map(|name| self.key_claims.range(span(name)))
+            .into_iter()
+            .flatten();
         alike.filter_map(|(_, id)| annotations::claim_key(&self.claims.get(id)?.name))
     }
 

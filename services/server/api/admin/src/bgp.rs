@@ -116,8 +116,7 @@ fn decode_peer(message: &v1::BgpPeer) -> Decoded<BgpPeer> {
     let vswitches =
         decode::items(&message.vswitches).map(|text| name("vswitches", text, VSwitchName::new));
     let name = name("name", message.name.trim(), BgpPeerName::new)?;
-    let router = address("peer_address", &message.peer_address)?;
-    let router = router
+    let router = address("peer_address", &message.peer_address)?
         .ok_or_else(|| invalid("peer_address", "is missing; give the router's IP address"))?;
     let password = Some(message.password.as_str()).filter(|text| !text.is_empty());
     Ok(BgpPeer {

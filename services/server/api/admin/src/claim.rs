@@ -261,8 +261,9 @@ fn place(
         |row: &&Arc<VSwitch>| named.ranges.iter().any(|range| row.contains(range.first));
     let found = rows()
         .find(has_addresses)
-        .or_else(|| rows().find(contains_requested));
-    let found = found.or_else(|| rows().next()).cloned();
+        .or_else(|| rows().find(contains_requested))
+        .or_else(|| rows().next())
+        .cloned();
     found.ok_or_else(|| decode::invalid("vswitch", "is missing"))
 }
 

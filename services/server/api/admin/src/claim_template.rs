@@ -183,8 +183,10 @@ pub(super) async fn list(
                 .as_ref()
                 .is_none_or(|name| row.name.namespace == *name)
         };
-        let rows = ledger.claim_templates().filter(fits);
-        let rows = rows.map(|row| (Arc::clone(row), view::claim_template(ledger, row)));
+        let rows = ledger
+            .claim_templates()
+            .filter(fits)
+            .map(|row| (Arc::clone(row), view::claim_template(ledger, row)));
         (rows.collect::<Vec<_>>(), ledger.revision())
     });
     let (rows, revision) = query.await?;

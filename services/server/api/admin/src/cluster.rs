@@ -69,8 +69,8 @@ async fn require_voter(service: &AdminService, to: MemberId) -> Result<(), Failu
     let voters = service
         .backend
         .reads
-        .read_stale(|_, status| status.membership.voters.clone());
-    let voters = voters.await?;
+        .read_stale(|_, status| status.membership.voters.clone())
+        .await?;
     if voters.contains(&to.0) {
         return Ok(());
     }

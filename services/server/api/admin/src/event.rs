@@ -223,15 +223,17 @@ impl Writer<'_> {
                 )
             }
             Change::Node { id, before, after } => {
-                let name = either(before, after).map(|row| row.name.to_string());
-                let name = name.unwrap_or_else(|| format!("node {id}"));
+                let name = either(before, after)
+                    .map(|row| row.name.to_string())
+                    .unwrap_or_else(|| format!("node {id}"));
                 let [before, after] =
                     self.describe_with_settings(before, after, rows::node, settings::node);
                 sides("node", name, before, after)
             }
             Change::VSwitch { id, before, after } => {
-                let name = either(before, after).map(|row| row.name.to_string());
-                let name = name.unwrap_or_else(|| format!("vSwitch {id}"));
+                let name = either(before, after)
+                    .map(|row| row.name.to_string())
+                    .unwrap_or_else(|| format!("vSwitch {id}"));
                 let [before, after] =
                     self.describe_with_settings(before, after, rows::vswitch, settings::vswitch);
                 sides("vswitch", name, before, after)

@@ -220,8 +220,10 @@ impl Question<'_> {
             newest_first: true,
             ..Default::default()
         };
-        let last = self.first_wall_ms(subject, backwards).await?;
-        let last = last.map(|at| format!("the last event before the period is at {}", date(at)));
+        let last = self
+            .first_wall_ms(subject, backwards)
+            .await?
+            .map(|at| format!("the last event before the period is at {}", date(at)));
         let next = next.map(|at| format!("the first event after the period is at {}", date(at)));
         let nearest: Vec<_> = last.into_iter().chain(next).collect();
         Ok((!nearest.is_empty()).then(|| {

@@ -130,8 +130,9 @@ impl Summary {
             (self.subnets.len(), "subnet"),
             (self.reservations, "reservation"),
             (self.claims.len(), "claim"),
-        ];
-        let counts = counts.into_iter().filter_map(|(count, noun)| match count {
+        ]
+        .into_iter()
+        .filter_map(|(count, noun)| match count {
             0 => None,
             1 => Some(format!("1 {noun}")),
             _ => Some(format!("{count} {noun}s")),

@@ -114,13 +114,13 @@ fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
         .page_token
         .parse()
         .ok()
-        .filter(|first| whole.contains(*first));
-    let first = first.ok_or_else(|| {
-        invalid(
-            "page_token",
-            "is not a valid page token; restart the listing without it",
-        )
-    })?;
+        .filter(|first| whole.contains(*first))
+        .ok_or_else(|| {
+            invalid(
+                "page_token",
+                "is not a valid page token; restart the listing without it",
+            )
+        })?;
     Ok(AddressRange { first, ..whole })
 }
 

@@ -62,8 +62,11 @@ async fn change_response(
     service: &AdminService,
     done: Revision,
 ) -> Result<v1::ChangeMemberResponse, Failure> {
-    let roll = service.membership.list_members().await;
-    let roll = roll.map_err(Failure::into_unknown_outcome)?;
+    let roll = service
+        .membership
+        .list_members()
+        .await
+        .map_err(Failure::into_unknown_outcome)?;
     Ok(v1::ChangeMemberResponse {
         members: members(service, &roll),
         revision: done.0,

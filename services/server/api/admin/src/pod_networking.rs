@@ -117,8 +117,9 @@ pub(super) async fn set(
         });
     }
     service.propose(caller, change, command).await?;
-    let made = find(service, name, false).await;
-    let mut made = made.map_err(Failure::into_unknown_outcome)?;
+    let mut made = find(service, name, false)
+        .await
+        .map_err(Failure::into_unknown_outcome)?;
     readiness::check_groups(service, &mut made).await;
     Ok(made)
 }
@@ -273,8 +274,8 @@ fn allocation(text: &str, release: &str) -> Decoded<AllocationType> {
             return Err(invalid("release", reason));
         }
         "fixed" => {
-            let policy = berthd_allocator::release_policy::parse(release);
-            let policy = policy.map_err(|reason| invalid("release", reason))?;
+            let policy = berthd_allocator::release_policy::parse(release)
+                .map_err(|reason| invalid("release", reason))?;
             return Ok(AllocationType::Fixed(policy));
         }
         _ => {

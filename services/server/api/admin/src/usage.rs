@@ -22,18 +22,20 @@ pub(super) async fn map(
     _caller: &Caller,
     request: v1::GetAddressMapRequest,
 ) -> Result<v1::AddressMap, Failure> {
-    let cidr = Some(request.cidr.trim()).filter(|text| !text.is_empty());
-    let cidr = cidr.map(|text| decode::network("cidr", text)).transpose()?;
+    let cidr = Some(request.cidr.trim())
+        .filter(|text| !text.is_empty())
+        .map(|text| decode::network("cidr", text))
+        .transpose()?;
     let at = decode::optional_time("at_wall_ms", request.at_wall_ms)?;
     let now = service.read_ledger(request.stale, move |ledger| {
-        let row =
-            named(ledger, &request.vswitch)?.or_else(|| ledger.vswitch_containing(cidr?.network()));
-        let row = row.ok_or_else(|| {
-            invalid(
-                "cidr",
-                "is missing or outside every subnet; see `berthctl vswitch list`",
-            )
-        })?;
+        let row = named(ledger, &request.vswitch)?
+            .or_else(|| ledger.vswitch_containing(cidr?.network()))
+            .ok_or_else(|| {
+                invalid(
+                    "cidr",
+                    "is missing or outside every subnet; see `berthctl vswitch list`",
+                )
+            })?;
         Decoded::Ok((Arc::clone(row), ledger.phases(), ledger.revision()))
     });
     let (row, phases, revision) = now.await??;
@@ -86,13 +88,14 @@ pub(super) async fn forecasts(
     )?;
     let index = service.forecaster.index().await;
     let name = request.vswitch.clone();
-    let now = service.read_ledger(request.stale, move |ledger| {
-        let only = named(ledger, &name)?;
-        let mut fills = SubnetUsage::all(ledger);
-        fills.retain(|fill| only.is_none_or(|row| row.id == fill.vswitch.id));
-        Decoded::Ok((fills, ledger.revision()))
-    });
-    let now = now.await??;
+    let now = service
+        .read_ledger(request.stale, move |ledger| {
+            let only = named(ledger, &name)?;
+            let mut fills = SubnetUsage::all(ledger);
+            fills.retain(|fill| only.is_none_or(|row| row.id == fill.vswitch.id));
+            Decoded::Ok((fills, ledger.revision()))
+        })
+        .await??;
     service.forecaster.forecasts(index, now, request).await
 }
 

@@ -152,8 +152,9 @@ fn with_gateway(requested: Option<Subnet>, current: Option<Subnet>) -> Option<Su
     let Some(requested) = requested else {
         return current;
     };
-    let known = current.and_then(|current| current.gateway);
-    let known = known.filter(|at| requested.contains(*at));
+    let known = current
+        .and_then(|current| current.gateway)
+        .filter(|at| requested.contains(*at));
     Some(Subnet {
         gateway: requested.gateway.or(known),
         ..requested
@@ -220,8 +221,10 @@ pub(super) async fn find(
     stale: bool,
 ) -> Result<v1::VSwitch, Failure> {
     let missing = missing(&name);
-    let found = service.read_ledger(stale, move |ledger| view::vswitch_named(ledger, &name));
-    let mut found = found.await?.ok_or(Failure::Refused(missing))?;
+    let mut found = service
+        .read_ledger(stale, move |ledger| view::vswitch_named(ledger, &name))
+        .await?
+        .ok_or(Failure::Refused(missing))?;
     filter_gateway_conflicts(service, &mut found);
     Ok(found)
 }
@@ -233,8 +236,10 @@ pub(super) async fn find(
 /// there is no conflict and the warning is dropped.
 fn filter_gateway_conflicts(service: &AdminService, row: &mut v1::VSwitch) {
     row.gateways_taken.retain_mut(|taken| {
-        let key = taken.allocation.as_ref();
-        let key = key.and_then(|row| row.attachment.as_ref());
+        let key = taken
+            .allocation
+            .as_ref()
+            .and_then(|row| row.attachment.as_ref());
         let has_bridge = key.and_then(|key| {
             service
                 .backend

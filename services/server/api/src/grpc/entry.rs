@@ -225,8 +225,11 @@ impl Call {
         mut request: Request<RecvStream>,
     ) -> Option<()> {
         let closing: Closing = request.extensions_mut().remove()?;
-        let services = self.entry.services.clone();
-        let services = services.filter(|_| self.row.method == WATCH_SERVICES);
+        let services = self
+            .entry
+            .services
+            .clone()
+            .filter(|_| self.row.method == WATCH_SERVICES);
         let begun = pin!(async {
             let body = request.body_mut();
             Ok(match services {
@@ -293,8 +296,13 @@ impl Call {
     ) -> Option<T> {
         let now = Instant::now();
         let left = self.protocol.deadline.map(|at| at.duration_since(now));
-        let limit = self.row.deadline.into_iter().chain(left).min();
-        let limit = limit.unwrap_or(Duration::MAX);
+        let limit = self
+            .row
+            .deadline
+            .into_iter()
+            .chain(left)
+            .min()
+            .unwrap_or(Duration::MAX);
         let done = if limit.is_zero() {
             // The caller's deadline has already passed, so do not start the work.
             None

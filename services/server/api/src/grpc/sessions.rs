@@ -111,8 +111,8 @@ impl Sessions for SessionsService {
         let problems = network::problems(&request.network_problems);
         let outside = request.outside.as_ref().map(network::outside);
         let endpoint = request.endpoint.as_ref().map(network::endpoint).transpose();
-        let renewal = renewal(request, endpoint.clone().unwrap_or_default());
-        let renewal = renewal.map_err(Failure::from)?;
+        let renewal =
+            renewal(request, endpoint.clone().unwrap_or_default()).map_err(Failure::from)?;
         require_own_node(&caller, &renewal.node)?;
         let versions = self.backend.reads.versions();
         versions.record_agent(&renewal.node, is_upgraded(&user_agent));
@@ -273,8 +273,11 @@ fn renewal(
         let reason = format_args!("lists {count} sandboxes, but at most {ABSENT_MAX} are allowed");
         return Err(decode::invalid("absent", reason));
     }
-    let returned = request.returned.iter().take(RETURNED_MAX);
-    let returned = returned.map(|text| decode::address("returned", text));
+    let returned = request
+        .returned
+        .iter()
+        .take(RETURNED_MAX)
+        .map(|text| decode::address("returned", text));
     let absent = request.absent.into_iter().map(|sandbox| {
         let key = decode::attachment(sandbox.attachment)?;
         Ok((key, Generation(sandbox.generation)))

@@ -21,14 +21,12 @@ pub(crate) async fn receive(
     certificate: &str,
     mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
 ) -> Result<ExchangeEnd, Status> {
-    let first = tokio::time::timeout(GREETING_WITHIN, frames.try_next()).await;
-    let first = first.map_err(|_| {
+    let first = tokio::time::timeout(GREETING_WITHIN, frames.try_next()).await.map_err(|_| {
         let seconds = GREETING_WITHIN.as_secs();
         Status::deadline_exceeded(format!(
             "the connecting server did not identify itself within {seconds} s; if this repeats, check its load and the network between the servers"
         ))
-    })?;
-    let first = first?.unwrap_or_default();
+    })??.unwrap_or_default();
     let greeted = greet(local_member, replica, certificate, &first);
     let greeting = greeted.map_err(|rejection| {
         warn!(member = first.from, reason = %rejection, "rejected a connection from another server");

@@ -156,8 +156,11 @@ impl Registry {
     pub fn addresses(&self) -> Vec<Address> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let listed = known.listed.values().map(|(address, _)| address.clone());
-        let from_leader = known.from_leader.members.values();
-        let from_leader = from_leader.map(|(address, _)| address.clone());
+        let from_leader = known
+            .from_leader
+            .members
+            .values()
+            .map(|(address, _)| address.clone());
         let registered = known.registered.values().map(|row| Address {
             member: row.id,
             name: row.name.to_string(),
@@ -165,9 +168,11 @@ impl Registry {
         });
         // Chain the sources from least to most reliable, so that later entries overwrite earlier
         // ones in the map.
-        let all = listed.chain(from_leader).chain(registered);
-        let all: BTreeMap<MemberId, Address> =
-            all.map(|address| (address.member, address)).collect();
+        let all: BTreeMap<MemberId, Address> = listed
+            .chain(from_leader)
+            .chain(registered)
+            .map(|address| (address.member, address))
+            .collect();
         all.into_values().collect()
     }
 

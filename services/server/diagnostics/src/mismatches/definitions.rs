@@ -34,9 +34,10 @@ pub(super) fn find(
         let overlap = networks[..place]
             .iter()
             .find_map(|other| overlap(pods, other));
-        let warnings = disagreements(ledger, pods).into_iter().chain(overlap);
-        let warnings = warnings.map(|what| format!("network {network}: {what}"));
-        let warnings: Vec<String> = warnings
+        let warnings: Vec<String> = disagreements(ledger, pods)
+            .into_iter()
+            .chain(overlap)
+            .map(|what| format!("network {network}: {what}"))
             .filter(|warning| seen.insert(warning.clone()))
             .collect();
         (!warnings.is_empty()).then(|| Mismatch {

@@ -118,9 +118,12 @@ impl<'a> SubnetUse<'a> {
 impl<'a> Occupancy<'a> {
     fn of(ledger: &'a Ledger, stored: &'a NetworkRanges, subnet: &Subnet) -> Self {
         let (start, end) = subnet.span();
-        let spans = stored.ranges.iter().map(span);
-        let spans = spans.map(|(first, last)| (first.max(start), last.min(end)));
-        let spans = spans.filter(|(first, last)| first <= last);
+        let spans = stored
+            .ranges
+            .iter()
+            .map(span)
+            .map(|(first, last)| (first.max(start), last.min(end)))
+            .filter(|(first, last)| first <= last);
         let mut found = Self {
             stored,
             ranges: spans

@@ -120,8 +120,8 @@ impl Search<'_> {
         self.add("eni", &mut enis.filter(|(_, mac)| digits(mac) == wanted));
         let hosts = ledger
             .vswitches()
-            .flat_map(|row| ledger.answered_addresses(row.id));
-        let hosts = hosts.filter(|(_, mac)| digits(&mac.to_string()) == wanted);
+            .flat_map(|row| ledger.answered_addresses(row.id))
+            .filter(|(_, mac)| digits(&mac.to_string()) == wanted);
         self.add(
             "address",
             &mut hosts.map(|(at, mac)| {
@@ -144,16 +144,19 @@ impl Search<'_> {
             (row.name.to_string(), joined(cidrs.chain(tags)))
         });
         self.add("vswitch", &mut vswitches.filter(has_words));
-        let reservations = self.ledger.vswitches().flat_map(|row| row.reservations());
-        let reservations = reservations.map(|reservation| {
-            (
-                reservation.range.first.to_string(),
-                format!(
-                    "reserved for {}: {}",
-                    reservation.owner, reservation.comment
-                ),
-            )
-        });
+        let reservations = self
+            .ledger
+            .vswitches()
+            .flat_map(|row| row.reservations())
+            .map(|reservation| {
+                (
+                    reservation.range.first.to_string(),
+                    format!(
+                        "reserved for {}: {}",
+                        reservation.owner, reservation.comment
+                    ),
+                )
+            });
         self.add("address", &mut reservations.filter(has_words));
     }
 
@@ -177,12 +180,12 @@ impl Search<'_> {
             "claim",
             &mut claims.map(|row| (row.name.to_string(), joined(&row.addresses))),
         );
-        let pods = allocations(ledger)
-            .filter(|(_, row)| words.are_in(&[row.pod.namespace.as_str(), row.pod.name.as_str()]));
-        let mut pods = pods.map(|(node, row)| {
-            let name = format!("{}/{}/{}", row.key.cluster, row.pod.namespace, row.pod.name);
-            (name, format!("{} on {}", joined(&row.addresses), node.name))
-        });
+        let mut pods = allocations(ledger)
+            .filter(|(_, row)| words.are_in(&[row.pod.namespace.as_str(), row.pod.name.as_str()]))
+            .map(|(node, row)| {
+                let name = format!("{}/{}/{}", row.key.cluster, row.pod.namespace, row.pod.name);
+                (name, format!("{} on {}", joined(&row.addresses), node.name))
+            });
         self.add("pod", &mut pods);
     }
 }

@@ -381,8 +381,11 @@ fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a 
 
 fn leak(row: &Allocation) -> Finding {
     // Refer to the allocation by its address, because a newer pod may have the same name.
-    let address = row.addresses.first().map(ToString::to_string);
-    let address = address.unwrap_or_default();
+    let address = row
+        .addresses
+        .first()
+        .map(ToString::to_string)
+        .unwrap_or_default();
     let message = format!(
         "the pod no longer exists in Kubernetes but still holds {address}; if its containers are gone from the node, run \
          `berthctl allocation release {address}`"

@@ -30,8 +30,9 @@ fn item(text: &str) -> Result<Vec<AddressRange>, parse::Error> {
         // fails, treat the spaces as separators between items.
         Err(_) => parse::ranges(text).or_else(|error| {
             let words: Vec<&str> = text.split_whitespace().collect();
-            let all = (words.len() > 1).then(|| words.into_iter().map(item).collect());
-            let all: Option<Vec<_>> = all.and_then(Result::<_, parse::Error>::ok);
+            let all: Option<Vec<_>> = (words.len() > 1)
+                .then(|| words.into_iter().map(item).collect())
+                .and_then(Result::<_, parse::Error>::ok);
             all.map(|all| all.concat()).ok_or(error)
         }),
     }
@@ -44,16 +45,19 @@ impl AddressList {
     /// semicolons, spaces or newlines instead of commas.
     pub fn parse(text: &str) -> Result<Self, String> {
         let is_padding = |c: char| c.is_whitespace() || matches!(c, '[' | ']' | '"');
-        let items = text.split([',', ';', '\n']);
-        let items = items.map(|part| part.trim_matches(is_padding));
+        let items = text
+            .split([',', ';', '\n'])
+            .map(|part| part.trim_matches(is_padding));
         let mut all = Vec::new();
         for text in items.filter(|part| !part.is_empty()) {
             all.extend(item(text).map_err(|error| error.to_string())?);
         }
         let (ipv4, ipv6): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|range| range.first.is_ipv4());
-        let families = [ipv4, ipv6].into_iter().filter(|ranges| !ranges.is_empty());
-        let families: Vec<Vec<AddressRange>> = families.collect();
+        let families: Vec<Vec<AddressRange>> = [ipv4, ipv6]
+            .into_iter()
+            .filter(|ranges| !ranges.is_empty())
+            .collect();
         match families.as_slice() {
             [] => Err("is empty; write an address, such as 10.0.3.7".to_owned()),
             [ipv4, ipv6] if count(ipv4) != count(ipv6) => Err(format!(

@@ -152,8 +152,12 @@ pub fn ignored_terway_fields<'a>(
             continue;
         };
         for (field, value) in entry.as_object().into_iter().flatten() {
-            let ids = value.as_array().into_iter().flatten();
-            let ids: BTreeSet<&str> = ids.filter_map(Value::as_str).collect();
+            let ids: BTreeSet<&str> = value
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_str)
+                .collect();
             let is_met = match field.as_str() {
                 "interface" | "allocationType" => true,
                 "defaultRoute" => name == "eth0",

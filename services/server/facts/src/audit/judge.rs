@@ -182,8 +182,7 @@ impl Case<'_> {
         };
         let there = all
             .iter()
-            .filter(|usage| self.is_node(holder.node, usage.source.node()));
-        let there = there
+            .filter(|usage| self.is_node(holder.node, usage.source.node()))
             .filter_map(|usage| usage.source.sighting())
             .filter(|sighting| sighting.kind <= Kind::Released);
         match there.min_by_key(|sighting| (sighting.kind, sighting.sandbox)) {

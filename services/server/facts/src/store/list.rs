@@ -112,8 +112,10 @@ impl List {
     /// Called when this list replaces the previous one (`before`). Carries over information that a
     /// fresh list lacks, such as which nodes were deleted and which pods have finished.
     pub(super) fn inherit_from(&mut self, before: Self) {
-        let gone = before.gone_nodes.into_iter();
-        let gone = gone.filter(|name| !self.nodes.contains_key(name));
+        let gone = before
+            .gone_nodes
+            .into_iter()
+            .filter(|name| !self.nodes.contains_key(name));
         self.gone_nodes.extend(gone.collect::<Vec<_>>());
         self.ended_pods.extend(before.ended_pods);
         self.declared.inherit_from(before.declared);

@@ -63,8 +63,10 @@ impl Facts {
     pub fn node_registration_details(&self, name: &NodeName) -> Option<NodeRegistrationDetails> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
-        let lists = state.real_clusters().map(|(_, known)| known);
-        let mut lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
+        let mut lists = state
+            .real_clusters()
+            .map(|(_, known)| known)
+            .filter_map(|known| known.usable(now_ms).ok().flatten());
         let node = lists.find_map(|list| list.nodes.get(name.as_str()));
         node.map(|node| NodeRegistrationDetails::from_node(node, state.default_pool.as_ref()))
     }
@@ -73,8 +75,10 @@ impl Facts {
     pub fn node_addresses(&self, name: &NodeName) -> Vec<IpAddr> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
-        let lists = state.real_clusters().map(|(_, known)| known);
-        let mut lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
+        let mut lists = state
+            .real_clusters()
+            .map(|(_, known)| known)
+            .filter_map(|known| known.usable(now_ms).ok().flatten());
         let node = lists.find_map(|list| list.nodes.get(name.as_str()));
         let addresses = node.into_iter().flat_map(|node| &node.addresses);
         addresses.filter_map(|text| text.parse().ok()).collect()
@@ -84,8 +88,10 @@ impl Facts {
     pub fn instances(&self) -> Vec<NodeIdentity> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
-        let lists = state.real_clusters().map(|(_, known)| known);
-        let lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
+        let lists = state
+            .real_clusters()
+            .map(|(_, known)| known)
+            .filter_map(|known| known.usable(now_ms).ok().flatten());
         let nodes = lists.flat_map(|list| list.nodes.values().filter(|node| is_supported(node)));
         nodes
             .filter_map(|node| instance(&node.provider_id))

@@ -271,8 +271,10 @@ impl Facts {
         let keys = nodes
             .flat_map(|(_, pods)| pods)
             .filter(|key| wants_namespace(key.0.as_str()));
-        let found = keys.filter_map(|key| Some((key.clone(), Arc::clone(list.pods.get(key)?))));
-        let found: Vec<_> = found.take(limit).collect();
+        let found: Vec<_> = keys
+            .filter_map(|key| Some((key.clone(), Arc::clone(list.pods.get(key)?))))
+            .take(limit)
+            .collect();
         drop(state);
         found.iter().map(|(key, fact)| fact.to_pod(key)).collect()
     }

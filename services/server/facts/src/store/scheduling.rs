@@ -21,7 +21,7 @@ impl Facts {
     /// Returns the cluster's nodes, sorted by name. Stale data is used too.
     pub fn scheduling_nodes(&self, cluster: &ClusterName) -> Vec<SchedulingNode> {
         let list = self.snapshot(cluster);
-        let nodes = list
+        let mut nodes: Vec<_> = list
             .iter()
             .flat_map(|list| list.nodes.iter())
             .filter_map(|(name, node)| {
@@ -32,8 +32,8 @@ impl Facts {
                     has_zone_label: node.labels.contains_key(ZONE_LABEL),
                     has_pool_label: node.labels.contains_key(POOL_LABEL),
                 })
-            });
-        let mut nodes: Vec<_> = nodes.collect();
+            })
+            .collect();
         nodes.sort_by(|left, right| left.name.cmp(&right.name));
         nodes
     }

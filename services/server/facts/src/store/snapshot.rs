@@ -31,8 +31,12 @@ impl Snapshot {
     /// Returns the pods that need an address from Berth and for which `fits` returns true, in no
     /// particular order.
     pub fn pods(&self, fits: impl Fn(&PodFact) -> bool) -> impl Iterator<Item = NamedPod> {
-        let unsupported = self.nodes.iter().filter(|(_, node)| !is_supported(node));
-        let unsupported: HashSet<&String> = unsupported.map(|(name, _)| name).collect();
+        let unsupported: HashSet<&String> = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| !is_supported(node))
+            .map(|(name, _)| name)
+            .collect();
         let mut known = HashMap::with_hasher(RandomState::default());
         let pods = self.pods.iter().filter(move |(_, fact)| {
             !fact.no_address && fits(fact) && !unsupported.contains(&fact.node)

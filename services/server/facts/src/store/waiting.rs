@@ -73,8 +73,9 @@ impl Facts {
     pub fn waiting(&self) -> Vec<Waiting> {
         let now_ms = self.now_ms();
         let state = self.state();
-        let waiting = state.observed.waiting(POD_WAIT_MIN_MS, now_ms);
-        let mut waiting: Vec<Waiting> = waiting
+        let mut waiting: Vec<Waiting> = state
+            .observed
+            .waiting(POD_WAIT_MIN_MS, now_ms)
             .map(|((cluster, namespace, name), wait)| Waiting {
                 pod: ClaimName::of_pod(cluster.clone(), namespace.clone(), name.clone()),
                 wait: wait.clone(),
@@ -92,9 +93,11 @@ impl Facts {
     pub fn refused_nodes(&self) -> Vec<(NodeName, Wait)> {
         let now_ms = self.now_ms();
         let state = self.state();
-        let refused = state.observed.refused(NODE_WAIT_MIN_MS, now_ms);
-        let refused = refused.map(|(node, wait)| (node.clone(), wait.clone()));
-        let mut refused: Vec<_> = refused.collect();
+        let mut refused: Vec<_> = state
+            .observed
+            .refused(NODE_WAIT_MIN_MS, now_ms)
+            .map(|(node, wait)| (node.clone(), wait.clone()))
+            .collect();
         refused.sort_by(|left, right| left.0.cmp(&right.0));
         refused
     }

@@ -47,10 +47,10 @@ impl PodFact {
         &self,
         rows: impl IntoIterator<Item = &'a Arc<ClaimTemplate>>,
     ) -> Vec<&'a Arc<ClaimTemplate>> {
-        let own = rows
+        let mut own: Vec<_> = rows
             .into_iter()
-            .filter(|row| self.is_selected_by(row.selection()));
-        let mut own: Vec<_> = own.collect();
+            .filter(|row| self.is_selected_by(row.selection()))
+            .collect();
         own.sort_by_key(|row| {
             let named = row.workload.as_str();
             // Prefer a template that names the pod's owner with exactly the same spelling. Releases
@@ -249,8 +249,9 @@ impl Facts {
         cluster: &ClusterName,
         fits: impl Fn(&WorkloadFact) -> bool,
     ) -> Vec<WorkloadFact> {
-        let all = self.read_list(cluster, |list| Some(list.workloads.clone()));
-        let all = all.unwrap_or_default();
+        let all = self
+            .read_list(cluster, |list| Some(list.workloads.clone()))
+            .unwrap_or_default();
         all.values()
             .filter(|workload| fits(workload))
             .cloned()

@@ -273,17 +273,18 @@ fn has_pods_outside_ranges(
 /// Finds addresses in the network's ranges that nodes have pre-allocated but not given to a pod.
 /// Returns at most one per IP family, and prefers addresses that are not lent to an agent.
 fn warm_addresses(ledger: &Ledger, definition: &Definition) -> Vec<IpAddr> {
-    let vswitch = definition.vswitch(ledger.vswitches());
-    let vswitch = vswitch
+    let vswitch = definition
+        .vswitch(ledger.vswitches())
         .filter(|row| definition.limits().is_some() || definition.subnet_mismatch(row).is_some());
     let addresses = vswitch.into_iter().flat_map(|row| ledger.addresses(row.id));
-    let warm = addresses.filter_map(|(address, state)| match state {
-        _ if !definition.allows(address) => None,
-        AddressState::Idle { .. } => Some((false, address)),
-        AddressState::Lent { .. } => Some((true, address)),
-        _ => None,
-    });
-    let warm: Vec<(bool, IpAddr)> = warm.collect();
+    let warm: Vec<(bool, IpAddr)> = addresses
+        .filter_map(|(address, state)| match state {
+            _ if !definition.allows(address) => None,
+            AddressState::Idle { .. } => Some((false, address)),
+            AddressState::Lent { .. } => Some((true, address)),
+            _ => None,
+        })
+        .collect();
     let best = |family| {
         warm.iter()
             .filter(|(_, at)| Family::of(*at) == family)

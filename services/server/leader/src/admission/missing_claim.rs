@@ -111,8 +111,7 @@ fn with_other_family(ledger: &Ledger, claim: CreateClaim) -> Result<CreateClaim,
     };
     let ranges: Vec<_> = claim.addresses.iter().map(single).collect();
     let sets = vec![claim.addresses.clone()];
-    let addresses = complete_sets(ledger, vswitch, &ranges, &BTreeSet::new(), sets);
-    let addresses = addresses.map_err(|_| Refusal::Invalid {
+    let addresses = complete_sets(ledger, vswitch, &ranges, &BTreeSet::new(), sets).map_err(|_| Refusal::Invalid {
         field: "claim",
         reason: format!(
             "vSwitch {} has no free address of the other IP family; free one, or name both addresses",

@@ -57,8 +57,9 @@ fn required_ranges(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRang
             let cut = [
                 (first, new_first.saturating_sub(1)),
                 (new_last.saturating_add(1), last),
-            ];
-            let cut = cut.into_iter().filter(|(first, last)| first <= last);
+            ]
+            .into_iter()
+            .filter(|(first, last)| first <= last);
             cut.map(|(first, last)| AddressRange {
                 first: address(first),
                 last: address(last),

@@ -120,8 +120,10 @@ impl CloudQueries {
             let is_new = |group: &&SecurityGroup| {
                 before.is_none_or(|row| !row.security_groups.contains(group))
             };
-            let groups = pool.security_groups.iter().filter(is_new);
-            let groups: Vec<_> = groups
+            let groups: Vec<_> = pool
+                .security_groups
+                .iter()
+                .filter(is_new)
                 .filter_map(|id| SecurityGroupId::new(id.as_str()))
                 .collect();
             (groups, rows(ledger, &pool.vswitches))

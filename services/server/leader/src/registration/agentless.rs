@@ -37,11 +37,12 @@ impl Registration {
     pub async fn join_at_add(&self, request: &Allocate) -> Result<u64, Failure> {
         let began = Instant::now();
         let limit = Duration::from_millis(request.deadline_ms.saturating_sub(ANSWER_MARGIN_MS));
-        let joined = timeout(limit, self.try_join(request)).await;
-        let joined = joined.unwrap_or_else(|_| {
-            let reason = format!("node {} is being registered; try again", request.node);
-            Err(Failure::Unavailable { reason })
-        });
+        let joined = timeout(limit, self.try_join(request))
+            .await
+            .unwrap_or_else(|_| {
+                let reason = format!("node {} is being registered; try again", request.node);
+                Err(Failure::Unavailable { reason })
+            });
         let facts = self.reads.facts();
         if facts.node_registration_details(&request.node).is_some() {
             facts.record_node_refusal(&request.node, joined.as_ref().err());
@@ -117,11 +118,13 @@ impl Registration {
         {
             return Ok(known);
         }
-        let register = self.reads.read(move |ledger| RegisterNode {
-            warm_target: warm_target(ledger, &node.zone, &node.name),
-            ..super::registration_of(&node)
-        });
-        let register = register.await?;
+        let register = self
+            .reads
+            .read(move |ledger| RegisterNode {
+                warm_target: warm_target(ledger, &node.zone, &node.name),
+                ..super::registration_of(&node)
+            })
+            .await?;
         if register.warm_target == 0 {
             return Ok(known);
         }

@@ -134,24 +134,27 @@ impl Registration {
     async fn find_locked_out(&self, certificates: &Certificates) -> Result<(), Failure> {
         let identities = self
             .reads
-            .read_stale(|ledger, _| Arc::clone(ledger.identities()));
-        let identities = identities.await?;
+            .read_stale(|ledger, _| Arc::clone(ledger.identities()))
+            .await?;
         let pem = certificates.current();
         let now_ms = now_ms();
-        let rows = identities.values();
-        let rows = rows.filter(|row| is_locked_out(row, &pem.authorities, now_ms));
+        let rows = identities
+            .values()
+            .filter(|row| is_locked_out(row, &pem.authorities, now_ms));
         let names: Vec<NodeName> = rows.filter_map(|row| row.node()).collect();
-        let nodes = self.reads.read_stale(move |ledger, _| {
-            let nodes = names.iter().filter_map(|name| ledger.node_named(name));
-            // Skip a node whose session has already expired, because it stopped calling while its
-            // certificate was still valid.
-            let nodes = nodes.filter_map(|node| match ledger.last_session(node.id) {
-                Some(last) if last.expired.is_some() => None,
-                last => Some((node.id, node.name.clone(), last.map(|row| row.epoch))),
-            });
-            nodes.collect::<Vec<_>>()
-        });
-        let nodes = nodes.await?;
+        let nodes = self
+            .reads
+            .read_stale(move |ledger, _| {
+                let nodes = names.iter().filter_map(|name| ledger.node_named(name));
+                // Skip a node whose session has already expired, because it stopped calling while its
+                // certificate was still valid.
+                let nodes = nodes.filter_map(|node| match ledger.last_session(node.id) {
+                    Some(last) if last.expired.is_some() => None,
+                    last => Some((node.id, node.name.clone(), last.map(|row| row.epoch))),
+                });
+                nodes.collect::<Vec<_>>()
+            })
+            .await?;
         let sessions = &self.sessions;
         for (_, node, _) in nodes.iter().filter(|(id, ..)| !sessions.is_locked_out(*id)) {
             tracing::warn!(%node, "this node's certificate is revoked, has expired or is not valid yet, so its addresses are not released even if its agent \

@@ -216,8 +216,9 @@ pub(super) fn other_name(
     identity: &NodeIdentity,
     name: &NodeName,
 ) -> Option<NodeName> {
-    let known = ledger.node_identified(identity);
-    let known = known.map(|node| node.name.clone());
+    let known = ledger
+        .node_identified(identity)
+        .map(|node| node.name.clone());
     known.filter(|other| other != name)
 }
 
@@ -244,8 +245,9 @@ pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 
     let size = sizes.map(|(_, family)| family.size).min().unwrap_or(0);
     let nodes = ledger
         .nodes()
-        .filter(|node| node.zone == *zone && node.name != *name);
-    let nodes = nodes.count() as u128 + 1;
+        .filter(|node| node.zone == *zone && node.name != *name)
+        .count() as u128
+        + 1;
     (size / WARM_DIVISOR / nodes).min(WARM_MAX) as u32 // small
 }
 

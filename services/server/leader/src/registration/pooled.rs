@@ -70,8 +70,7 @@ impl Registration {
         let allows_few_pods = self.reads.facts().allows_few_pods();
         let room = self
             .cloud
-            .node_capacity(&instance_type, setup, allows_few_pods);
-        let room = room.await.map_err(|failure| match failure {
+            .node_capacity(&instance_type, setup, allows_few_pods).await.map_err(|failure| match failure {
             Failure::Refused(refusal) if allows_few_pods => refuse(format!("{refusal}. Use another instance type or pool")),
             Failure::Refused(refusal) => refuse(format!(
                 "{refusal}. Use another instance type or pool, let small nodes join with the Helm value cloud.allowFewPods=true (berthd's \

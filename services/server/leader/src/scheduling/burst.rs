@@ -105,12 +105,13 @@ impl Burst {
         if pods + self.count(|_| true) > spec.eni_slots * spec.addresses_per_eni {
             return false;
         }
-        let members = self
+        let members: u32 = self
             .node
             .enis
             .iter()
-            .filter(|eni| eni.kind == EniKind::Member);
-        let members: u32 = members.map(|eni| eni.pods).sum();
+            .filter(|eni| eni.kind == EniKind::Member)
+            .map(|eni| eni.pods)
+            .sum();
         if self.count(|need| need.is_member)
             > spec.member_slots.unwrap_or(0).saturating_sub(members)
         {

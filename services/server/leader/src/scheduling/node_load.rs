@@ -49,8 +49,8 @@ pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
     let moving = ledger
         .jobs()
         .flat_map(|job| &job.addresses)
-        .filter(|address| address.is_ipv4());
-    let moving = moving.filter_map(|address| Some((ledger.claim_with(*address)?.vswitch, 1)));
+        .filter(|address| address.is_ipv4())
+        .filter_map(|address| Some((ledger.claim_with(*address)?.vswitch, 1)));
     for (vswitch, count) in loads
         .iter()
         .flat_map(|load| load.own_addresses(None))
@@ -60,10 +60,10 @@ pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
             .entry(vswitch)
             .and_modify(|left| *left = left.saturating_sub(count));
     }
-    let places = loads
+    let places: i64 = loads
         .iter()
-        .map(|load| load.free_pods.max(0) + load.free_members.max(0) + load.waiting.len() as i64);
-    let places: i64 = places.sum();
+        .map(|load| load.free_pods.max(0) + load.free_members.max(0) + load.waiting.len() as i64)
+        .sum();
     stock.retain(|_, left| *left < UNLIMITED_FROM && i64::from(*left) <= places);
     stock
 }

@@ -88,20 +88,23 @@ pub(super) fn compute<'a>(
     for pod in pods {
         by_node.entry(&pod.fact.node).or_default().push(pod);
     }
-    let offers = nodes.iter().map(|node| {
-        Offer::new(
-            cluster,
-            node,
-            by_node.remove(node.name.as_str()).unwrap_or_default(),
-        )
-    });
-    let mut offers: Vec<Offer<'_>> = offers.collect();
+    let mut offers: Vec<Offer<'_>> = nodes
+        .iter()
+        .map(|node| {
+            Offer::new(
+                cluster,
+                node,
+                by_node.remove(node.name.as_str()).unwrap_or_default(),
+            )
+        })
+        .collect();
     let loads = Vec::from_iter(offers.iter().filter_map(|offer| offer.load.as_ref()));
     let stock = node_load::stock(cluster, &loads);
-    let troubles = offers.iter().flat_map(|offer| {
-        troubles::of_node(cluster, &offer.node.name, offer.load.as_ref(), &stock)
-    });
-    let troubles = troubles.take(TROUBLES_MAX).collect();
+    let troubles = offers
+        .iter()
+        .flat_map(|offer| troubles::of_node(cluster, &offer.node.name, offer.load.as_ref(), &stock))
+        .take(TROUBLES_MAX)
+        .collect();
     let all = requested_resources(cluster, pods);
     let mut left = stock.clone();
     for offer in &mut offers {
@@ -308,8 +311,10 @@ impl<'a> Offer<'a> {
     /// Adds a resource to those that the node advertises. `free` is the number of additional pods
     /// that fit, or `None` for no limit. A resource is left out if `free` is negative.
     fn add(&mut self, name: &str, free: Option<i64>) {
-        let requests = self.pods.iter().flat_map(|pod| &pod.fact.requests);
-        let requests = requests
+        let requests = self
+            .pods
+            .iter()
+            .flat_map(|pod| &pod.fact.requests)
             .filter(|(requested, _)| requested == name)
             .map(|(_, count)| *count);
         let resource = match free.map(u32::try_from) {

@@ -60,8 +60,12 @@ pub(super) fn restricted(
     // Restrict the zones only if all suitable nodes have a zone label. Without a cloud controller
     // manager, a new node lacks the label until the operator sets it.
     let has_zones = serving.iter().all(|node| node.has_zone_label);
-    let zones = needs.vswitches(ledger).into_iter().filter(|_| has_zones);
-    let zones: BTreeSet<String> = zones.map(|row| row.zone.to_string()).collect();
+    let zones: BTreeSet<String> = needs
+        .vswitches(ledger)
+        .into_iter()
+        .filter(|_| has_zones)
+        .map(|row| row.zone.to_string())
+        .collect();
     let are_labelled = |nodes: &[&SchedulingNode]| nodes.iter().all(|node| node.has_pool_label);
     // Request the resource for a trunk member ENI only if the pod needs such an ENI on every
     // possible node. A pod cannot request "either this resource or that one".

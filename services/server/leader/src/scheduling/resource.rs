@@ -20,8 +20,10 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
         return name;
     }
     let claim = needs.requirements().claim;
-    let vswitch = claim.and_then(|claim| claim.vswitch).or(needs.vswitch);
-    let vswitch = vswitch.and_then(|id| ledger.vswitch(id));
+    let vswitch = claim
+        .and_then(|claim| claim.vswitch)
+        .or(needs.vswitch)
+        .and_then(|id| ledger.vswitch(id));
     let mut stem = vswitch.map_or("any", |row| row.name.as_str());
     let mut details = Vec::from_iter(needs.rule.iter().map(|rule| format!("rule {}", rule.name)));
     // If the vSwitch's name is too long or not valid in a resource name, put it into the hash

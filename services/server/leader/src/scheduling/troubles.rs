@@ -85,10 +85,10 @@ fn why_no_node_fits(
 
 pub(super) fn unserved(cluster: &Cluster, pods: Vec<NamedPod>) -> Vec<Unserved> {
     let ledger = &cluster.ledger;
-    let loads = ledger
+    let loads: HashMap<_, _> = ledger
         .nodes()
-        .filter_map(|node| Some((node.name.as_str(), NodeLoad::of(cluster, &node.name, &[])?)));
-    let loads: HashMap<_, _> = loads.collect();
+        .filter_map(|node| Some((node.name.as_str(), NodeLoad::of(cluster, &node.name, &[])?)))
+        .collect();
     let stock = node_load::stock(cluster, &Vec::from_iter(loads.values()));
     let anywhere = |needs: &Needs| {
         why_no_node_fits(ledger, needs, |node| {

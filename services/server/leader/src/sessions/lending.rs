@@ -199,8 +199,8 @@ impl NodeSessions {
         let command = Command::BindLent(lent);
         let answer = self
             .admission
-            .propose(proposal(&principal, trace_id, &reason, command));
-        let answer = answer.await?;
+            .propose(proposal(&principal, trace_id, &reason, command))
+            .await?;
         match answer.result? {
             Outcome::Bound { allocation, .. } => Ok((allocation, answer.revision)),
             _ => Err(Failure::Unavailable {

@@ -55,8 +55,10 @@ fn tunnel_epoch(
     silent_nodes: &[NodeName],
 ) -> Option<Revision> {
     let address = reported.addresses.first();
-    let stored = node.endpoint.as_ref();
-    let stored = stored.filter(|endpoint| endpoint.addresses.first() == address);
+    let stored = node
+        .endpoint
+        .as_ref()
+        .filter(|endpoint| endpoint.addresses.first() == address);
     let epoch = stored.and_then(|endpoint| endpoint.tunnel_epoch);
     let is_rival = |other: &Arc<Node>| {
         let other_endpoint = other.endpoint.as_ref().filter(|_| other.id != node.id);

@@ -94,8 +94,8 @@ impl Report {
         for mut live in self.unrecorded.links.iter().cloned() {
             let known = ledger
                 .node_allocations(node)
-                .find(|row| is_same_link(&row.key, &live.key));
-            let known = known.map(|row| row.key.cluster.clone());
+                .find(|row| is_same_link(&row.key, &live.key))
+                .map(|row| row.key.cluster.clone());
             live.key.cluster = known
                 .or_else(|| cluster.clone())
                 .unwrap_or(live.key.cluster);

@@ -114,8 +114,11 @@ impl LocalFile {
         &self,
         backup: &Backup,
     ) -> Result<Option<HistoryDonor>, Box<dyn Error>> {
-        let folder = self.origin.parent().filter(|path| *path != Path::new(""));
-        let folder = folder.unwrap_or(Path::new("."));
+        let folder = self
+            .origin
+            .parent()
+            .filter(|path| *path != Path::new(""))
+            .unwrap_or(Path::new("."));
         let names = block_on(Archive::open(&folder.to_string_lossy().parse()?)?.list())?;
         let own = Name::new(0, backup.header.revision, &backup.header.cluster_id, "");
         let is_later = |name: &&Name| name.cluster == own.cluster && name.revision >= own.revision;

@@ -257,8 +257,8 @@ pub(super) fn create_first_member(
         writer.complete_through_index(BOOTSTRAP_INDEX);
         writer.commit()?;
         drop((writer, reader));
-        let chunks = SnapshotChunks::new(recover_ledger.ledger.records());
-        let chunks = chunks.chain(encode_clusters(with_facts));
+        let chunks =
+            SnapshotChunks::new(recover_ledger.ledger.records()).chain(encode_clusters(with_facts));
         let mut log = directory.log()?;
         initialize_cluster(&mut log, member, &[member], chunks)?;
         Ok::<(), Error>(())

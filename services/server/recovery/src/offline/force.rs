@@ -158,8 +158,7 @@ pub(crate) fn force(
 pub(super) fn read(path: &Path, options: Options) -> Result<SourceDirectory, Error> {
     let directory = Directory::open(path, options)?;
     let identity = directory.identity().clone();
-    let cluster = ClusterId::new(&identity.cluster_id);
-    let cluster = cluster.map_err(|error| Error::Option {
+    let cluster = ClusterId::new(&identity.cluster_id).map_err(|error| Error::Option {
         option: "data-dir",
         reason: error.to_string(),
     })?;
@@ -211,9 +210,10 @@ fn replay_log<S: LogStore>(
     let mut machine = LedgerMachine::new(cluster, Arc::new(Progress::new(Revision(u64::MAX))));
     let mut applied = 0;
     if let Some(meta) = &loaded.snapshot {
-        let chunks = (0..meta.chunks).map(|number| log.read_chunk(meta.index, number));
-        let chunks = chunks.map(|chunk| chunk.map(Vec::from));
-        let chunks = chunks.collect::<Result<Vec<Vec<u8>>, _>>()?;
+        let chunks = (0..meta.chunks)
+            .map(|number| log.read_chunk(meta.index, number))
+            .map(|chunk| chunk.map(Vec::from))
+            .collect::<Result<Vec<Vec<u8>>, _>>()?;
         machine.restore(meta.index, &mut chunks.into_iter())?;
         applied = meta.index;
     }
@@ -250,10 +250,8 @@ impl Survivor {
         ledger: &Ledger,
         missing_history: Vec<(u64, u64)>,
     ) -> Self {
-        let last = loaded.entries.last();
-        let last = last.map(|entry| (entry.term, entry.index));
-        let snapshot = loaded.snapshot.as_ref();
-        let snapshot = snapshot.map(|meta| (meta.term, meta.index));
+        let last = loaded.entries.last().map(|entry| (entry.term, entry.index));
+        let snapshot = loaded.snapshot.as_ref().map(|meta| (meta.term, meta.index));
         let (last_term, last_index) = last.or(snapshot).unwrap_or_default();
         Self {
             cluster_id: identity.cluster_id.clone(),

@@ -75,8 +75,10 @@ impl Plan {
         let known_until_wall_ms = ledger.wall_time_ms();
         let after = recover_ledger(ledger.clone(), kind, order)?.ledger;
         let held = |state: &ClaimState| !matches!(state, ClaimState::Bound { .. });
-        let waiting = after.recovery().map(|row| row.waiting.clone());
-        let waiting = waiting.unwrap_or_default();
+        let waiting = after
+            .recovery()
+            .map(|row| row.waiting.clone())
+            .unwrap_or_default();
         let nodes = waiting.iter().filter_map(|id| after.node(*id));
         Ok(Self {
             kind: kind.name(),

@@ -249,8 +249,9 @@ impl fmt::Display for Contents {
 impl fmt::Display for VSwitchSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for family in &self.families {
-            let states = family.states.iter();
-            let states: Vec<String> = states
+            let states: Vec<String> = family
+                .states
+                .iter()
                 .map(|(state, count)| format!("{state} {count}"))
                 .collect();
             let name = &self.name;

@@ -105,8 +105,9 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
         };
         after = Revision(*last);
         walk = verify_chain(walk, groups.clone()).await?;
-        let groups = groups.into_iter();
-        let groups = groups.map(|(revision, group)| v1::BackupGroup { revision, group });
+        let groups = groups
+            .into_iter()
+            .map(|(revision, group)| v1::BackupGroup { revision, group });
         let page = v1::BackupHistory {
             groups: groups.collect(),
         };
@@ -169,8 +170,8 @@ async fn ledger(
     sender: Sender,
 ) -> Result<BackupInProgress, Failure> {
     let encoded = tokio::task::spawn_blocking(move || {
-        let chunks = SnapshotChunks::new(source.ledger.records());
-        let chunks = chunks.chain(encode_clusters(&source.with_facts));
+        let chunks =
+            SnapshotChunks::new(source.ledger.records()).chain(encode_clusters(&source.with_facts));
         for (number, chunk) in chunks.enumerate() {
             making.file.frame(Kind::Ledger, &chunk);
             if number % CHUNKS_PER_MESSAGE == 0 {

@@ -129,8 +129,8 @@ fn read_header_and_ledger(reading: &mut FrameReader<BufReader<File>>) -> Result<
     if first.kind != Kind::Header {
         return Err(out_of_order(&first));
     }
-    let header = v1::BackupHeader::decode(&first.payload[..]);
-    let header = header.map_err(|error| Error::frame(first.at, error))?;
+    let header = v1::BackupHeader::decode(&first.payload[..])
+        .map_err(|error| Error::frame(first.at, error))?;
     let mut following = None;
     let chunks = std::iter::from_fn(|| match reading.next() {
         Ok(frame) if frame.kind == Kind::Ledger => Some(frame.payload),
@@ -171,8 +171,8 @@ fn out_of_order(frame: &Frame) -> Error {
 /// Checks that the digest and counts in the final frame match the rest of the file. Returns the
 /// file's size.
 fn check_end_frame(end: &Frame) -> Result<u64, Error> {
-    let recorded = v1::BackupEnd::decode(&end.payload[..]);
-    let recorded = recorded.map_err(|error| Error::frame(end.at, error))?;
+    let recorded =
+        v1::BackupEnd::decode(&end.payload[..]).map_err(|error| Error::frame(end.at, error))?;
     let fits = recorded.digest[..] == end.digest_before[..]
         && recorded.frames == end.frames_before
         && recorded.bytes == end.at;
@@ -192,9 +192,8 @@ struct HistoryCheck {
 
 impl HistoryCheck {
     fn new(header: &v1::BackupHeader) -> Result<Self, Error> {
-        let cluster = ClusterId::new(&header.cluster_id);
-        let cluster =
-            cluster.map_err(|_| Error::Contradiction("its header has no valid cluster id"))?;
+        let cluster = ClusterId::new(&header.cluster_id)
+            .map_err(|_| Error::Contradiction("its header has no valid cluster id"))?;
         let first = Revision(header.history_first_revision);
         Ok(Self {
             walk: Walk::new(first, Some(cluster)),
@@ -202,11 +201,10 @@ impl HistoryCheck {
     }
 
     fn page(&mut self, frame: &Frame) -> Result<History, Error> {
-        let page = v1::BackupHistory::decode(&frame.payload[..]);
-        let page = page.map_err(|error| Error::frame(frame.at, error))?;
+        let page = v1::BackupHistory::decode(&frame.payload[..])
+            .map_err(|error| Error::frame(frame.at, error))?;
         let decoded = page.groups.into_iter().map(|part| {
-            let group = decode_group(&part.group);
-            let group = group.map_err(|source| Error::Frame {
+            let group = decode_group(&part.group).map_err(|source| Error::Frame {
                 at: frame.at,
                 source,
             })?;

@@ -51,8 +51,8 @@ impl LedgerPart {
     ) -> Result<Option<Vec<u8>>, Error> {
         let mut reading = FrameReader::new(&self.bytes[..])?;
         let first = reading.next()?;
-        let header = v1::BackupHeader::decode(&first.payload[..]);
-        let mut header = header.map_err(|error| Error::frame(first.at, error))?;
+        let mut header = v1::BackupHeader::decode(&first.payload[..])
+            .map_err(|error| Error::frame(first.at, error))?;
         if !has_history(&header) || !is_ours(&header.chain) {
             return Ok(None);
         }

@@ -68,8 +68,12 @@ fn run(source: &mut dyn Source, gaps: &Receiver<Gap>, feeder: &Feeder) {
     for gap in gaps {
         let ready = ahead.take().filter(|batch| batch.first == gap.first);
         let batch = ready.unwrap_or_else(|| fetch_with_retries(source, &gap));
-        let newest = batch.records.iter().flatten().next_back();
-        let newest = newest.map_or(gap.last, |record| record.revision);
+        let newest = batch
+            .records
+            .iter()
+            .flatten()
+            .next_back()
+            .map_or(gap.last, |record| record.revision);
         if !feeder.fetched(batch) {
             return;
         }

@@ -18,8 +18,10 @@ impl Reader {
         if let Some(known) = self.last_untagged.get() {
             return Ok(*known);
         }
-        let last = self.store.last_revision_without_key(posting::TAGGED);
-        let last = last.map_err(unreadable)?;
+        let last = self
+            .store
+            .last_revision_without_key(posting::TAGGED)
+            .map_err(unreadable)?;
         Ok(*self.last_untagged.get_or_init(|| last))
     }
 

@@ -24,8 +24,8 @@ impl Words {
     /// also separate words, because the parts of `namespace/name` or `key=value` are stored
     /// separately.
     pub fn parse(text: &str) -> Option<Self> {
-        let words = text.split(|c: char| c.is_whitespace() || ['/', '='].contains(&c));
-        let words: Vec<_> = words
+        let words: Vec<_> = text
+            .split(|c: char| c.is_whitespace() || ['/', '='].contains(&c))
             .filter(|word| !word.is_empty())
             .map(str::to_lowercase)
             .collect();

@@ -86,8 +86,10 @@ impl Allocated {
     /// network's CNI configuration. Does nothing unless the addresses were allocated from subnets
     /// that a CNI configuration defined.
     pub fn with_links_of(mut self, request: &Allocate) -> Self {
-        let definition = request.definition.as_ref();
-        let definition = definition.filter(|_| self.allocation.provenance() == Provenance::Defined);
+        let definition = request
+            .definition
+            .as_ref()
+            .filter(|_| self.allocation.provenance() == Provenance::Defined);
         let mut links =
             definition.map_or_else(Vec::new, |defined| defined.links(request, &self.vswitch));
         // Use only the configured subnets that contain an allocated address. A static address may

@@ -161,8 +161,10 @@ impl Tracker {
             (at.node != 0 && is_known(at.node)).then_some((address, at))
         };
         let addresses = self.routed.keys().flat_map(|id| ledger.addresses(*id));
-        let nodes = ledger.nodes().filter(|row| !row.zone.is_load_test());
-        let nodes = nodes.map(|row| (row.id, Some(Arc::clone(row))));
+        let nodes = ledger
+            .nodes()
+            .filter(|row| !row.zone.is_load_test())
+            .map(|row| (row.id, Some(Arc::clone(row))));
         let strays = strays::routed(ledger).map(|(address, row)| {
             // This pod is running but is missing from the restored ledger, and its agent may not
             // know that the address has a claim. Treat the address as static anyway if that claim

@@ -31,8 +31,11 @@ pub(crate) fn routed(ledger: &Ledger) -> impl Iterator<Item = (IpAddr, &Arc<Stra
 /// Returns the subnets that contain the routed stray pods, each with the CNI networks that use it.
 /// No two of them overlap.
 pub(crate) fn subnets(ledger: &Ledger) -> BTreeMap<IpNet, BTreeSet<NetworkName>> {
-    let known = ledger.vswitches().flat_map(|row| row.subnets());
-    let mut known: Vec<IpNet> = known.map(|subnet| subnet.cidr).collect();
+    let mut known: Vec<IpNet> = ledger
+        .vswitches()
+        .flat_map(|row| row.subnets())
+        .map(|subnet| subnet.cidr)
+        .collect();
     let mut subnets: BTreeMap<IpNet, BTreeSet<NetworkName>> = BTreeMap::new();
     for (address, stray) in routed(ledger) {
         let found = known.iter().copied().find(|cidr| cidr.contains(&address));
@@ -57,12 +60,14 @@ fn lost_subnet(address: IpAddr, stray: &Stray, known: &[IpNet]) -> IpNet {
     let host = IpNet::from(address);
     let mut reported = stray.bind().into_iter().flat_map(|bind| &bind.subnets);
     let reported = reported.find(|subnet| subnet.cidr.contains(&address));
-    let shortest = reported.map_or(host, |subnet| subnet.cidr).prefix_len();
-    let shortest = shortest.max(if address.is_ipv4() {
-        PREFIX_V4_MIN
-    } else {
-        PREFIX_V6_MIN
-    });
+    let shortest = reported
+        .map_or(host, |subnet| subnet.cidr)
+        .prefix_len()
+        .max(if address.is_ipv4() {
+            PREFIX_V4_MIN
+        } else {
+            PREFIX_V6_MIN
+        });
     let fits = |cidr: &IpNet| {
         cidr.prefix_len() >= shortest && !known.iter().any(|other| cidr.contains(other))
     };

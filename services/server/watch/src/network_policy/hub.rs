@@ -204,8 +204,10 @@ impl Hub {
             model.bind_foreign(&pod, &foreign);
             pods.push((key, Some(pod)));
         }
-        let policies = changes.policies.iter();
-        let policies = policies.map(|(key, fact)| (key, fact.as_deref().map(Policy::new)));
+        let policies = changes
+            .policies
+            .iter()
+            .map(|(key, fact)| (key, fact.as_deref().map(Policy::new)));
         let namespaces = changes.namespaces.into_iter();
         if changes.is_complete {
             model.replace_objects(

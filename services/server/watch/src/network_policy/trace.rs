@@ -153,9 +153,14 @@ impl Tracer<'_> {
         port: u16,
     ) -> Result<TraceResponse, Refusal> {
         let namespaces = [from.namespace(), to.namespace()];
-        let policies = self.enforcement.list.policies.iter();
-        let policies = policies.filter(|fact| namespaces.contains(&Some(fact.namespace.as_str())));
-        let policies: Vec<_> = policies.map(|fact| Policy::new(fact)).collect();
+        let policies: Vec<_> = self
+            .enforcement
+            .list
+            .policies
+            .iter()
+            .filter(|fact| namespaces.contains(&Some(fact.namespace.as_str())))
+            .map(|fact| Policy::new(fact))
+            .collect();
         let mut answers = pairs(from, to).into_iter().map(|(from, to)| {
             answer(
                 Connection {
@@ -314,8 +319,12 @@ impl End {
     /// Returns one endpoint for each of this end's addresses, or a single endpoint without an
     /// address if it has none.
     fn endpoints(&self) -> impl Iterator<Item = Endpoint> {
-        let addresses = self.addresses.iter().copied().map(Some);
-        let addresses = addresses.chain(self.addresses.is_empty().then_some(None));
+        let addresses = self
+            .addresses
+            .iter()
+            .copied()
+            .map(Some)
+            .chain(self.addresses.is_empty().then_some(None));
         addresses.map(|address| Endpoint {
             address,
             owner: self.owner.clone(),

@@ -42,12 +42,17 @@ pub(super) async fn assume_role(client: &Client, oidc: &Oidc) -> Result<Key, Err
     form.set("DurationSeconds", DURATION_S);
     let endpoint = client.inner.endpoints.of(Product::Sts);
     let request = request(client, endpoint.host_header(), &form)?;
-    let answer = client.exchange(endpoint, request, &|| true).await;
-    let answer = answer.map_err(|failure| match failure {
-        // Report `NotSent` even if the outcome of this request is unknown. What matters to the
-        // caller is its own API call, which needed these credentials and was never sent.
-        Failure::NotSent(why) | Failure::Unknown(why) => Error::of(ACTION, Cause::NotSent, why),
-    })?;
+    let answer =
+        client
+            .exchange(endpoint, request, &|| true)
+            .await
+            .map_err(|failure| match failure {
+                // Report `NotSent` even if the outcome of this request is unknown. What matters to the
+                // caller is its own API call, which needed these credentials and was never sent.
+                Failure::NotSent(why) | Failure::Unknown(why) => {
+                    Error::of(ACTION, Cause::NotSent, why)
+                }
+            })?;
     role::key(ACTION, &answer)
 }
 

@@ -180,11 +180,12 @@ impl Sheet {
     pub fn text(self, format: Format, with_header: bool) -> String {
         if format == Format::Name {
             let mut seen = BTreeSet::new();
-            let names = self
+            let names: Vec<&str> = self
                 .lines
                 .iter()
-                .filter_map(|(_, cells)| Some(cells.first()?.as_str()));
-            let names: Vec<&str> = names.filter(|name| seen.insert(*name)).collect();
+                .filter_map(|(_, cells)| Some(cells.first()?.as_str()))
+                .filter(|name| seen.insert(*name))
+                .collect();
             return names.join("\n");
         }
         let width = if format == Format::Table {

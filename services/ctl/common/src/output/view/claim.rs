@@ -94,9 +94,10 @@ fn egress_fields(egress: &v1::EgressStatus) -> Vec<(&'static str, String)> {
         .pods
         .iter()
         .map(|pod| format!("{} on {}", pod.name, pod.node));
-    let blocks = egress.blocks.iter();
-    let blocks =
-        blocks.map(|block| format!("{}-{} on {}", block.first_port, block.last_port, block.node));
+    let blocks = egress
+        .blocks
+        .iter()
+        .map(|block| format!("{}-{} on {}", block.first_port, block.last_port, block.node));
     let ending = if egress.is_ending {
         "once its nodes have confirmed"
     } else {

@@ -32,8 +32,9 @@ impl Document for v1::CloudStatusResponse {
 }
 
 fn fields(status: &v1::CloudStatusResponse) -> String {
-    let waiting = status.waiting.iter();
-    let waiting: Vec<String> = waiting
+    let waiting: Vec<String> = status
+        .waiting
+        .iter()
         .map(|queue| format!("{} for {}", queue.count, queue.lane))
         .collect();
     table::fields(&[

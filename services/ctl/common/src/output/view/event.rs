@@ -205,8 +205,10 @@ impl Document for Events {
             if import_counts(event).is_some() {
                 continue;
             }
-            let changes = self.shown(event).into_iter();
-            let changes = changes.flat_map(|change| change_lines(change, widths[0] + COLUMN_GAP));
+            let changes = self
+                .shown(event)
+                .into_iter()
+                .flat_map(|change| change_lines(change, widths[0] + COLUMN_GAP));
             lines.extend(changes.map(|line| if self.is_brief { clipped(line) } else { line }));
         }
         lines.join("\n")

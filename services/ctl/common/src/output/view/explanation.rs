@@ -21,8 +21,11 @@ pub struct Explanation {
 impl Document for Explanation {
     fn text(&self) -> String {
         let answer = &self.answer;
-        let findings = answer.findings.iter();
-        let findings: Vec<String> = findings.map(|finding| format!("* {finding}")).collect();
+        let findings: Vec<String> = answer
+            .findings
+            .iter()
+            .map(|finding| format!("* {finding}"))
+            .collect();
         let mut parts = vec![
             format!("pod {} (revision {})", self.pod, answer.revision),
             findings.join("\n"),

@@ -139,8 +139,11 @@ impl Document for Holder {
     }
 
     fn left_out(&self) -> Vec<String> {
-        let clocks = self.answer.clock_gaps.iter();
-        let clocks = clocks.map(|gap| holding::with_local_times(&gap.message));
+        let clocks = self
+            .answer
+            .clock_gaps
+            .iter()
+            .map(|gap| holding::with_local_times(&gap.message));
         clocks.chain(flow::sentences(&self.gaps)).collect()
     }
 }

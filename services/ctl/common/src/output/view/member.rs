@@ -51,8 +51,10 @@ impl Document for v1::ListMembersResponse {
     }
 
     fn text(&self) -> String {
-        let rows = self.members.iter();
-        let rows = rows.map(|member| row(member, member.id == self.leader_id));
+        let rows = self
+            .members
+            .iter()
+            .map(|member| row(member, member.id == self.leader_id));
         let mut text = table::columns(HEADER, rows);
         if self.changing {
             text.push_str("\n\na membership change is in progress");

@@ -26,12 +26,13 @@ fn verdict(allowed: bool) -> &'static str {
 impl Document for v1::TraceResponse {
     fn text(&self) -> String {
         let Self { from, to, port, .. } = self;
-        let steps = [("egress", &self.egress), ("ingress", &self.ingress)];
-        let steps = steps.into_iter().filter_map(|(direction, step)| {
-            let step = step.as_ref()?;
-            let cells = [direction, verdict(step.allowed), &step.reason];
-            Some(cells.map(str::to_owned).to_vec())
-        });
+        let steps = [("egress", &self.egress), ("ingress", &self.ingress)]
+            .into_iter()
+            .filter_map(|(direction, step)| {
+                let step = step.as_ref()?;
+                let cells = [direction, verdict(step.allowed), &step.reason];
+                Some(cells.map(str::to_owned).to_vec())
+            });
         let mut text = format!(
             "{}: {from} -> {to} on {port}\n\n{}",
             verdict(self.allowed),

@@ -145,9 +145,10 @@ impl Document for Preflight {
                 quota.as_deref().unwrap_or("unknown")
             ));
         }
-        let findings = self.findings.iter();
-        let findings =
-            findings.map(|finding| vec![finding.severity.clone(), finding.message.clone()]);
+        let findings = self
+            .findings
+            .iter()
+            .map(|finding| vec![finding.severity.clone(), finding.message.clone()]);
         parts.push(if self.findings.is_empty() {
             "The checks found nothing missing.".to_owned()
         } else {

@@ -85,9 +85,12 @@ impl RaftStatus {
     ) -> Self {
         let rank =
             |view: &v1::ClusterStatusResponse| (view.term, view.leader_id != 0, is_leader(view));
-        let newest = views.iter().map(|(_, view)| view);
-        let newest = newest.max_by_key(|view| rank(view)).cloned();
-        let newest = newest.unwrap_or_default();
+        let newest = views
+            .iter()
+            .map(|(_, view)| view)
+            .max_by_key(|view| rank(view))
+            .cloned()
+            .unwrap_or_default();
         let leader_id = Some(newest.leader_id).filter(|id| *id != 0);
         let leader = { newest.members.iter() }.find(|member| Some(member.id) == leader_id);
         let endpoint = leader.map(|member| member.client_endpoint.clone());

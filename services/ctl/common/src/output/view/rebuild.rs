@@ -63,8 +63,9 @@ impl Document for Plan {
             nodes.push("and more");
         }
         let known_until = moment(plan["known_until_wall_ms"].as_u64().unwrap_or_default());
-        let copied = plan["copy_wall_ms"].as_u64().map(moment);
-        let copied = copied
+        let copied = plan["copy_wall_ms"]
+            .as_u64()
+            .map(moment)
             .map(|time| format!("; claims and settings are those of Kubernetes' copy from {time}"));
         let facts = table::fields(&[
             ("from", self.source.clone()),

@@ -25,8 +25,7 @@ fn states(counts: &[v1::StateCounts]) -> String {
         std::iter::once(name.to_owned()).chain(counts).collect()
     };
     let names = named_counts(&counts[0]);
-    let states = names.iter().enumerate();
-    let states = states.map(|(at, (name, _))| {
+    let states = names.iter().enumerate().map(|(at, (name, _))| {
         row(name, &|family_counts| {
             named_counts(family_counts)[at].1.to_owned()
         })
@@ -39,8 +38,10 @@ fn states(counts: &[v1::StateCounts]) -> String {
 fn reservations(row: &v1::VSwitch) -> String {
     /// The maximum number of reservations to list.
     const NAMED_MAX: usize = 10;
-    let named = row.reservations.iter().take(NAMED_MAX);
-    let named: Vec<String> = named
+    let named: Vec<String> = row
+        .reservations
+        .iter()
+        .take(NAMED_MAX)
         .map(|reservation| format!("{} ({})", reservation.range, reservation.owner))
         .collect();
     match row.reservations.len() - named.len() {
@@ -90,9 +91,10 @@ impl Item for v1::VSwitch {
                 "ipv6" => (&self.ipv6_cidr, &self.ipv6_gateway),
                 _ => (&self.ipv4_cidr, &self.ipv4_gateway),
             };
-            let other = named_counts(counts).into_iter();
-            let other = other.filter(|(name, _)| OTHER.contains(name));
-            let other = other.filter_map(|(_, count)| count.parse::<u128>().ok());
+            let other = named_counts(counts)
+                .into_iter()
+                .filter(|(name, _)| OTHER.contains(name))
+                .filter_map(|(_, count)| count.parse::<u128>().ok());
             vec![
                 self.name.clone(),
                 self.zone.clone(),
@@ -113,9 +115,10 @@ impl Item for v1::VSwitch {
     }
 
     fn in_full(&self) -> String {
-        let strangers = self.strangers.iter();
-        let strangers =
-            strangers.map(|stranger| format!("{} ({})", stranger.address, stranger.host));
+        let strangers = self
+            .strangers
+            .iter()
+            .map(|stranger| format!("{} ({})", stranger.address, stranger.host));
         let mut tags: Vec<_> = self
             .tags
             .iter()

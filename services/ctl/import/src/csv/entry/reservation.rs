@@ -121,8 +121,8 @@ fn reservation(cells: &mut Cells) -> Result<v1::ImportReservationRequest, String
     hosts.extend(cells.all(Column::Name));
     let owner = cells
         .first(Column::Owner)
-        .or_else(|| cells.first(Column::Tenant));
-    let owner = owner.or_else(|| (!hosts.is_empty()).then(|| hosts.remove(0)));
+        .or_else(|| cells.first(Column::Tenant))
+        .or_else(|| (!hosts.is_empty()).then(|| hosts.remove(0)));
     hosts.extend(cells.all(Column::Description));
     Ok(v1::ImportReservationRequest {
         row: 0,

@@ -357,10 +357,13 @@ impl CloudState {
     /// Another cluster may have the same cluster ID and run an older release of Berth. Once the tag
     /// includes the uid, that cluster leaves the ENI alone.
     fn add_uid_to_tags(&mut self, shown: &[CloudEni]) {
-        let old = shown.iter().filter(|eni| {
-            self.cluster_row.uid != 0 && self.has_our_tag(eni) && !self.has_our_uid(eni)
-        });
-        let old: BTreeSet<&str> = old.map(|eni| eni.id.as_str()).collect();
+        let old: BTreeSet<&str> = shown
+            .iter()
+            .filter(|eni| {
+                self.cluster_row.uid != 0 && self.has_our_tag(eni) && !self.has_our_uid(eni)
+            })
+            .map(|eni| eni.id.as_str())
+            .collect();
         for row in self.enis.values() {
             if row.id.as_ref().is_some_and(|id| old.contains(id.as_str()))
                 && self.repairs.marked.insert(row.number)

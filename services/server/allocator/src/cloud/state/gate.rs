@@ -125,15 +125,18 @@ impl CloudState {
                 .get(TAG_CLUSTER)
                 .is_some_and(|tag| tag.ends_with(&uid))
         });
-        let newer = self
+        let newer: BTreeSet<_> = self
             .enis
             .values()
-            .filter(|row| !self.gate.is_older_eni(row.number));
-        let newer: BTreeSet<_> = newer
+            .filter(|row| !self.gate.is_older_eni(row.number))
             .filter_map(|row| Some(row.id.as_ref()?.as_str()))
             .collect();
-        let own = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
-        let own = own.filter(|eni| !newer.contains(eni.id.as_str()));
+        let own = self
+            .audits
+            .last()
+            .into_iter()
+            .flat_map(|(_, enis)| enis)
+            .filter(|eni| !newer.contains(eni.id.as_str()));
         let reported = self.reported_instances();
         let carriers = own
             .chain(siblings)

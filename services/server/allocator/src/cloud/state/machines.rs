@@ -107,8 +107,10 @@ impl CloudState {
             self.publish_stopped_holders(troubles);
         }
         let nodes = self.machines.watches.keys().map(|bind| bind.node);
-        let instances = nodes.filter_map(|node| self.instances.get(&node).cloned());
-        let instances: BTreeSet<_> = instances.take(INSTANCES_PER_CALL).collect();
+        let instances: BTreeSet<_> = nodes
+            .filter_map(|node| self.instances.get(&node).cloned())
+            .take(INSTANCES_PER_CALL)
+            .collect();
         if !instances.is_empty() {
             self.machines.is_in_flight = true;
             let began_ms = now_ms;

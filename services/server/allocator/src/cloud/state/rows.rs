@@ -211,8 +211,10 @@ impl CloudState {
     }
 
     fn working_on(&self, eni: EniNumber) -> Vec<(JobId, Arc<Job>)> {
-        let jobs = self.conducting.values();
-        let jobs = jobs.map(|conducting| conducting.conductor.job());
+        let jobs = self
+            .conducting
+            .values()
+            .map(|conducting| conducting.conductor.job());
         jobs.filter(|job| job.eni == eni)
             .map(|job| (job.id, Arc::clone(job)))
             .collect()

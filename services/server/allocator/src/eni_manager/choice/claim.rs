@@ -361,8 +361,11 @@ fn take_over(
 fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<'_>) -> Decision {
     let session = world.view.session(node);
     let left = session.and_then(|session| world.sessions.time_left(session.epoch));
-    let name = world.view.node_by_id(node).map(|row| row.name.to_string());
-    let name = name.unwrap_or_default();
+    let name = world
+        .view
+        .node_by_id(node)
+        .map(|row| row.name.to_string())
+        .unwrap_or_default();
     let vswitch = world.view.vswitch_by_id(claim.vswitch);
     let holder_of = hand_over::Holder {
         node: &name,

@@ -52,14 +52,16 @@ pub(in crate::eni_manager) fn sibling_requests(
 }
 
 fn parse_interface_list(first: &Allocate, text: &str) -> Result<Vec<Allocate>, String> {
-    let entries = text.split(',').map(str::trim);
-    let entries = entries.filter(|entry| !entry.is_empty());
+    let entries = text
+        .split(',')
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty());
     let requests: Result<Vec<Allocate>, String> =
         entries.map(|entry| parse_entry(first, entry)).collect();
     let mut requests = requests?;
     requests.retain(|request| !is_same_interface(&request.key, &first.key));
-    let all = std::iter::once(first).chain(&requests);
-    let all: Vec<_> = all
+    let all: Vec<_> = std::iter::once(first)
+        .chain(&requests)
         .map(|request| (&request.key, &request.pod, &request.boot))
         .collect();
     match check_interfaces(&all) {

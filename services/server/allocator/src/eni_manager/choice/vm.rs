@@ -191,8 +191,8 @@ impl Case<'_> {
     /// IPAMClaim standard requires keeping them. They may come from another IPAM plugin, or from
     /// before a restore.
     fn reuse(&self, status: &[String], plan: &mut Plan) -> Step<()> {
-        let addresses = parse::addresses(status.iter().map(String::as_str));
-        let addresses = addresses.map_err(|error| refuse(STATUS, error.to_string()))?;
+        let addresses = parse::addresses(status.iter().map(String::as_str))
+            .map_err(|error| refuse(STATUS, error.to_string()))?;
         let Some(first) = addresses.first() else {
             return Ok(());
         };

@@ -41,8 +41,8 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        let interfaces = requests.iter();
-        let interfaces: Vec<_> = interfaces
+        let interfaces: Vec<_> = requests
+            .iter()
             .map(|request| (&request.key, &request.pod, &request.boot))
             .collect();
         if let Err(refusal) = check_interfaces(&interfaces) {
@@ -88,12 +88,15 @@ impl EniManagerState {
         }
         // Leave out interfaces that already have a request or an allocation. Two groups that each
         // waited for the other would deadlock.
-        let asked = { self.lanes.iter() }.filter(|(_, lane)| !lane.is_empty());
-        let asked = asked.map(|(key, _)| key);
-        let bound = self.allocations.values();
-        let bound = bound.filter(|row| row.boot == add.request.boot);
-        let taken = asked.chain(bound.map(|row| &row.key));
-        let taken: Vec<_> = taken
+        let asked = { self.lanes.iter() }
+            .filter(|(_, lane)| !lane.is_empty())
+            .map(|(key, _)| key);
+        let bound = self
+            .allocations
+            .values()
+            .filter(|row| row.boot == add.request.boot);
+        let taken: Vec<_> = asked
+            .chain(bound.map(|row| &row.key))
             .filter(|key| key.container == add.key.container)
             .collect();
         others.retain(|other| !{ taken.iter() }.any(|key| is_same_interface(key, &other.key)));
@@ -164,11 +167,12 @@ impl EniManagerState {
     /// failed. This must be called after every other operation on the state.
     pub(crate) fn advance_bind_groups(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         loop {
-            let complete = self
+            let complete: Vec<_> = self
                 .bind_groups
                 .values()
-                .filter(|state| state.is_complete());
-            let complete: Vec<_> = complete.map(|state| Arc::clone(&state.group)).collect();
+                .filter(|state| state.is_complete())
+                .map(|state| Arc::clone(&state.group))
+                .collect();
             for group in complete {
                 self.propose_all(&group, out);
             }
@@ -275,8 +279,11 @@ impl EniManagerState {
         let Some(together) = self.bind_groups.get(&number) else {
             return;
         };
-        let keys = together.members.iter().map(|(key, _)| Arc::clone(key));
-        let keys: Vec<Arc<AttachmentKey>> = keys.collect();
+        let keys: Vec<Arc<AttachmentKey>> = together
+            .members
+            .iter()
+            .map(|(key, _)| Arc::clone(key))
+            .collect();
         if let Ok(Answer {
             result: Err(Refusal::NotAll { key, why }),
             revision,

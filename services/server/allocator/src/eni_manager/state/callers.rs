@@ -194,8 +194,12 @@ impl EniManagerState {
     /// one. It would then take the address from the sandbox that is really running.
     fn end_other_boots(&mut self, boot: &BootId, world: World<'_>, out: &mut Vec<Effect>) {
         let waits = |lane: &VecDeque<Work>| lane.iter().any(|work| is_over(work, boot));
-        let over = self.lanes.iter().filter(|(_, lane)| waits(lane));
-        let mut over: Vec<Arc<AttachmentKey>> = over.map(|(key, _)| Arc::clone(key)).collect();
+        let mut over: Vec<Arc<AttachmentKey>> = self
+            .lanes
+            .iter()
+            .filter(|(_, lane)| waits(lane))
+            .map(|(key, _)| Arc::clone(key))
+            .collect();
         over.sort();
         for key in &over {
             let Some(lane) = self.lanes.get_mut(key) else {

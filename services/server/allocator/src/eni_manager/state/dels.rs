@@ -82,8 +82,10 @@ impl EniManagerState {
         if let Some(key) = exact.as_ref().filter(|key| is_here(key)) {
             return vec![self.shared_key(key)];
         }
-        let known = self.allocations.keys().chain(self.lanes.keys());
-        let known: BTreeSet<_> = known
+        let known: BTreeSet<_> = self
+            .allocations
+            .keys()
+            .chain(self.lanes.keys())
             .filter(|key| named.matches_sandbox(key))
             .cloned()
             .collect();

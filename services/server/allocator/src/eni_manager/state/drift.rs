@@ -119,8 +119,7 @@ impl EniManagerState {
         let missing = self
             .missing_addresses(world)
             .into_iter()
-            .find(|at| choice.addresses.contains(at));
-        let missing = missing
+            .find(|at| choice.addresses.contains(at))
             .map(|at| format!("{at} was unassigned in the cloud, and Berth is assigning it again"));
         let why = self.defect(eni, world).or(missing)?;
         let reason = format!("the pod's address cannot be used yet: {why}");

@@ -88,8 +88,12 @@ impl EniManagerState {
                 && !is_wanted
                 && pool.is_none_or(|pool| pool.takes_from(vswitch.id))
         };
-        let vswitches = world.view.vswitches().filter(has_more);
-        let vswitches = vswitches.map(|row| (row.id, Families::of(row))).collect();
+        let vswitches = world
+            .view
+            .vswitches()
+            .filter(has_more)
+            .map(|row| (row.id, Families::of(row)))
+            .collect();
         // Lend only addresses that suit an ordinary pod, because the agent gives them to pods that
         // have no PodNetworking rule.
         let ordinary = world

@@ -61,12 +61,12 @@ impl EniManagerState {
         let spec = &inventory.model.spec;
         let expected = self.expected(spec, world);
         let expects_ordinary = expected.ordinary > self.warm.stock().lent_sets();
-        let unused = supply::unused(&inventory).filter(|eni| {
-            let mut needs = self.supply.needs().chain(&expected.others);
-            !(expects_ordinary && spec.is_ordinary(&eni.class)
-                || needs.any(|need| spec.fits(need, eni.kind, &eni.class)))
-        });
-        let unused: Vec<_> = unused
+        let unused: Vec<_> = supply::unused(&inventory)
+            .filter(|eni| {
+                let mut needs = self.supply.needs().chain(&expected.others);
+                !(expects_ordinary && spec.is_ordinary(&eni.class)
+                    || needs.any(|need| spec.fits(need, eni.kind, &eni.class)))
+            })
             .filter_map(|eni| eni.number)
             .take(count as usize)
             .collect();

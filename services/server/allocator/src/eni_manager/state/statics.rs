@@ -135,8 +135,9 @@ impl EniManagerState {
         };
         let planned = self.plan_incoming(&mut Planner::new(&inventory));
         let own = planned.iter().find(|(other, _)| other.id == claim.id);
-        let steps = own.map_or(Ok(Vec::new()), |(_, steps)| steps.clone());
-        let steps = steps.map_err(|shortage| self.why_waiting(need, &Err(shortage), world))?;
+        let steps = own
+            .map_or(Ok(Vec::new()), |(_, steps)| steps.clone())
+            .map_err(|shortage| self.why_waiting(need, &Err(shortage), world))?;
         let is_dry = self.supply.why_dry(&need.vswitches, world.now_ms).is_some();
         if is_dry && matches!(steps.first(), Some(Step::Create(..))) {
             // The address needs a new ENI, but the vSwitch has no free address for that ENI's

@@ -148,9 +148,11 @@ fn claims_to_park<'a>(
     if inventory.is_blocked {
         return Vec::new();
     }
-    let due = demand.due.iter().filter_map(|id| ledger.claim(*id));
-    let due =
-        due.filter(|claim| claim.vswitch == vswitch && ledger.is_in_cloud(claim) == Some(false));
+    let due = demand
+        .due
+        .iter()
+        .filter_map(|id| ledger.claim(*id))
+        .filter(|claim| claim.vswitch == vswitch && ledger.is_in_cloud(claim) == Some(false));
     let vacated = inventory.details.iter().filter(|eni| {
         eni.is_ready
             && demand.wants(eni.row.primary)

@@ -36,8 +36,8 @@ pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) 
     // Release the surplus from one ENI at a time. The next plan counts it again.
     let whole = ordinary
         .iter()
-        .find(|(usage, eni)| is_unused(usage) && may_delete(eni) && usage.load() <= surplus);
-    let whole = whole.map(|(_, eni)| Action::Delete(eni.row.number));
+        .find(|(usage, eni)| is_unused(usage) && may_delete(eni) && usage.load() <= surplus)
+        .map(|(_, eni)| Action::Delete(eni.row.number));
     let part = || ordinary.iter().find_map(|(_, eni)| unassign(eni, surplus));
     whole.or_else(part).into_iter().collect()
 }

@@ -255,10 +255,10 @@ impl IpAllocatorState {
             return false;
         };
         let count = pods.clamp(RECLAIM_BATCH, RECLAIM_MAX);
-        let scarce = families
+        let scarce: Vec<_> = families
             .iter()
-            .filter(|family| pool.available(*family) == 0);
-        let scarce: Vec<_> = scarce.collect();
+            .filter(|family| pool.available(*family) == 0)
+            .collect();
         let mut taken: BTreeMap<NodeId, Vec<IpAddr>> = BTreeMap::new();
         for family in scarce {
             for (node, addresses) in pool.reclaim(count, family, keeps) {

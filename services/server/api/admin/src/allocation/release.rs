@@ -41,10 +41,11 @@ pub(crate) async fn release(
     let wanted = Target::read(&request)?;
     let change = decode::change(request.change)?;
     let (ledger, _) = service.backend.reads.freeze().await?;
-    let found = tokio::task::spawn_blocking(move || wanted.find(&ledger));
-    let found = found.await.map_err(|panic| Failure::Unavailable {
-        reason: panic.to_string(),
-    })?;
+    let found = tokio::task::spawn_blocking(move || wanted.find(&ledger))
+        .await
+        .map_err(|panic| Failure::Unavailable {
+            reason: panic.to_string(),
+        })?;
     let found = match found {
         Ok(found) => found,
         // No allocation matches. Succeed if an earlier attempt of this request has already released

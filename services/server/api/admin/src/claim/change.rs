@@ -75,11 +75,12 @@ pub(crate) async fn relocate(
         .requested_addresses(Requester::Claim(claim.clone()), ranges)
         .await?;
     let choose = move |ledger: &berth_domain::Ledger| {
-        let row = ledger.vswitch_named(&vswitch);
-        let row = row.ok_or_else(|| Refusal::NotFound {
-            what: "vSwitch",
-            name: vswitch.to_string(),
-        })?;
+        let row = ledger
+            .vswitch_named(&vswitch)
+            .ok_or_else(|| Refusal::NotFound {
+                what: "vSwitch",
+                name: vswitch.to_string(),
+            })?;
         Ok(Command::MoveClaim(MoveClaim {
             claim: id,
             vswitch: row.id,

@@ -33,8 +33,9 @@ pub(super) async fn list(
     }
     let page = tokio::task::spawn_blocking(move || {
         let workloads = Workloads::new(&ledger, &facts, now_wall_ms());
-        let rows = ledger.claims_from(ClaimId(after.saturating_add(1)));
-        let rows = rows.filter(|row| namespace.iter().all(|wanted| *wanted == row.name.namespace));
+        let rows = ledger
+            .claims_from(ClaimId(after.saturating_add(1)))
+            .filter(|row| namespace.iter().all(|wanted| *wanted == row.name.namespace));
         let orphan = |row: &Claim| {
             Some(v1::Claim {
                 orphaned_by: workloads.orphaned_by(row)?,

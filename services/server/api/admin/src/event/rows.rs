@@ -28,10 +28,12 @@ pub(super) fn node(row: &Node) -> String {
     let at = row
         .endpoint
         .as_ref()
-        .map(|endpoint| format!(", at {endpoint}"));
-    let at = at.unwrap_or_default();
-    let groups = row.security_groups.iter();
-    let groups = groups.fold(String::new(), |text, group| text + ", " + group.as_str());
+        .map(|endpoint| format!(", at {endpoint}"))
+        .unwrap_or_default();
+    let groups = row
+        .security_groups
+        .iter()
+        .fold(String::new(), |text, group| text + ", " + group.as_str());
     format!("{identity}, zone {zone}{of_type}, {warm_target} warm{automatically}{at}{groups}")
 }
 
@@ -156,8 +158,10 @@ pub(super) fn egress(row: &Egress, name: impl Fn(NodeId) -> String) -> String {
 pub(super) fn job(row: &Job) -> String {
     let work = row.work.name();
     let step = row.step.name();
-    let trouble = row.trouble.map(|cause| format!("; {cause}"));
-    let trouble = trouble.unwrap_or_default();
+    let trouble = row
+        .trouble
+        .map(|cause| format!("; {cause}"))
+        .unwrap_or_default();
     format!(
         "cloud job {work} is at step {step}, for {} addresses{trouble}",
         row.addresses.len()

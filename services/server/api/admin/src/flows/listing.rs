@@ -109,8 +109,8 @@ fn with_period(request: v1::ListFlowsRequest) -> Decoded<v1::ListFlowsRequest> {
     let now_ms = now_wall_ms();
     let until_wall_ms = decode::optional_time("until_wall_ms", request.until_wall_ms)?
         .map_or(now_ms, |until| until.min(now_ms));
-    let from_wall_ms = decode::optional_time("from_wall_ms", request.from_wall_ms)?;
-    let from_wall_ms = from_wall_ms.unwrap_or(until_wall_ms.saturating_sub(USUAL_PERIOD_MS));
+    let from_wall_ms = decode::optional_time("from_wall_ms", request.from_wall_ms)?
+        .unwrap_or(until_wall_ms.saturating_sub(USUAL_PERIOD_MS));
     if from_wall_ms > until_wall_ms {
         let why = format!(
             "is after the period's end, {}; choose an earlier time",

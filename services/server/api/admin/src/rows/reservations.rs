@@ -179,9 +179,10 @@ fn expect_lent_returned(trial: &mut Trial, vswitch: VSwitchId, wanted: &[Planned
             .iter()
             .any(|change| change.reservation.range.contains(at))
     };
-    let lent = trial.ledger.addresses(vswitch);
-    let lent =
-        lent.filter(|(at, state)| matches!(state, AddressState::Lent { .. }) && is_wanted(*at));
+    let lent = trial
+        .ledger
+        .addresses(vswitch)
+        .filter(|(at, state)| matches!(state, AddressState::Lent { .. }) && is_wanted(*at));
     for address in lent.map(|(at, _)| at).collect::<Vec<_>>() {
         trial.expect_back(vswitch, address);
     }

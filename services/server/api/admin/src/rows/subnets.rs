@@ -58,8 +58,8 @@ fn try_one(
         set: tags(row, known.as_deref())?,
         remove: Vec::new(),
     };
-    let description = description::decode_description(&row.description)?;
-    let description = description.map(|text| Note::Describe(Some(text)));
+    let description =
+        description::decode_description(&row.description)?.map(|text| Note::Describe(Some(text)));
     let mut is_changed = false;
     for note in [tags].into_iter().chain(description) {
         let name = name.clone();
@@ -86,7 +86,7 @@ fn auto_assign(ledger: &Ledger, name: &VSwitchName, requested: Option<bool>) -> 
 /// Returns the namespaces that the row allows to use the vSwitch, sorted and without duplicates, as
 /// the ledger stores them.
 fn namespaces(row: &v1::ImportSubnetRequest) -> Decoded<Vec<Namespace>> {
-    let names = row
+    let mut names = row
         .namespaces
         .iter()
         .chain(
@@ -94,8 +94,8 @@ fn namespaces(row: &v1::ImportSubnetRequest) -> Decoded<Vec<Namespace>> {
                 .iter()
                 .flat_map(|settings| &settings.namespaces),
         )
-        .map(|text| quota::namespace_name("namespaces", text));
-    let mut names = names.collect::<Decoded<Vec<_>>>()?;
+        .map(|text| quota::namespace_name("namespaces", text))
+        .collect::<Decoded<Vec<_>>>()?;
     names.sort();
     names.dedup();
     Ok(names)

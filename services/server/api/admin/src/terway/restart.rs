@@ -28,8 +28,9 @@ pub(super) fn needs(
     let fact = context
         .pods
         .iter()
-        .find(|pod| pod.namespace == namespace && pod.name == name);
-    let fact = fact.cloned().unwrap_or_default();
+        .find(|pod| pod.namespace == namespace && pod.name == name)
+        .cloned()
+        .unwrap_or_default();
     let matching = context
         .namespaces
         .iter()

@@ -47,8 +47,9 @@ fn selection(ledger: &Ledger, filter: &Filter) -> Result<Selection, Refusal> {
         }
     };
     if let Some(name) = &filter.node {
-        let row = ledger.node_named(name);
-        let row = row.ok_or_else(|| missing("node", name.to_string()))?;
+        let row = ledger
+            .node_named(name)
+            .ok_or_else(|| missing("node", name.to_string()))?;
         return Ok(Selection::Node(row.id));
     }
     Ok(match (vswitch, &filter.namespace) {

@@ -65,8 +65,10 @@ pub(crate) fn members(
 ) -> Vec<v1::Member> {
     let parts = &status.membership;
     let voters = parts.voters.iter().chain(&parts.learners).copied();
-    let rest = rows.iter().map(|row| row.id.0);
-    let rest = rest.filter(|id| !parts.voters.contains(id) && !parts.learners.contains(id));
+    let rest = rows
+        .iter()
+        .map(|row| row.id.0)
+        .filter(|id| !parts.voters.contains(id) && !parts.learners.contains(id));
     let row = |id| rows.iter().find(|row| row.id.0 == id).map(|row| &**row);
     voters
         .chain(rest)

@@ -115,8 +115,9 @@ fn fencing(
     rows: &[Arc<Allocation>],
     claim: Option<&Arc<Claim>>,
 ) -> Option<&'static str> {
-    let vswitch = claim.map(|claim| claim.vswitch);
-    let vswitch = vswitch.or_else(|| rows.first().map(|row| row.vswitch));
+    let vswitch = claim
+        .map(|claim| claim.vswitch)
+        .or_else(|| rows.first().map(|row| row.vswitch));
     Some(ledger.vswitch(vswitch?)?.fencing().name())
 }
 
@@ -124,8 +125,10 @@ fn describe_claim(ledger: &Ledger, claim: &Claim) -> String {
     let now_ms = ledger.ledger_time_ms();
     match &claim.state {
         ClaimState::Bound { node, .. } => {
-            let node = ledger.node(*node).map(|node| node.name.to_string());
-            let node = node.unwrap_or_else(|| "a removed node".into());
+            let node = ledger
+                .node(*node)
+                .map(|node| node.name.to_string())
+                .unwrap_or_else(|| "a removed node".into());
             match describe_wait(ledger, claim) {
                 Some(awaited) => format!(
                     "The pod's static address is in use on {node}. A replacement pod would wait for {awaited}."

@@ -137,8 +137,10 @@ fn types_with_unknown_trunk_support<'a>(
     if row.mode != NodeMode::SharedTrunk {
         return Vec::new();
     }
-    let types = ledger.nodes_of(row.id);
-    let types: BTreeSet<_> = types.map(|node| &node.instance_type).collect();
+    let types: BTreeSet<_> = ledger
+        .nodes_of(row.id)
+        .map(|node| &node.instance_type)
+        .collect();
     let unknown_types = types.into_iter().filter(|name| known.lacks_limits(name));
     unknown_types.map(|name| name.as_str()).collect()
 }

@@ -67,8 +67,9 @@ fn compare(
         let reason = "is missing; send the interface's addresses from prevResult";
         return Err(decode::invalid("addresses", reason));
     }
-    let vswitch = ledger.vswitch(row.vswitch);
-    let vswitch = vswitch.ok_or_else(|| missing("vSwitch", &row.key))?;
+    let vswitch = ledger
+        .vswitch(row.vswitch)
+        .ok_or_else(|| missing("vSwitch", &row.key))?;
     let has_all = real_addresses(&row.addresses).all(|held| expected.contains(held));
     let is_anothers = |address: &IpAddr| {
         let holder = ledger.holder(*address);

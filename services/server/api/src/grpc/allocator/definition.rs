@@ -54,8 +54,8 @@ fn subnet(message: &v1::DefinedSubnet) -> Decoded<(DefinedSubnet, Vec<AddressRan
         cidr: &message.cidr,
         gateway_field: "definition.subnets.gateway",
         gateway: &message.gateway,
-    })?;
-    let subnet = subnet.ok_or_else(|| decode::invalid(SUBNETS, "has an entry without a cidr"))?;
+    })?
+    .ok_or_else(|| decode::invalid(SUBNETS, "has an entry without a cidr"))?;
     let ranges = decode::ranges(RANGES, &message.ranges)?;
     let is_inside =
         |range: &AddressRange| subnet.contains(range.first) && subnet.contains(range.last);

@@ -111,8 +111,10 @@ pub(super) fn explain_add(failure: Failure, request: &Allocate) -> Failure {
 /// "tombstone"), and needs the boot ID to reject a delayed copy of that ADD.
 pub(super) async fn complete_del(backend: &Backend, request: &mut Release) -> Result<(), Failure> {
     let asked = request.clone();
-    let rows = backend.reads.read(move |ledger| targets(ledger, &asked));
-    let mut rows = rows.await?;
+    let mut rows = backend
+        .reads
+        .read(move |ledger| targets(ledger, &asked))
+        .await?;
     if rows.is_empty() && request.node.is_none() {
         rows = targets_by_boot(backend, request).await?;
     }
@@ -154,8 +156,11 @@ async fn assume_default_cluster(backend: &Backend, request: &mut Release) -> Res
 /// cluster other than the default one.
 pub(super) async fn check_gc_cluster(backend: &Backend, request: &Collect) -> Result<(), Failure> {
     let node = request.node.clone();
-    let rows = backend.reads.read(move |ledger| on_node(ledger, &node));
-    let rows = rows.await?.unwrap_or_default();
+    let rows = backend
+        .reads
+        .read(move |ledger| on_node(ledger, &node))
+        .await?
+        .unwrap_or_default();
     let mut keys = rows.iter().map(|row| &row.key);
     let other = keys.find(|key| key.network == request.network && key.cluster != request.cluster);
     let Some(cluster) = other.map(|key| &key.cluster) else {
@@ -175,8 +180,11 @@ pub(super) async fn check_gc(backend: &Backend, request: &Collect) -> Result<(),
         return Ok(());
     }
     let node = request.node.clone();
-    let rows = backend.reads.read(move |ledger| on_node(ledger, &node));
-    let mut rows = rows.await?.unwrap_or_default();
+    let mut rows = backend
+        .reads
+        .read(move |ledger| on_node(ledger, &node))
+        .await?
+        .unwrap_or_default();
     rows.retain(|row| {
         let key = &row.key;
         let entry = (key.container.clone(), key.interface.clone());
@@ -208,8 +216,10 @@ fn on_node(ledger: &Ledger, name: &NodeName) -> Option<Rows> {
 /// if there is one. Otherwise it is every allocation on the DEL's node that matches the given parts
 /// of the key.
 pub(super) fn targets(ledger: &Ledger, request: &Release) -> Rows {
-    let exact = request.named.key();
-    let exact = exact.and_then(|key| ledger.allocation(&key).cloned());
+    let exact = request
+        .named
+        .key()
+        .and_then(|key| ledger.allocation(&key).cloned());
     let Some(mut rows) = request.node.as_ref().and_then(|name| on_node(ledger, name)) else {
         return exact.into_iter().collect();
     };

@@ -72,8 +72,9 @@ pub(super) fn allocate_all(
         return Err(decode::invalid(FIELD, why));
     }
     omitted::check_clusters(&request.interfaces)?;
-    let requests = request.interfaces.into_iter();
-    let requests: Vec<_> = requests
+    let requests: Vec<_> = request
+        .interfaces
+        .into_iter()
         .map(|request| allocate(caller, request))
         .collect::<Decoded<_>>()?;
     omitted::check_interfaces(&requests)?;

@@ -51,8 +51,7 @@ pub(super) fn finding(finding: &Finding) -> Option<v1::Finding> {
 
 /// Converts a requested repair to the ledger command that performs it.
 pub(super) fn command(mending: Option<v1::Mending>) -> Decoded<Command> {
-    let mending = mending.and_then(|mending| mending.mending);
-    let mending = mending.ok_or_else(|| {
+    let mending = mending.and_then(|mending| mending.mending).ok_or_else(|| {
         invalid(
             "mending",
             "is missing: pass one of the repairs that PlanRepair returns",

@@ -30,8 +30,7 @@ pub(super) async fn verify(
             tracing::debug!("nobody waits for the history's verdict any more");
         }
     });
-    let responses = ReceiverStream::new(receiver);
-    let responses = responses.map(|response| response.map_err(Status::from));
+    let responses = ReceiverStream::new(receiver).map(|response| response.map_err(Status::from));
     Ok(responses.boxed())
 }
 

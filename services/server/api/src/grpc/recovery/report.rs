@@ -97,9 +97,11 @@ fn bind(sandbox: &v1::LiveSandbox) -> ReportedBind {
 }
 
 fn live(sandbox: v1::LiveSandbox, boot: &BootId) -> Decoded<Live> {
-    let addresses = sandbox.addresses.iter();
-    let addresses = addresses.map(|text| decode::address("live.addresses", text));
-    let mut addresses = addresses.collect::<Decoded<Vec<_>>>()?;
+    let mut addresses = sandbox
+        .addresses
+        .iter()
+        .map(|text| decode::address("live.addresses", text))
+        .collect::<Decoded<Vec<_>>>()?;
     addresses.sort_by_key(|address| (address.is_ipv6(), *address));
     addresses.dedup();
     Ok(Live {

@@ -34,8 +34,10 @@ const BGP_SESSIONS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 253;
 
 pub(in crate::grpc) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndpoint> {
-    let addresses = reported.addresses.iter();
-    let addresses = addresses.map(|text| decode::address("endpoint", text));
+    let addresses = reported
+        .addresses
+        .iter()
+        .map(|text| decode::address("endpoint", text));
     let port = reported.vxlan_port;
     let no_port = |_| decode::invalid("endpoint", format_args!("{port} is not a valid UDP port"));
     let endpoint = NodeEndpoint {
@@ -58,8 +60,12 @@ fn macs(texts: &[String]) -> Vec<MacAddress> {
 
 pub(super) fn problems(reported: &[v1::NetworkProblem]) -> Vec<NetworkProblem> {
     let decode_one = |problem: &v1::NetworkProblem| {
-        let reason = problem.reason.chars().filter(char::is_ascii_alphanumeric);
-        let reason: String = reason.take(REASON_BYTES_MAX).collect();
+        let reason: String = problem
+            .reason
+            .chars()
+            .filter(char::is_ascii_alphanumeric)
+            .take(REASON_BYTES_MAX)
+            .collect();
         Some(NetworkProblem {
             reason: if reason.is_empty() {
                 "NetworkProblem".into()

@@ -282,8 +282,12 @@ impl Membership {
         };
         // The change has already been made in raft, so an error here must tell the caller that it
         // took effect.
-        let answer = self.backend.admission.propose(proposal).await;
-        let answer = answer.map_err(Failure::into_unknown_outcome)?;
+        let answer = self
+            .backend
+            .admission
+            .propose(proposal)
+            .await
+            .map_err(Failure::into_unknown_outcome)?;
         match answer.result {
             // `NotFound` also counts as success. A retry of this request, or the leader's own
             // cleanup, has already removed the member.

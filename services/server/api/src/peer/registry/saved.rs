@@ -48,8 +48,10 @@ impl Registry {
             peer_endpoint: address.endpoint.to_string(),
             store,
         };
-        let listed = known.listed.values();
-        let listed = listed.map(|(address, _)| line(address, None));
+        let listed = known
+            .listed
+            .values()
+            .map(|(address, _)| line(address, None));
         let registered = known.registered.values().map(|row| Line {
             id: row.id.0,
             name: row.name.to_string(),

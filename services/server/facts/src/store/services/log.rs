@@ -120,9 +120,11 @@ impl Log {
     /// to read those.
     pub fn snapshot(&self) -> Batch {
         let made = self.snapshot.get_or_init(|| {
-            let existing = self.entries.iter();
-            let existing = existing.filter(|(position, _)| !self.removals.contains(position));
-            let mut existing = existing.map(|(position, (_, entry))| (*position, entry));
+            let mut existing = self
+                .entries
+                .iter()
+                .filter(|(position, _)| !self.removals.contains(position))
+                .map(|(position, (_, entry))| (*position, entry));
             let messages = std::iter::from_fn(|| message(&mut existing));
             Batch {
                 messages: messages.map(|(message, _)| message).collect(),

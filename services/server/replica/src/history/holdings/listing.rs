@@ -395,8 +395,10 @@ impl<'a> Listing<'a> {
         else {
             return Ok(None);
         };
-        let deleted = timeline.deleted_vswitches.iter();
-        let deleted = deleted.map(|(id, name)| (*id, name));
+        let deleted = timeline
+            .deleted_vswitches
+            .iter()
+            .map(|(id, name)| (*id, name));
         let existing = present.vswitches.values().map(|row| (row.id, &row.name));
         Ok(self.query.tags(existing.chain(deleted)))
     }

@@ -118,12 +118,14 @@ impl Addresses {
     }
 
     pub fn listed(addresses: Vec<(IpAddr, Period)>) -> Self {
-        let spans = addresses.into_iter().map(|(at, period)| Span {
-            first: number(at),
-            last: number(at),
-            period,
-        });
-        let mut spans: Vec<Span> = spans.collect();
+        let mut spans: Vec<Span> = addresses
+            .into_iter()
+            .map(|(at, period)| Span {
+                first: number(at),
+                last: number(at),
+                period,
+            })
+            .collect();
         spans.sort_unstable_by_key(|span| span.first);
         spans.dedup_by(|next, kept| {
             if next.first == kept.first {

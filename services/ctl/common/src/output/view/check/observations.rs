@@ -297,16 +297,16 @@ impl Observations {
             );
         }
         let mut replicas: Vec<ReplicaCheck> = self.last.into_values().collect();
-        let silent = self
+        let silent: Vec<ReplicaCheck> = self
             .unanswered
             .into_keys()
-            .filter(|name| replicas.iter().all(|check| check.endpoint != *name));
-        let silent = silent.map(|endpoint| ReplicaCheck {
-            endpoint,
-            answered: false,
-            ledger: v1::LedgerDigestResponse::default(),
-        });
-        let silent: Vec<ReplicaCheck> = silent.collect();
+            .filter(|name| replicas.iter().all(|check| check.endpoint != *name))
+            .map(|endpoint| ReplicaCheck {
+                endpoint,
+                answered: false,
+                ledger: v1::LedgerDigestResponse::default(),
+            })
+            .collect();
         replicas.extend(silent);
         CheckReport {
             holds: findings.is_empty(),

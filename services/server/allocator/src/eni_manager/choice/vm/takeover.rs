@@ -73,10 +73,10 @@ impl Case<'_> {
     pub(super) fn inherit(&self, to: &ClaimName, plan: &Plan, launcher: &Launcher) -> Step<()> {
         let earlier = self
             .of_vm(&launcher.vm)
-            .and_then(|name| self.world.view.claim(&name));
-        let earlier = earlier.filter(|claim| {
-            claim.policy == Policy::Delete && allows(plan, claim.vswitch, &claim.addresses)
-        });
+            .and_then(|name| self.world.view.claim(&name))
+            .filter(|claim| {
+                claim.policy == Policy::Delete && allows(plan, claim.vswitch, &claim.addresses)
+            });
         let decision = match earlier {
             None => None,
             Some(claim) if matches!(claim.state, ClaimState::Bound { .. }) => {
