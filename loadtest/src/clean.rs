@@ -16,8 +16,8 @@ const ACTIVITY_CHECKS: usize = 12;
 /// The pause between two checks for active runs.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// Removes the subnets, nodes and claims of all runs that have ended. `print_line` is called with one
-/// line of output for each run that is found.
+/// Removes the subnets, nodes and claims of all runs that have ended. `print_line` is called with
+/// one line of output for each run that is found.
 pub fn clean(cluster: &Cluster, is_dry_run: bool, print_line: impl Fn(&str)) -> Result<(), Error> {
     cluster.run(async {
         let client = cluster.client()?;

@@ -12,8 +12,9 @@ pub struct KnownHolding {
     pub holder: String,
 }
 
-/// Describes each case in which the history contradicts `known`. For each entry of `known`, `answers`
-/// has the sandbox that held the address according to the history, or `None` if no sandbox did.
+/// Describes each case in which the history contradicts `known`. For each entry of `known`,
+/// `answers` has the sandbox that held the address according to the history, or `None` if no
+/// sandbox did.
 pub fn describe_mismatches(known: &[KnownHolding], answers: &[Option<String>]) -> Vec<String> {
     let pairs = known.iter().zip(answers);
     let differ = pairs.filter(|(known, answers)| answers.as_ref() != Some(&known.holder));

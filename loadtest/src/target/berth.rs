@@ -50,8 +50,8 @@ impl BerthAdd {
         })
     }
 
-    /// Checks the answers so far for duplicate addresses, and returns them as a [`AddressBook`]. This
-    /// target never releases an address, so the check can be done after the load is over. That
+    /// Checks the answers so far for duplicate addresses, and returns them as a [`AddressBook`].
+    /// This target never releases an address, so the check can be done after the load is over. That
     /// keeps it from slowing the load down.
     pub(crate) fn into_book(self) -> AddressBook {
         let mut book = AddressBook::without_releases();

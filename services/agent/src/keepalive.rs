@@ -282,8 +282,9 @@ impl Keepalive {
         })
     }
 
-    /// Tries to renew the node's session, and returns true if the servers confirmed it. `last_warnings`
-    /// holds the warnings from the last successful renewal, so that only new ones are logged.
+    /// Tries to renew the node's session, and returns true if the servers confirmed it.
+    /// `last_warnings` holds the warnings from the last successful renewal, so that only new ones
+    /// are logged.
     async fn renew(self, grant: Grant, is_extra: bool, last_warnings: &mut Vec<String>) -> bool {
         let (absent, living, sent_at_ms) = self.arm(grant, is_extra).await;
         let (returned, returned_revision) = self.parts.session.warm_pool.expect_list();

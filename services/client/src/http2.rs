@@ -197,7 +197,8 @@ impl LastRead {
     }
 
     /// Returns when the connection is dead. If the other side has been silent for `interval`, this
-    /// sends a ping. The connection counts as dead if nothing arrives within `ping_timeout` after that.
+    /// sends a ping. The connection counts as dead if nothing arrives within `ping_timeout` after
+    /// that.
     pub async fn wait_until_dead(
         self,
         pings: Option<PingPong>,

@@ -120,7 +120,8 @@ pub enum Next {
     /// Run this query for ENIs, and pass its result to [`Conductor::on_query_result`].
     Look(EniQuery),
     /// Propose this report to the ledger, for the current step and attempt of [`Conductor::job`].
-    /// Then call [`Conductor::on_rows_changed`] if it was applied, or else [`Conductor::not_reported`].
+    /// Then call [`Conductor::on_rows_changed`] if it was applied, or else
+    /// [`Conductor::not_reported`].
     Report(Report),
     /// Call [`Conductor::next`] again at this monotonic time.
     Wait(u64),

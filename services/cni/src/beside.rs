@@ -41,8 +41,9 @@ const DEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Outcome = Result<Option<Value>, Error>;
 
-/// Sends a CNI call to the other pod network, to Berth, or to both. The callback `call_berth` handles the
-/// call with Berth. It receives the pod's annotations if this function had to look them up.
+/// Sends a CNI call to the other pod network, to Berth, or to both. The callback `call_berth`
+/// handles the call with Berth. It receives the pod's annotations if this function had to look them
+/// up.
 pub fn route(
     environment: &Environment,
     input: &Value,
@@ -150,8 +151,8 @@ fn add(environment: &Environment, input: &Value, beside: &Beside) -> Result<Valu
     Ok(result)
 }
 
-/// Sends a DEL or CHECK to the network that is recorded for the sandbox. Calls Berth (`call_berth`) if no
-/// other network is recorded.
+/// Sends a DEL or CHECK to the network that is recorded for the sandbox. Calls Berth (`call_berth`)
+/// if no other network is recorded.
 fn follow_record(
     environment: &Environment,
     input: &Value,

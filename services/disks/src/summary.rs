@@ -67,7 +67,8 @@ impl Summary {
             || self.cluster_id == other.cluster_id && self.learners.contains(&other.member_id)
     }
 
-    /// Returns true if the voters for which `is_available` returns true are enough to elect a leader.
+    /// Returns true if the voters for which `is_available` returns true are enough to elect a
+    /// leader.
     pub fn has_majority(&self, is_available: impl Fn(u64) -> bool) -> bool {
         let is_majority =
             |ids: &[u64]| ids.iter().filter(|id| is_available(**id)).count() * 2 > ids.len();

@@ -392,8 +392,8 @@ impl Berth {
     }
 
     /// Returns the paths to which the CA, the certificate and the key are to be written. Fails if
-    /// one of the three flags is missing. `feature` names the feature that needs them, for the error
-    /// message.
+    /// one of the three flags is missing. `feature` names the feature that needs them, for the
+    /// error message.
     pub fn own_files(&self, feature: &'static str) -> Result<OwnFiles, Error> {
         match (&self.tls_ca, &self.tls_cert, &self.tls_key) {
             (Some(authority), Some(certificate), Some(key)) => Ok(OwnFiles {

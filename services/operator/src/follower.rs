@@ -32,8 +32,8 @@ const MAX_API_OUTAGE: Duration = Duration::from_secs(60);
 /// edits them, so frequent retries would not help.
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(10);
 
-/// The shortest interval between two `FollowerUpdate::Confirmed` messages from a busy watch. Each such
-/// message says that the watch is up to date.
+/// The shortest interval between two `FollowerUpdate::Confirmed` messages from a busy watch. Each
+/// such message says that the watch is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
 /// The next step after a watch has ended: start another watch, or list all objects again.
@@ -285,8 +285,8 @@ impl Follower {
             self.known.begin_list();
             facts.extend((self.kind.complete_list)(&mut self.known));
             self.send(FollowerUpdate::Facts(facts)).await;
-            // The CRD is not installed, which is normal. Set the flag here so that `handle_forbidden` does
-            // not log a warning.
+            // The CRD is not installed, which is normal. Set the flag here so that
+            // `handle_forbidden` does not log a warning.
             if failure.has_status(NOT_FOUND) && !std::mem::replace(&mut self.is_forbidden, true) {
                 self.send(FollowerUpdate::Forbidden(self.kind.name)).await;
             }

@@ -29,8 +29,8 @@ pub struct Directory {
 struct KnownObject {
     uid: String,
     capacity: Quantities,
-    /// The value of `KnownObjects::lists` when this object was last seen. If it is out of date at the end
-    /// of a list, the object has been deleted.
+    /// The value of `KnownObjects::lists` when this object was last seen. If it is out of date at
+    /// the end of a list, the object has been deleted.
     list: u64,
 }
 

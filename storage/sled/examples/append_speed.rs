@@ -129,9 +129,9 @@ fn batch(first: u64, count: u64, compact: bool) -> Batch {
     }
 }
 
-/// Appends one record for each of the given revisions, committing `records_per_commit` records at a time. Prints
-/// the rate and the commit latencies. A few commits also write the index of a history file that has
-/// become full. They show up in the highest percentiles.
+/// Appends one record for each of the given revisions, committing `records_per_commit` records at a
+/// time. Prints the rate and the commit latencies. A few commits also write the index of a history
+/// file that has become full. They show up in the highest percentiles.
 fn measure_commits(
     writer: &mut history::HistoryWriter,
     revisions: std::ops::RangeInclusive<u64>,

@@ -112,8 +112,8 @@ pub struct Page {
 }
 
 /// A range of revisions whose records this replica lacks, because it caught up from a snapshot
-/// instead of applying them. [`HistoryWriter::jump_to_snapshot`] creates a gap, and [`HistoryWriter::import`]
-/// fills it.
+/// instead of applying them. [`HistoryWriter::jump_to_snapshot`] creates a gap, and
+/// [`HistoryWriter::import`] fills it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The first missing revision.

@@ -31,8 +31,8 @@ pub struct Holder {
     /// The recorded period in which this holder had the address. It equals `period` unless a
     /// server's clock was wrong.
     pub likely: Period,
-    /// The values of the nine details in [`DETAIL_NAMES`], joined by tabs. A single allocation needs about
-    /// a third of the memory of nine separate strings.
+    /// The values of the nine details in [`DETAIL_NAMES`], joined by tabs. A single allocation
+    /// needs about a third of the memory of nine separate strings.
     details: Box<str>,
 }
 

@@ -47,8 +47,8 @@ pub struct Capacity {
     max_pods: Option<u32>,
 }
 
-/// Returns `served`, the server's response. If no server was reachable, calls `compute_locally` instead, which
-/// computes the response locally from the built-in catalogue of instance types.
+/// Returns `served`, the server's response. If no server was reachable, calls `compute_locally`
+/// instead, which computes the response locally from the built-in catalogue of instance types.
 pub fn or_compute_locally<T, E: ToString>(
     served: Result<T, berth_client::Error>,
     compute_locally: impl FnOnce() -> Result<T, E>,

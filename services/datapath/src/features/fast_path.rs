@@ -50,7 +50,8 @@ use policy::PolicyMaps;
 /// The subdirectories of `--bpf-dir` in which Berth pins its eBPF objects. Berth does not touch any
 /// other subdirectory.
 const FOLDERS: [&str; 2] = ["forward", "services"];
-/// How often stale flows are removed from the eBPF maps: once in this many calls to `run_maintenance`.
+/// How often stale flows are removed from the eBPF maps: once in this many calls to
+/// `run_maintenance`.
 const SWEEP_EVERY: u32 = 12;
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../bpf/forward.o");

@@ -135,8 +135,8 @@ impl Kernel {
     }
 
     /// Removes routes that other programs have added through the interface `link`. A route is
-    /// removed only if it uses no other interface, and `should_remove` returns true for its table and
-    /// destination.
+    /// removed only if it uses no other interface, and `should_remove` returns true for its table
+    /// and destination.
     pub fn remove_foreign_routes(
         &mut self,
         link: u32,

@@ -33,8 +33,8 @@ impl Node {
     }
 
     /// Protects the NAT rules that an earlier agent process wrote for egress claims, if this
-    /// process knows no claims yet. The rules then stay untouched until [`Self::set_egress_claims`] is
-    /// called. Returns true if there are such rules.
+    /// process knows no claims yet. The rules then stay untouched until [`Self::set_egress_claims`]
+    /// is called. Returns true if there are such rules.
     pub fn keep_unrecorded_egress_claims(&mut self) -> bool {
         self.egress_claims.is_unrecorded = self.egress_claims.claims.is_empty()
             && self.table.socket().is_ok_and(|socket| {

@@ -93,7 +93,8 @@ fn is_more_likely_main_network(other: &VSwitch, row: &VSwitch) -> bool {
     row.is_outranked_by(other) || is_larger && !other.is_managed()
 }
 
-/// A cheap pre-check that returns false if [`becomes_special_purpose`] cannot be true for this vSwitch.
+/// A cheap pre-check that returns false if [`becomes_special_purpose`] cannot be true for this
+/// vSwitch.
 fn may_become_special_purpose(row: &VSwitch, changes: &[Change]) -> bool {
     let concerns_it = |change: &Change| match change {
         Change::VSwitch { id, .. } => *id == row.id,

@@ -165,8 +165,9 @@ fn check_overlap(context: &Context, after: &VSwitch) -> Result<(), Refusal> {
 
 /// Returns an error if the change removes an address that is or may be in use.
 ///
-/// The predicate `is_removed` selects the addresses that the change removes. `warm` lists the changes
-/// with which the same command frees pre-allocated addresses, so those do not count as in use.
+/// The predicate `is_removed` selects the addresses that the change removes. `warm` lists the
+/// changes with which the same command frees pre-allocated addresses, so those do not count as in
+/// use.
 fn check_use(
     context: &Context,
     before: &VSwitch,

@@ -1,4 +1,5 @@
-//! A small world for tests: two nodes, a routed vSwitch 10.0.0.0/24, and short ways to say commands.
+//! A small world for tests: two nodes, a routed vSwitch 10.0.0.0/24, and short ways to say
+//! commands.
 
 pub(crate) mod jobs;
 
@@ -295,7 +296,8 @@ impl World {
         self.done(Command::SetClusterVersion(SetClusterVersion { to }));
     }
 
-    /// The session of a node's agent, opened or gone on with; it has fenced what it was told of at `fenced`.
+    /// The session of a node's agent, opened or gone on with; it has fenced what it was told of at
+    /// `fenced`.
     pub(crate) fn open(&mut self, node: NodeId, boot: &str, fenced: Revision) -> SessionEpoch {
         let command = OpenSession {
             node,

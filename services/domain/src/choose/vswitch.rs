@@ -206,7 +206,8 @@ impl VSwitchPool {
     /// Chooses up to `count` pre-allocated addresses to take back. Each comes from the node that
     /// currently has the most. Nodes for which `is_skipped` returns true are skipped.
     ///
-    /// A chosen address is not chosen again until its state changes or [`Self::cancel_reclaim`] is called.
+    /// A chosen address is not chosen again until its state changes or [`Self::cancel_reclaim`] is
+    /// called.
     pub fn reclaim(
         &mut self,
         count: u32,

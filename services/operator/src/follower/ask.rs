@@ -119,7 +119,8 @@ impl Kind {
     }
 }
 
-/// Fetches one page of objects. `continue_token` is the continue token, or `None` for the first page.
+/// Fetches one page of objects. `continue_token` is the continue token, or `None` for the first
+/// page.
 async fn page<K: Object>(
     client: &kube::Client,
     continue_token: Option<String>,

@@ -275,15 +275,16 @@ impl Sessions {
             .unconfirmed_release(generation, now_ms, self.times)
     }
 
-    /// Records a confirmed session renewal from the agent whose boot ID is `current_boot`. Another boot
-    /// may already have asked for the same node. This renewal proves that such a boot is on a
+    /// Records a confirmed session renewal from the agent whose boot ID is `current_boot`. Another
+    /// boot may already have asked for the same node. This renewal proves that such a boot is on a
     /// different machine.
     pub fn renewed(&self, current_boot: &BootId, sent_at_ms: u64) {
         self.state().renewed(current_boot, sent_at_ms);
     }
 
-    /// Checks whether `claimant`, an agent with a new boot ID, may take over a node. `current_boot` is
-    /// the node's current boot ID, and `session` is the session of that boot, if it is still open.
+    /// Checks whether `claimant`, an agent with a new boot ID, may take over a node. `current_boot`
+    /// is the node's current boot ID, and `session` is the session of that boot, if it is still
+    /// open.
     pub fn check_takeover(
         &self,
         (current_boot, session): (&BootId, Option<SessionEpoch>),
@@ -295,8 +296,8 @@ impl Sessions {
             .check_takeover(last, claimant, now_ms, self.times)
     }
 
-    /// Records that a machine with a different identity has asked for a node's session. `current_boot` is
-    /// the node's current boot ID.
+    /// Records that a machine with a different identity has asked for a node's session.
+    /// `current_boot` is the node's current boot ID.
     pub fn refuse(&self, current_boot: &BootId, claimant: &Claimant) {
         let now_ms = self.clock.now_ms();
         self.state().refuse(current_boot, claimant, now_ms);

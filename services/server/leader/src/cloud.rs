@@ -54,8 +54,8 @@ impl CloudQueries {
     }
 
     /// Fetches an instance type's ENI limits from the cloud, unless they are already known. If
-    /// `require_complete` is true, also fetches them when they are only partly known. Does nothing if no cloud
-    /// is configured.
+    /// `require_complete` is true, also fetches them when they are only partly known. Does nothing
+    /// if no cloud is configured.
     pub async fn load_instance_type(
         &self,
         instance_type: &InstanceType,

@@ -95,7 +95,8 @@ impl Raiser {
     /// Returns the cluster version to raise to now, or `None` if there is no higher one. The error
     /// describes what must happen first.
     ///
-    /// `supported_since` is kept between calls. It records when all members began to support that version.
+    /// `supported_since` is kept between calls. It records when all members began to support that
+    /// version.
     fn due(
         &self,
         state: &UpgradeState,

@@ -116,7 +116,8 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         self.changed.notify_all();
     }
 
-    /// Queues low-priority work for a snapshot. Blocks while `SNAPSHOT_WORK_MAX` items are already queued.
+    /// Queues low-priority work for a snapshot. Blocks while `SNAPSHOT_WORK_MAX` items are already
+    /// queued.
     pub(crate) fn stage(&self, slow: SnapshotWork) -> Result<(), Closed> {
         let mut queue = self.queue();
         while queue.slow.len() >= SNAPSHOT_WORK_MAX && !queue.is_closed {

@@ -22,7 +22,8 @@ impl HistoryWriter {
     /// [`HistoryWriter::drop_before`] to delete the older records. Two rules select blocks for
     /// deletion:
     /// - The oldest blocks go until the history fits into `bytes_max`.
-    /// - Blocks whose records are all older than `wall_ms` go, but at most `max_expired_blocks` of them.
+    /// - Blocks whose records are all older than `wall_ms` go, but at most `max_expired_blocks` of
+    ///   them.
     ///
     /// The newest block is always kept. Nothing is deleted while the history has a gap, that is,
     /// records still to be fetched from another replica.

@@ -116,8 +116,8 @@ impl Metadata<'_> {
             .send(endpoint, request, &|| true)
             .await
             .map_err(|failure| match failure {
-                // Report `NotSent` even if the outcome of this request is unknown. What matters to the
-                // caller is its own API call, which needed this metadata and was never sent.
+                // Report `NotSent` even if the outcome of this request is unknown. What matters to
+                // the caller is its own API call, which needed this metadata and was never sent.
                 Failure::NotSent(why) | Failure::Unknown(why) => wrong(Cause::NotSent, why),
             })?;
         match answer.status {

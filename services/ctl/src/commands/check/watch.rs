@@ -9,8 +9,8 @@ use berthctl_common::session::Session;
 
 use super::{Replicas, observe};
 
-/// Repeats the check and prints one line each time. Stops after `checks_max` checks or when the output
-/// is closed, and returns a summary of all checks.
+/// Repeats the check and prints one line each time. Stops after `checks_max` checks or when the
+/// output is closed, and returns a summary of all checks.
 pub(super) async fn watch(
     session: &Session,
     replicas: &Replicas,

@@ -42,8 +42,8 @@ struct Record {
 
 impl Record {
     /// Returns true if this progress record still applies. The record stops applying when it is
-    /// older than `PROGRESS_MAX_AGE_S` and the StatefulSet is back at its full size. A user has then
-    /// probably finished that run by hand, and the record would mislead a later run.
+    /// older than `PROGRESS_MAX_AGE_S` and the StatefulSet is back at its full size. A user has
+    /// then probably finished that run by hand, and the record would mislead a later run.
     fn is_current(&self, scaled_to: u64) -> bool {
         scaled_to < self.replicas || now_s() < self.written_s + PROGRESS_MAX_AGE_S
     }

@@ -45,9 +45,9 @@ pub fn slot(ports: &RangeInclusive<u16>) -> u32 {
     u32::from(*ports.start()) / PORTS_PER_SLOT
 }
 
-/// Returns the slot number for the outgoing traffic of the egress claim at index `claim_index` in the
-/// list of claims. The slot determines the traffic's packet mark. These numbers are higher than any
-/// slot number of a port block.
+/// Returns the slot number for the outgoing traffic of the egress claim at index `claim_index` in
+/// the list of claims. The slot determines the traffic's packet mark. These numbers are higher than
+/// any slot number of a port block.
 pub fn outgoing_slot(claim_index: usize) -> u32 {
     (1 << 16) / PORTS_PER_SLOT + claim_index as u32
 }

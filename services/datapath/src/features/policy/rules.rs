@@ -61,8 +61,8 @@ pub fn allow_rules(
 
 /// Classifies a peer set: 0 if it is empty, 1 if its keys include a port, and 2 otherwise.
 ///
-/// The rules that [`allow_rules`] builds depend only on this class, not on the set's members. An empty
-/// set has its own class, because no rule is built for it.
+/// The rules that [`allow_rules`] builds depend only on this class, not on the set's members. An
+/// empty set has its own class, because no rule is built for it.
 pub fn shape(set: &Set) -> u8 {
     match set.key {
         _ if set.elements.is_empty() => 0,

@@ -67,7 +67,8 @@ pub enum Field {
     /// Non-zero if the route to the packet's destination uses the interface on which the packet
     /// arrived.
     RoutesBackThroughInput,
-    /// Like `RoutesBackThroughInput`, but the route lookup also takes the packet's mark into account.
+    /// Like `RoutesBackThroughInput`, but the route lookup also takes the packet's mark into
+    /// account.
     RoutesBackThroughInputWithMark,
     /// The name of the interface that the route to the packet's destination uses.
     RouteOutputName,

@@ -1,4 +1,5 @@
-//! A node with two ENI slots of three addresses, a vSwitch of a cloud, and short ways through a job.
+//! A node with two ENI slots of three addresses, a vSwitch of a cloud, and short ways through a
+//! job.
 
 use super::*;
 use crate::capacity::NodeMode;

@@ -402,8 +402,8 @@ impl IpAllocatorState {
     }
 
     /// Handles the answer of a node with ENIs that was asked to release warm (pre-allocated)
-    /// addresses. `has_yielded` is true if the node is releasing any. They must first be unassigned in the
-    /// cloud, which takes a while.
+    /// addresses. `has_yielded` is true if the node is releasing any. They must first be unassigned
+    /// in the cloud, which takes a while.
     pub(crate) fn on_taken(
         &mut self,
         node: NodeId,

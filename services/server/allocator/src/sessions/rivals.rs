@@ -82,8 +82,9 @@ impl Former {
 // === impl Rivals ===
 
 impl Rivals {
-    /// Records that a machine has asked for a node's session. `current_boot` is the node's current boot
-    /// ID. `has_other_identity` is true if the machine reported a different identity than the node's.
+    /// Records that a machine has asked for a node's session. `current_boot` is the node's current
+    /// boot ID. `has_other_identity` is true if the machine reported a different identity than the
+    /// node's.
     pub fn record_request(
         &mut self,
         current_boot: &BootId,

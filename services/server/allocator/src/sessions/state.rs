@@ -221,9 +221,9 @@ impl LastSeen {
         self.at_ms.max(self.excused_until_ms)
     }
 
-    /// Returns how long the agent of the current boot, `current_boot`, must be silent before a new boot
-    /// is accepted as the same machine after a reboot. `former` is what the new boot has on disk
-    /// about its previous boot.
+    /// Returns how long the agent of the current boot, `current_boot`, must be silent before a new
+    /// boot is accepted as the same machine after a reboot. `former` is what the new boot has on
+    /// disk about its previous boot.
     fn silence_ms(&self, current_boot: &BootId, former: &Former, times: Times) -> u64 {
         match (former.of(current_boot), self.renewal) {
             // The new boot has a record of the very last renewal, so no wait is needed. Only the
@@ -303,16 +303,16 @@ impl SessionsState {
         Some(is_alive)
     }
 
-    /// Records a confirmed session renewal from the agent whose boot ID is `current_boot`. Another boot
-    /// may already have asked for the same node. This renewal proves that such a boot is on a
+    /// Records a confirmed session renewal from the agent whose boot ID is `current_boot`. Another
+    /// boot may already have asked for the same node. This renewal proves that such a boot is on a
     /// different machine.
     pub fn renewed(&mut self, current_boot: &BootId, sent_at_ms: u64) {
         self.rivals.record_renewal(current_boot, sent_at_ms);
     }
 
-    /// Checks whether `claimant`, an agent with a new boot ID, may now take over a node. `current_boot`
-    /// is the node's current boot ID, and `session` is the session of that boot, or `None` if it
-    /// has ended.
+    /// Checks whether `claimant`, an agent with a new boot ID, may now take over a node.
+    /// `current_boot` is the node's current boot ID, and `session` is the session of that boot, or
+    /// `None` if it has ended.
     pub fn check_takeover(
         &mut self,
         (current_boot, session): (&BootId, Option<SessionEpoch>),

@@ -27,8 +27,8 @@ pub type SpawnBlocking = Arc<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 // === impl LedgerReader ===
 
 impl LedgerReader {
-    /// Creates a reader. `submit` must pass a read to the raft thread, or drop it. `aside` runs slow
-    /// reads on another thread.
+    /// Creates a reader. `submit` must pass a read to the raft thread, or drop it. `aside` runs
+    /// slow reads on another thread.
     pub fn new(aside: SpawnBlocking, submit: impl Fn(LedgerRead) + Send + Sync + 'static) -> Self {
         Self {
             submit: Arc::new(submit),

@@ -23,8 +23,8 @@ pub(crate) fn real_addresses(addresses: &[IpAddr]) -> impl Iterator<Item = &IpAd
     addresses.iter().filter(is_canonical)
 }
 
-/// Formats an allocation's addresses as strings, skipping IPv4-mapped IPv6 addresses as [`real_addresses`]
-/// does.
+/// Formats an allocation's addresses as strings, skipping IPv4-mapped IPv6 addresses as
+/// [`real_addresses`] does.
 pub fn addresses(addresses: &[IpAddr]) -> Vec<String> {
     real_addresses(addresses).map(ToString::to_string).collect()
 }

@@ -93,7 +93,8 @@ impl PeerSnapshots {
         }
     }
 
-    /// Downloads all chunks from number `next_chunk` onwards, and opens a new stream whenever one breaks.
+    /// Downloads all chunks from number `next_chunk` onwards, and opens a new stream whenever one
+    /// breaks.
     async fn download(
         &self,
         from: &Holder,
@@ -118,8 +119,8 @@ impl PeerSnapshots {
         Ok(())
     }
 
-    /// Downloads chunks over a single stream until it ends. `next_chunk` is the number of the next chunk,
-    /// and is advanced for each one received.
+    /// Downloads chunks over a single stream until it ends. `next_chunk` is the number of the next
+    /// chunk, and is advanced for each one received.
     async fn stream(
         &self,
         from: &Holder,

@@ -78,8 +78,8 @@ impl Facts {
     }
 
     /// Returns true if any cluster's reported state may date from before `at_ms`, a time on this
-    /// store's monotonic clock. Use this instead of [`Self::may_predate`] for questions about a node,
-    /// because we do not know which cluster a node belongs to.
+    /// store's monotonic clock. Use this instead of [`Self::may_predate`] for questions about a
+    /// node, because we do not know which cluster a node belongs to.
     pub fn any_may_predate(&self, at_ms: u64) -> bool {
         let now_ms = self.now_ms();
         let ago_ms = now_ms.saturating_sub(at_ms);

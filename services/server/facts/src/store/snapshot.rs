@@ -70,8 +70,8 @@ impl Facts {
         self.pods_needing_address_where(fits, |_| true)
     }
 
-    /// Like [`Self::pods_needing_address`], but also filters the reported pods with `keeps`. That filter is more
-    /// expensive than `fits`, but has access to the pod's namespace.
+    /// Like [`Self::pods_needing_address`], but also filters the reported pods with `keeps`. That
+    /// filter is more expensive than `fits`, but has access to the pod's namespace.
     pub fn pods_needing_address_where(
         &self,
         fits: impl Fn(&PodFact) -> bool,

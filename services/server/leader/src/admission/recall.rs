@@ -34,8 +34,8 @@ impl AdmissionGate {
         self.recall(found)
     }
 
-    /// Prepares to remove addresses from a vSwitch. `is_removed` returns true for each address to be
-    /// removed.
+    /// Prepares to remove addresses from a vSwitch. `is_removed` returns true for each address to
+    /// be removed.
     ///
     /// If some of them are lent to agents, asks the agents to return them, and fails until they
     /// have. Does nothing if a pod or claim has one of the addresses.

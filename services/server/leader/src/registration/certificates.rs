@@ -146,8 +146,8 @@ impl Registration {
             .reads
             .read_stale(move |ledger, _| {
                 let nodes = names.iter().filter_map(|name| ledger.node_named(name));
-                // Skip a node whose session has already expired, because it stopped calling while its
-                // certificate was still valid.
+                // Skip a node whose session has already expired, because it stopped calling while
+                // its certificate was still valid.
                 let nodes = nodes.filter_map(|node| match ledger.last_session(node.id) {
                     Some(last) if last.expired.is_some() => None,
                     last => Some((node.id, node.name.clone(), last.map(|row| row.epoch))),

@@ -219,8 +219,8 @@ impl Needs {
         })
     }
 
-    /// Like `need_on_node`, but also leaves out the combinations of vSwitch and security groups that the
-    /// cloud currently refuses.
+    /// Like `need_on_node`, but also leaves out the combinations of vSwitch and security groups
+    /// that the cloud currently refuses.
     pub(super) fn need_within_limits(
         &self,
         node: &NodeSpec,

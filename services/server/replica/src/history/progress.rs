@@ -101,8 +101,8 @@ impl Progress {
         Arc::clone(&self.retention_guard)
     }
 
-    /// Returns true while any guard from `suspend_retention` exists, which means that no old events may be
-    /// deleted.
+    /// Returns true while any guard from `suspend_retention` exists, which means that no old events
+    /// may be deleted.
     pub(super) fn is_retention_suspended(&self) -> bool {
         Arc::strong_count(&self.retention_guard) > 1
     }

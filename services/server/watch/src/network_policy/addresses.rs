@@ -47,7 +47,8 @@ pub(super) struct Addresses {
     /// because other pods may have those addresses by now.
     unreported: BTreeSet<NodeId>,
     held_until: Option<Instant>,
-    /// The names of the nodes that did not report during a recovery. See [`Ledger::unreported_nodes`].
+    /// The names of the nodes that did not report during a recovery. See
+    /// [`Ledger::unreported_nodes`].
     silent: HashSet<String>,
     /// The CIDRs of all vSwitches. They never overlap.
     pub subnets: BTreeSet<IpNet>,

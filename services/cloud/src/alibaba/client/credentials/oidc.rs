@@ -47,8 +47,9 @@ pub(super) async fn assume_role(client: &Client, oidc: &Oidc) -> Result<Key, Err
             .exchange(endpoint, request, &|| true)
             .await
             .map_err(|failure| match failure {
-                // Report `NotSent` even if the outcome of this request is unknown. What matters to the
-                // caller is its own API call, which needed these credentials and was never sent.
+                // Report `NotSent` even if the outcome of this request is unknown. What matters to
+                // the caller is its own API call, which needed these credentials and was never
+                // sent.
                 Failure::NotSent(why) | Failure::Unknown(why) => {
                     Error::of(ACTION, Cause::NotSent, why)
                 }

@@ -37,8 +37,8 @@ const HEADER: &[&str] = &[
 ];
 /// The number of leading columns of `HEADER` that the default table shows.
 const TABLE_COLUMNS: usize = 8;
-/// The `cause` of the synthetic events that [`initial_holder_event`] creates. Such an event shows who
-/// already held an address when the queried period began.
+/// The `cause` of the synthetic events that [`initial_holder_event`] creates. Such an event shows
+/// who already held an address when the queried period began.
 const INITIAL_HOLDER_CAUSE: &str = "standing";
 /// The maximum width of a change on a single line, chosen to fit a common terminal. A longer change
 /// is split across several lines.

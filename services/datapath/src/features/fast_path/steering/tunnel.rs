@@ -116,8 +116,8 @@ impl Tunnel {
     /// Checks that the routes to another node suit the fast path. Returns a description of the
     /// first problem, or `None` if there is none.
     ///
-    /// `route` is the route that the kernel's VXLAN driver would use. `ebpf_route` is the route that the
-    /// eBPF programs would use.
+    /// `route` is the route that the kernel's VXLAN driver would use. `ebpf_route` is the route
+    /// that the eBPF programs would use.
     fn difference(
         &self,
         kernel: &mut Kernel,

@@ -76,8 +76,8 @@ impl CloudState {
         self.enqueue(CloudRequest::Call(Box::new(ask)), Lane::Look, NO_OWNER);
     }
 
-    /// Starts or continues polling the instance of an old pod, identified by `holder`. Another pod is
-    /// waiting for the static address that the old pod holds.
+    /// Starts or continues polling the instance of an old pod, identified by `holder`. Another pod
+    /// is waiting for the static address that the old pod holds.
     pub(crate) fn watch_holder_instance(
         &mut self,
         holder: Holder,

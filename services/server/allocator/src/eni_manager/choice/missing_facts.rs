@@ -51,9 +51,9 @@ pub(super) fn known(
 /// Returns true if the operator is certain to report this pod. If the pod is missing from the
 /// reports, then either the report is late or the pod was deleted.
 ///
-/// Reports with an epoch of at least `OPERATOR_EPOCH_MIN` come from the operator. It reports every pod in the
-/// API server, although its watch may lag by a minute. Those pods have a UUID as their UID. The
-/// kubelet's own static pods have a hash instead, and may never be reported.
+/// Reports with an epoch of at least `OPERATOR_EPOCH_MIN` come from the operator. It reports every
+/// pod in the API server, although its watch may lag by a minute. Those pods have a UUID as their
+/// UID. The kubelet's own static pods have a hash instead, and may never be reported.
 pub(super) fn will_be_reported(add: &Add, facts: FactsVersion) -> bool {
     let groups = add.request.pod.uid.as_str().split('-');
     facts.epoch >= OPERATOR_EPOCH_MIN && groups.map(str::len).eq([8, 4, 4, 4, 12])
