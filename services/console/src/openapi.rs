@@ -140,6 +140,6 @@ fn the_committed_document_is_current() {
     let committed = std::fs::read_to_string(file).expect("readable");
     assert!(
         committed == document(),
-        "run BERTH_REGENERATE=1 cargo test -p berth-console"
+        "run cargo xtask regenerate"
     );
 }
