@@ -272,9 +272,11 @@ impl Callers {
             reason: "load test".to_owned(),
         };
         let at = Instant::now();
-        let asked = self.prepared.client.within(DEADLINE);
-        let asked = asked.transfer_leadership(request).await;
-        asked.map_err(|source| failed("transfer leadership", source))?;
+        let client = self.prepared.client.within(DEADLINE);
+        client
+            .transfer_leadership(request)
+            .await
+            .map_err(|source| failed("transfer leadership", source))?;
         let answered = Instant::now();
         sleep(MEASURE_AFTER_TRANSFER + DEADLINE.min(MEASURE_AFTER_TRANSFER)).await;
         let slowest = slowest_between(

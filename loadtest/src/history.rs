@@ -251,7 +251,7 @@ impl Pods {
         let first = self.next.get();
         let adds = tokio::select! {
             error = other => return Err(error),
-            adds = load::open(self.clone(), (self.per_second, first), length, Rc::clone(&self.next), || ()) => adds,
+            adds = load::open(self.clone(), self.per_second, first, length, Rc::clone(&self.next), || ()) => adds,
         };
         let dels = Self {
             adds: false,

@@ -109,7 +109,8 @@ pub(crate) async fn counted<T: Target>(
 /// parameters are as in [`closed`].
 pub(crate) async fn open<T: Target>(
     target: T,
-    (per_second, seed): (u32, u64),
+    per_second: u32,
+    seed: u64,
     length: Length,
     next: Rc<Cell<u64>>,
     measuring: impl FnOnce() + 'static,
@@ -149,7 +150,8 @@ async fn arrive<T: Target>(
                 measuring();
             }
         }
-        let (shared, number) = (Rc::clone(&shared), shared.number());
+        let shared = Rc::clone(&shared);
+        let number = shared.number();
         calls.spawn_local(async move {
             let answer = timeout(ANSWERED_WITHIN, shared.target.perform(number)).await;
             shared.record(due, answer.unwrap_or_else(|_| Err("no answer".to_owned())));

@@ -124,7 +124,7 @@ async fn run_measurement(plan: &Plan) -> Result<Report, Error> {
         .find(|server| server.name == prepared.leader);
     let before_ns = leader.and_then(main_thread_ns);
     let first = next.get();
-    let measured = run(plan, (adds, changes.clone()), Rc::clone(&next)).await;
+    let measured = run(plan, adds, changes.clone(), Rc::clone(&next)).await;
     let used = before_ns.zip(leader.and_then(main_thread_ns));
     report.main_thread_us =
         used.map(|(before, after)| (after - before) as f64 / 1e3 / (next.get() - first) as f64);
@@ -147,7 +147,8 @@ async fn run_measurement(plan: &Plan) -> Result<Report, Error> {
 
 async fn run(
     plan: &Plan,
-    (adds, changes): (BerthAdd, Changes),
+    adds: BerthAdd,
+    changes: Changes,
     next: Rc<Cell<u64>>,
 ) -> load::RoundResult {
     let length = Length {
@@ -158,7 +159,8 @@ async fn run(
         Load::Changes => {
             load::open(
                 changes,
-                (changes::PER_SECOND, next.get()),
+                changes::PER_SECOND,
+                next.get(),
                 length,
                 next,
                 || (),

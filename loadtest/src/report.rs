@@ -26,6 +26,7 @@ pub use limit::Limit;
 pub(crate) use limit::used_percent;
 pub use regression::Tolerance;
 pub use thresholds::Verdict;
+use timeline::Recording;
 pub use timeline::{Point, Tester};
 pub use trial::Trial;
 
@@ -121,8 +122,9 @@ impl Report {
         system: &str,
         scenario: Scenario,
         rounds: Vec<Round>,
-        (timeline, tester): (Vec<Point>, Tester),
+        recording: Recording,
     ) -> Self {
+        let Recording { timeline, tester } = recording;
         let seconds = timeline.last().map_or(0.0, |point| point.at_seconds);
         let started_at = SystemTime::now() - Duration::from_secs_f64(seconds);
         let mut report = Self {

@@ -189,8 +189,11 @@ impl Scenario {
     /// errors for a tagged enum do not name the offending key.
     fn from_table(mut table: Table) -> Result<Self, String> {
         units::convert(&mut table)?;
-        let kind = table.remove("kind");
-        let kind = kind.as_ref().and_then(Value::as_str).unwrap_or_default();
+        let kind_value = table.remove("kind");
+        let kind = kind_value
+            .as_ref()
+            .and_then(Value::as_str)
+            .unwrap_or_default();
         let scenario = match kind.trim().to_lowercase().as_str() {
             "allocate" => table.try_into().map(Self::Allocate),
             "churn" => table.try_into().map(|mut churn: Churn| {

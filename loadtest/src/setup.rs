@@ -148,7 +148,7 @@ pub(crate) async fn prepare_in_zones(
     let client = cluster.client()?;
     let options = cluster.options();
     let (leader, status) = leader(&client, &options.endpoints).await?;
-    let plan = begin(cluster, &client, &wanted, (&leader, &status)).await?;
+    let plan = begin(cluster, &client, &wanted, &leader, &status).await?;
     let mut subnets = Vec::new();
     for at in 0..plan.subnets.len() {
         subnets.push(create_subnet(&client, &plan, at, wanted.cooling_ms).await?);
@@ -183,7 +183,8 @@ async fn begin(
     cluster: &Cluster,
     client: &Client,
     wanted: &Requirements<'_>,
-    (leader, status): (&str, &ClusterStatusResponse),
+    leader: &str,
+    status: &ClusterStatusResponse,
 ) -> Result<Plan, Error> {
     let found = Inventory::read(client).await?;
     let plan = Plan::new(wanted, &found, leader.starts_with("https://"))?;

@@ -51,8 +51,8 @@ impl NetworkArguments {
             .options()
             .endpoints
             .into_iter()
-            .zip(cluster.servers());
-        let local = local.map(|(name, server)| Watched { name, ..server });
+            .zip(cluster.servers())
+            .map(|(name, server)| Watched { name, ..server });
         Plan {
             authority: self.authority(&cluster),
             cluster,

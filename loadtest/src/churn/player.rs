@@ -144,8 +144,8 @@ impl<D: Driver> Player<D> {
     }
 
     async fn create(&self, replica: Replica, node: usize, due: Instant) {
-        let slot = self.slot(replica);
-        let mut slot = slot.lock().await;
+        let mutex = self.slot(replica);
+        let mut slot = mutex.lock().await;
         let due = slot.stopped.map_or(due, |stopped| stopped.max(due));
         if self.skip_if_past_end(due) {
             return;
@@ -231,8 +231,8 @@ impl<D: Driver> Player<D> {
     }
 
     async fn evict(self: &Rc<Self>, replica: Replica, node: usize) {
-        let slot = self.slot(replica);
-        let mut slot = slot.lock().await;
+        let mutex = self.slot(replica);
+        let mut slot = mutex.lock().await;
         if slot.pod.is_some_and(|pod| pod.node == node) {
             if replica.kind != Kind::Static {
                 self.terminate(&mut slot).await;

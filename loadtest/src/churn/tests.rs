@@ -379,7 +379,7 @@ async fn a_long_interval_keeps_its_peak() {
         AddressStates::from([("a".to_owned(), states)])
     };
     monitor.watch(sleep(Duration::from_secs(310)), sample).await;
-    let points = monitor.finish().0;
+    let points = monitor.finish().timeline;
     let peak = points
         .iter()
         .find(|point| point.addresses["a"]["bound"] == 9);

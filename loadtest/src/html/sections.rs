@@ -7,16 +7,20 @@ use super::markup::{Html, element, list, table, text};
 use crate::report::{Election, Report, Round, Tester};
 
 pub(super) fn verdict(report: &Report) -> Option<Html> {
-    let (class, result) = match report.has_passed() {
+    let has_passed = report.has_passed();
+    let (class, result) = if has_passed && report.thresholds.is_empty() {
         // Do not show a report without thresholds as passed. Such a report comes from an older
         // release, which passed a run even if every request failed.
-        true if report.thresholds.is_empty() => (
+        (
             "verdict warn",
             "NOT JUDGED: this report has no thresholds".to_owned(),
-        ),
-        true => ("verdict good", report.result()),
-        false if report.interrupted && !report.has_faults() => ("verdict warn", report.result()),
-        false => ("verdict bad", report.result()),
+        )
+    } else if has_passed {
+        ("verdict good", report.result())
+    } else if report.interrupted && !report.has_faults() {
+        ("verdict warn", report.result())
+    } else {
+        ("verdict bad", report.result())
     };
     let (headline, reason) = result
         .split_once(": ")

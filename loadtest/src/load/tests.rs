@@ -87,7 +87,7 @@ fn an_open_loop_omits_nothing() {
     on_a_paused_clock(async {
         let target = Clockwork::new(1, 3_000);
         let next = Rc::new(Cell::new(0));
-        let measured = open(target, (100, 0), LENGTH, next, || {}).await;
+        let measured = open(target, 100, 0, LENGTH, next, || {}).await;
         let latency = measured.recorder.latency();
         let arrivals = measured.arrivals.expect("an open loop counts them");
         assert!((900..=1_100).contains(&arrivals), "{arrivals}");

@@ -56,7 +56,7 @@ impl Target for Changes {
         let pod = turn / 2 + if is_add { self.pods } else { 0 };
         let add = request(&self.prepared, pod);
         let client = &self.clients[pod as usize % self.clients.len()];
-        let revision = if is_add {
+        let outcome = if is_add {
             client.allocate(add).await.map(|answer| answer.revision)
         } else {
             let del = ReleaseRequest {
@@ -68,7 +68,7 @@ impl Target for Changes {
             };
             client.release(del).await.map(|answer| answer.revision)
         };
-        let revision = revision.map_err(|error| error.code().as_str_name().to_owned())?;
+        let revision = outcome.map_err(|error| error.code().as_str_name().to_owned())?;
         self.answers.borrow_mut().push((revision, Instant::now()));
         Ok(())
     }

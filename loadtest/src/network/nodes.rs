@@ -133,13 +133,13 @@ impl Watchers {
             ..Received::default()
         }));
         let turns = Arc::new(Semaphore::new(MAX_CONCURRENT_NODES));
-        for (place, node) in nodes.into_iter().enumerate() {
+        for (place, (node, client)) in nodes.into_iter().enumerate() {
             let seen = Arc::clone(&seen);
             let turns = Arc::clone(&turns);
             runtime.spawn(async move {
-                let source = watch(&node, place, &seen, &turns).await;
+                let source = watch(&node, &client, place, &seen, &turns).await;
                 lock(&seen).failure = Some(setup::failed(
-                    format!("open the watch of the simulated node {}", node.0),
+                    format!("open the watch of the simulated node {node}"),
                     source,
                 ));
             });
@@ -197,13 +197,14 @@ fn lock(seen: &Mutex<Received>) -> MutexGuard<'_, Received> {
 /// Runs one node's watch, and resumes it whenever the stream ends. Returns only when a new stream
 /// cannot be opened.
 async fn watch(
-    (node, client): &Node,
+    node: &str,
+    client: &Client,
     place: usize,
     seen: &Mutex<Received>,
     turns: &Semaphore,
 ) -> berth_client::Error {
     let mut request = WatchNetworkRequest {
-        node: node.clone(),
+        node: node.to_owned(),
         accepts_ipv4_deltas: true,
         ..Default::default()
     };

@@ -43,7 +43,11 @@ fn report(
         ..Point::default()
     }];
     let tester = Tester::new(&points, lag_us, 80_000);
-    Report::new("berth", scenario, vec![round], (points, tester))
+    let recording = Recording {
+        timeline: points,
+        tester,
+    };
+    Report::new("berth", scenario, vec![round], recording)
 }
 
 const ROOMY: (u64, u64) = (40, 10);

@@ -73,6 +73,12 @@ pub struct Tester {
     pub is_bottleneck: bool,
 }
 
+/// The timeline of a finished run, and the load tester's own resource usage during that run.
+pub(crate) struct Recording {
+    pub timeline: Vec<Point>,
+    pub tester: Tester,
+}
+
 /// Records a run's requests, both as totals and as a timeline.
 pub(crate) struct Monitor {
     begun: Instant,
@@ -170,11 +176,14 @@ impl Monitor {
         results(&self.totals.borrow())
     }
 
-    pub(crate) fn finish(&self) -> (Vec<Point>, Tester) {
+    pub(crate) fn finish(&self) -> Recording {
         let points = self.points.take();
         let add_p99_us = main_request(&self.totals().0).map_or(0, |(_, latency)| latency.p99_us);
         let tester = Tester::new(&points, self.lag.borrow().latency().p99_us, add_p99_us);
-        (points, tester)
+        Recording {
+            timeline: points,
+            tester,
+        }
     }
 
     async fn sample<F: Future<Output = AddressStates>>(

@@ -48,14 +48,8 @@ pub(super) async fn rounds<T: Target>(
         let (sample, measuring) = sampling(watched);
         let target = target.clone();
         let next = Rc::clone(&next);
-        let measured = load::open(
-            target,
-            (*per_second, scenario.seed),
-            length,
-            next,
-            measuring,
-        )
-        .await;
+        let measured =
+            load::open(target, *per_second, scenario.seed, length, next, measuring).await;
         let Some(mut round) = build_round("open loop", request, measured, sample, watched) else {
             break;
         };

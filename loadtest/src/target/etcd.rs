@@ -89,8 +89,8 @@ impl EtcdCreate {
     }
 
     fn request(&self, number: u64) -> TxnRequest {
-        let key = format!("/ipam/addresses/{:08x}{number:016x}", self.about.run as u32);
-        let key = key.into_bytes();
+        let key =
+            format!("/ipam/addresses/{:08x}{number:016x}", self.about.run as u32).into_bytes();
         debug_assert_eq!(key.len(), KEY_BYTES);
         let value: Vec<u8> = (0..VALUE_BYTES / 8)
             .flat_map(|part| mix(number.wrapping_add(part as u64)).to_le_bytes())

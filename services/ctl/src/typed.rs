@@ -212,7 +212,7 @@ impl CommandArguments {
             .find(|argument| argument.is(&flag_name(field)))?;
         let flag = argument.flag.as_ref()?;
         Some(match argument.values.as_slice() {
-            [value] => shown(&(argument, value)),
+            [value] => shown(argument, value),
             _ => format!("--{flag}"),
         })
     }
@@ -370,7 +370,7 @@ fn with_readable_durations(field: &str, reason: &str) -> String {
 
 /// Formats an argument with its value as on the command line, with quotes if a shell would need
 /// them.
-fn shown((argument, value): &Given<'_>) -> String {
+fn shown(argument: &Argument, value: &str) -> String {
     let is_bare = |c: char| c.is_alphanumeric() || "-_./:=@,+%".contains(c);
     if !value.is_empty() && value.chars().all(is_bare) {
         format!("{}{value}", argument.label)
@@ -385,9 +385,10 @@ fn shown((argument, value): &Given<'_>) -> String {
 
 fn prefix_with_arguments(blamed: &[Given<'_>], reason: &str) -> String {
     let mut all: Vec<String> = Vec::new();
-    for argument in blamed.iter().map(shown) {
-        if !all.contains(&argument) {
-            all.push(argument);
+    for (argument, value) in blamed {
+        let text = shown(argument, value);
+        if !all.contains(&text) {
+            all.push(text);
         }
     }
     if all.is_empty() {

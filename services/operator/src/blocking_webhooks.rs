@@ -117,8 +117,8 @@ async fn read_installation(
     let labels = |object: &Value| Labels::deserialize(&object["metadata"]["labels"]).ok();
     let mut installation = Installation::new(namespace);
     let named = ListParams::default().fields(&format!("metadata.name={namespace}"));
-    let own: Vec<Value> = list(kubernetes, "/api/v1/namespaces".into(), named).await?;
-    let own = own
+    let namespaces: Vec<Value> = list(kubernetes, "/api/v1/namespaces".into(), named).await?;
+    let own = namespaces
         .iter()
         .find(|object| object["metadata"]["name"] == namespace);
     installation

@@ -136,14 +136,19 @@ impl Events {
             // message then creates a new event.
             return Some(warning(
                 regarding,
-                (ENFORCE, &trouble.reason),
+                ENFORCE,
+                &trouble.reason,
                 &trouble.message,
             ));
         }
-        let why = ("AssignAddress", trouble.reason.as_str());
         Some(Event {
             metadata: event_metadata(&regarding, &trouble.reason),
-            ..warning(regarding, why, &trouble.message)
+            ..warning(
+                regarding,
+                "AssignAddress",
+                &trouble.reason,
+                &trouble.message,
+            )
         })
     }
 

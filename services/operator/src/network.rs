@@ -211,7 +211,7 @@ impl Network {
         self.is_decided = true;
         self.publish(policy);
         if let Some(note) = values.unused_value_warning(&choice) {
-            let event = warning(source.object_ref(&()), ("Configure", "ValuesUnused"), &note);
+            let event = warning(source.object_ref(&()), "Configure", "ValuesUnused", &note);
             warn_once(&self.kubernetes, event).await;
         }
         Ok(())

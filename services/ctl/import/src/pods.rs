@@ -202,17 +202,17 @@ impl Pods {
     }
 
     fn exclusions(&self) -> Result<Vec<AddressRange>, Error> {
-        let ranges: Result<Vec<_>, _> = self
+        let ranges = self
             .exclusions
             .iter()
             .map(|text| parse::ranges(text))
-            .collect();
-        let ranges = ranges.map_err(|why| {
-            Error::with_remedy(
-                format!("--exclude: {why}"),
-                "see `berthctl import pods --help`",
-            )
-        })?;
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|why| {
+                Error::with_remedy(
+                    format!("--exclude: {why}"),
+                    "see `berthctl import pods --help`",
+                )
+            })?;
         Ok(merge(ranges.concat()))
     }
 }

@@ -219,10 +219,12 @@ impl Import<'_> {
             self.hand_over.create_objects(&plan, None).await?;
             answer = self.commit(&plan).await?;
         }
-        let state = match answer.applied {
-            true => State::Imported,
-            false if plan.is_blocked(&answer) => State::Blocked,
-            false => State::Ready,
+        let state = if answer.applied {
+            State::Imported
+        } else if plan.is_blocked(&answer) {
+            State::Blocked
+        } else {
+            State::Ready
         };
         self.add(plan, state, answer);
         Ok(())

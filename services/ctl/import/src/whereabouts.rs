@@ -251,7 +251,7 @@ impl Survey {
                     || plans.iter().any(|(_, plan)| plan.vswitch == name)
             };
             let mut plan = group.plan(is_taken);
-            audit::compare(&group, (&self.records, &pods), known, &mut plan);
+            audit::compare(&group, &self.records, &pods, known, &mut plan);
             plan.check(known);
             group.note_vswitch_limits(known, &mut plan);
             plans.push((group, plan));

@@ -120,8 +120,9 @@ impl Connectivity {
         thread::scope(|scope| {
             let run = |group| scope.spawn(move || workload.probe(group, timeout));
             let running: Vec<_> = by_pod.into_iter().map(run).collect();
-            let mut running = running.into_iter();
-            running.try_for_each(|handle| handle.join().unwrap_or_else(|_| Err(unfinished())))
+            running
+                .into_iter()
+                .try_for_each(|handle| handle.join().unwrap_or_else(|_| Err(unfinished())))
         })?;
         Ok(Report::new(nodes, paths))
     }

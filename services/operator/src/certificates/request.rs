@@ -271,8 +271,12 @@ impl ClientCertificate {
             .distinguished_name
             .push(DnType::CommonName, self.subject().name);
         let text = parameters.serialize_request(key)?.pem()?;
-        let name = self.name.replace(['/', ':'], "-");
-        let name: String = name.chars().take(NAME_CHARS).collect();
+        let name: String = self
+            .name
+            .replace(['/', ':'], "-")
+            .chars()
+            .take(NAME_CHARS)
+            .collect();
         let id: String = request_id().chars().take(8).collect();
         let mut request = CertificateSigningRequest {
             spec: CertificateSigningRequestSpec {

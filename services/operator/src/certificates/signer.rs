@@ -106,8 +106,7 @@ impl Signer {
         reason: &str,
     ) -> Result<(), Trouble> {
         let message = "approved by berth-operator, because the requester's ServiceAccount may have the name in the certificate";
-        let approved = ("approval", "Approved");
-        self.add_condition(request, approved, (reason, message))
+        self.add_condition(request, "approval", "Approved", reason, message)
             .await
     }
 
@@ -135,13 +134,13 @@ impl Signer {
         let Refusal { reason, message } = refusal;
         let name = request.name_any();
         info!(name, reason, message, "denied a CertificateSigningRequest");
-        let denied = if has_condition(&request, "Approved") {
+        let (part, kind) = if has_condition(&request, "Approved") {
             ("status", "Failed")
         } else {
             ("approval", "Denied")
         };
         let event = event(&request, refusal);
-        self.add_condition(request, denied, (*reason, message.as_str()))
+        self.add_condition(request, part, kind, reason, message)
             .await?;
         // Also create an event, because `kubectl describe csr` shows events but not the condition's
         // message.
@@ -152,8 +151,10 @@ impl Signer {
     async fn add_condition(
         &self,
         mut request: CertificateSigningRequest,
-        (part, kind): (&str, &str),
-        (reason, message): (&str, &str),
+        part: &str,
+        kind: &str,
+        reason: &str,
+        message: &str,
     ) -> Result<(), Trouble> {
         let status = request.status.get_or_insert_default();
         let conditions = status.conditions.get_or_insert_default();
@@ -186,5 +187,5 @@ fn event(request: &CertificateSigningRequest, refusal: &Refusal) -> Event {
         uid: request.uid(),
         ..ObjectReference::default()
     };
-    warning(regarding, ("Deny", refusal.reason), &refusal.message)
+    warning(regarding, "Deny", refusal.reason, &refusal.message)
 }

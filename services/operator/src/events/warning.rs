@@ -20,7 +20,7 @@ const NAME_BYTES_MAX: usize = 253;
 
 /// Builds a warning event about the given object. The event's name is derived from the object,
 /// `reason` and `note`, so repeating the same warning gives the same name.
-pub fn warning(regarding: ObjectReference, (action, reason): (&str, &str), note: &str) -> Event {
+pub fn warning(regarding: ObjectReference, action: &str, reason: &str, note: &str) -> Event {
     Event {
         metadata: event_metadata(&regarding, (reason, note)),
         regarding: Some(regarding),

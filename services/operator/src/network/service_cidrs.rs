@@ -25,8 +25,8 @@ pub async fn find(kubernetes: &kube::Client, namespace: &str) -> Vec<String> {
         }
     }
     if cidrs.is_empty() {
-        for unusable in INVALID_CLUSTER_IPS {
-            cidrs.extend(from_refusal(kubernetes, namespace, unusable).await);
+        for (family, address) in INVALID_CLUSTER_IPS {
+            cidrs.extend(from_refusal(kubernetes, namespace, family, address).await);
         }
     }
     cidrs.sort();
@@ -55,7 +55,8 @@ async fn list_service_cidr_objects(
 async fn from_refusal(
     kubernetes: &kube::Client,
     namespace: &str,
-    (family, address): (&str, &str),
+    family: &str,
+    address: &str,
 ) -> Option<String> {
     let mut service = Service {
         spec: Some(ServiceSpec {

@@ -34,7 +34,7 @@ async fn check_clock(node: &str, kubeconfig: Option<&Path>) -> Result<(), Box<dy
     let kubernetes = cluster::client(kubeconfig).await?;
     let server_time = api_server_time(&kubernetes).await?;
     if let Some(note) = skew_warning(Timestamp::now(), server_time) {
-        let mut event = warning(reference(node), ("Compare", REASON), &note);
+        let mut event = warning(reference(node), "Compare", REASON, &note);
         event.metadata = event_metadata(&reference(node), REASON);
         event.event_time = Some(MicroTime(server_time));
         warn_once(&kubernetes, event).await;

@@ -283,11 +283,7 @@ impl Resources {
     /// Logs a warning, and records it as an event on the object.
     pub async fn warn(&self, object: &DynamicObject, reason: &str, note: &str) {
         let regarding = object.object_ref(&self.resource);
-        warn_once(
-            &self.kubernetes,
-            warning(regarding, ("Apply", reason), note),
-        )
-        .await;
+        warn_once(&self.kubernetes, warning(regarding, "Apply", reason, note)).await;
     }
 
     /// Logs a warning, and records it as an event on this kind's CRD. The CRD does not have to
@@ -299,10 +295,6 @@ impl Resources {
             name: Some(self.definition()),
             ..ObjectReference::default()
         };
-        warn_once(
-            &self.kubernetes,
-            warning(regarding, ("Apply", reason), note),
-        )
-        .await;
+        warn_once(&self.kubernetes, warning(regarding, "Apply", reason, note)).await;
     }
 }

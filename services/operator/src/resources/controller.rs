@@ -159,8 +159,11 @@ impl<'a, S: Spec> Controller<'a, S> {
     /// Fetches the object's row from the ledger. Fails with `Duplicate` if another object has
     /// already declared the same row in this round.
     async fn find_owned_row(&mut self, spec: &S, at: &Target<'_>) -> Result<Option<Row>, Problem> {
-        let owner = self.round.owners.entry(spec.name(at));
-        let owner = owner.or_insert_with(|| at.name.to_owned());
+        let owner = self
+            .round
+            .owners
+            .entry(spec.name(at))
+            .or_insert_with(|| at.name.to_owned());
         if owner != at.name {
             let kind = S::KIND.name;
             let noun = S::NOUN;

@@ -119,8 +119,8 @@ impl<'a> Webhook<'a> {
     }
 
     async fn register(&mut self, authority: ByteString) -> Result<(), Error> {
-        let present = with_timeout(self.configurations.get(NAME)).await?.webhooks;
-        let mut present = present.iter().flatten();
+        let webhooks = with_timeout(self.configurations.get(NAME)).await?.webhooks;
+        let mut present = webhooks.iter().flatten();
         if !(self.is_registered
             && present.any(|entry| entry.client_config.ca_bundle.as_ref() == Some(&authority)))
         {

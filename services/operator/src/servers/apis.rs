@@ -74,7 +74,7 @@ impl Apis {
 
     /// Logs a message about the servers, and records it as a warning event on the given object.
     pub async fn report(&self, regarding: ObjectReference, reason: &str, note: &str) {
-        warn_once(&self.kubernetes, warning(regarding, ("Move", reason), note)).await;
+        warn_once(&self.kubernetes, warning(regarding, "Move", reason, note)).await;
     }
 }
 

@@ -159,7 +159,7 @@ pub async fn answer(
             return Ok(());
         };
         let note = format!("node {node} has data of Berth's servers");
-        let mut event = warning(map.object_ref(&()), ("Survey", "DataFound"), &note);
+        let mut event = warning(map.object_ref(&()), "Survey", "DataFound", &note);
         event.type_ = Some("Normal".to_owned());
         event.metadata = event_metadata(&map.object_ref(&()), [id, node]);
         event.labels_mut().insert(SURVEY.to_owned(), id.clone());

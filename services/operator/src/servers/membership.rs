@@ -96,8 +96,7 @@ impl<'a> Membership<'a> {
         );
         let task = runner
             .task("match the servers to the cluster's nodes")
-            .at_most_every(DEBOUNCE);
-        let task = task
+            .at_most_every(DEBOUNCE)
             .on(pods.changes())
             .on(self.nodes.changes())
             .on(self.next_round.subscribe());

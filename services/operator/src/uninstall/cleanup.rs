@@ -108,8 +108,7 @@ pub async fn wait(kubernetes: &Client, until_deleted: bool) {
 async fn progress(kubernetes: &Client) -> Result<Progress, Failure> {
     let set = with_timeout(Api::<DaemonSet>::default_namespaced(kubernetes.clone()).get_opt(NAME))
         .await?;
-    let pods = Api::<Pod>::default_namespaced(kubernetes.clone());
-    let pods = pods
+    let pods = Api::<Pod>::default_namespaced(kubernetes.clone())
         .list(&ListParams::default().labels(SELECTOR))
         .await?
         .items;

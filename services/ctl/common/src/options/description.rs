@@ -47,7 +47,7 @@ impl Description {
                 vswitch: row.name.clone(),
                 ..request(&description, change)
             };
-            row.revision = send(session, request, ("vswitch", &row.name)).await?;
+            row.revision = send(session, request, "vswitch", &row.name).await?;
             row.description = description;
         }
         Ok(row)
@@ -65,7 +65,7 @@ impl Description {
                 claim: row.name.clone(),
                 ..request(&description, change)
             };
-            row.revision = send(session, request, ("claim", &row.name)).await?;
+            row.revision = send(session, request, "claim", &row.name).await?;
             row.description = description;
         }
         Ok(row)
@@ -88,7 +88,8 @@ fn request(description: &str, change: &Change) -> v1::SetDescriptionRequest {
 async fn send(
     session: &Session,
     request: v1::SetDescriptionRequest,
-    (noun, name): (&str, &str),
+    noun: &str,
+    name: &str,
 ) -> Result<u64, Error> {
     match session.client().set_description(request).await {
         Ok(response) => Ok(response.revision),

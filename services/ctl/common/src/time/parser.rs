@@ -147,8 +147,8 @@ impl TimeParts {
         let none = || format!("{text:?} is before 1970 or not a valid time; {FORMS}");
         let clock = self.clock.unwrap_or_default();
         let on = |date: Date| {
-            let time = zone.to_ambiguous_timestamp(date.to_datetime(clock));
-            let time = time.unambiguous().map_err(|_| {
+            let maybe_ambiguous = zone.to_ambiguous_timestamp(date.to_datetime(clock));
+            let time = maybe_ambiguous.unambiguous().map_err(|_| {
                 format!("{text:?} is ambiguous or does not exist, because of a daylight saving time change: add the offset, such as +01:00")
             })?;
             u64::try_from(time.as_millisecond())

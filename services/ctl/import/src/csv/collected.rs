@@ -252,20 +252,23 @@ impl Collected {
             return;
         }
         let first_row = format!("{} row {}", first_row.file, first_row.row);
-        match merge(first, entry) {
-            true if is_implied => return,
-            true => row.decide(
+        if merge(first, entry) {
+            if is_implied {
+                return;
+            }
+            row.decide(
                 "skip",
                 format!(
                     "it shares its address with {first_row}, and is merged into that reservation"
                 ),
-            ),
-            false => row.decide(
+            );
+        } else {
+            row.decide(
                 "refuse",
                 format!(
                     "duplicate of {first_row}, with different values; remove one of the two rows"
                 ),
-            ),
+            );
         }
         self.push(row, None);
     }

@@ -76,8 +76,8 @@ impl Import {
     }
 
     fn summary(&self) -> String {
-        let counted = Outcome::ALL.map(|outcome| (self.count(outcome), outcome.label()));
-        let counted: Vec<String> = counted
+        let counts = Outcome::ALL.map(|outcome| (self.count(outcome), outcome.label()));
+        let counted: Vec<String> = counts
             .iter()
             .filter(|(count, _)| *count > 0)
             .map(|(count, word)| format!("{count} {word}"))

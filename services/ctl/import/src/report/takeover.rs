@@ -106,13 +106,15 @@ impl Document for Takeover {
                 report.state.to_owned(),
             ]
         };
-        let mut parts = vec![match self.findings.is_empty() {
-            true => "no duplicate, leaked or conflicting addresses found".to_owned(),
-            false => table::columns(
+        let findings = if self.findings.is_empty() {
+            "no duplicate, leaked or conflicting addresses found".to_owned()
+        } else {
+            table::columns(
                 &["FINDING", "ADDRESS", "WHY"],
                 self.findings.iter().map(finding),
-            ),
-        }];
+            )
+        };
+        let mut parts = vec![findings];
         if !self.subnets.is_empty() {
             let header = [
                 "VSWITCH", "CIDR", "NETWORKS", "ADOPTED", "TO ADOPT", "STATE",

@@ -52,7 +52,8 @@ impl<'a> Pods<'a> {
 /// the pod interfaces to import to `plan`, along with any problems.
 pub(super) fn compare(
     group: &Group,
-    (records, pods): (&Records, &Pods),
+    records: &Records,
+    pods: &Pods,
     known: &BerthState,
     plan: &mut Plan,
 ) {

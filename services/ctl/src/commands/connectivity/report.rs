@@ -64,8 +64,8 @@ impl Document for Report {
         if self.skipped > 0 {
             summary += &format!("; {} skipped", self.skipped);
         }
-        let parts = [table::columns(HEADER, self.paths.iter().map(row)), summary];
-        let parts: Vec<&str> = parts
+        let results = [table::columns(HEADER, self.paths.iter().map(row)), summary];
+        let parts: Vec<&str> = results
             .iter()
             .map(String::as_str)
             .chain(self.advice.iter().copied())

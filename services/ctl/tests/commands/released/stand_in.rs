@@ -83,10 +83,9 @@ impl StandIn {
     fn message(&self, of: &MessageDescriptor) -> DynamicMessage {
         let mut message = DynamicMessage::new(of.clone());
         for field in of.fields().filter(|field| !is_left_out(field)) {
-            let value = self.same_always(&field).or_else(|| match field.is_list() {
-                _ if self.is_full => Some(self.value(&field)),
-                true if matches!(field.kind(), Kind::Message(_)) => Some(self.value(&field)),
-                _ => None,
+            let value = self.same_always(&field).or_else(|| {
+                let is_message_list = field.is_list() && matches!(field.kind(), Kind::Message(_));
+                (self.is_full || is_message_list).then(|| self.value(&field))
             });
             let value = value.map(|value| {
                 if field.is_list() {

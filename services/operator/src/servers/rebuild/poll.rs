@@ -139,7 +139,7 @@ pub async fn answer(
         } else {
             return Ok(());
         };
-        let mut event = warning(map.object_ref(&()), ("Rebuild", "RebuildVetoed"), &note);
+        let mut event = warning(map.object_ref(&()), "Rebuild", "RebuildVetoed", &note);
         event.metadata.name = Some(name.clone());
         warn_once(
             &cluster::client(arguments.kubeconfig.as_deref()).await?,

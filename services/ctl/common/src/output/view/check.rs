@@ -169,21 +169,20 @@ impl Document for CheckReport {
         parts.extend(self.histories.iter().map(HistoryCheck::line));
         parts.extend(self.bgp_sessions.iter().map(BgpSessions::line));
         parts.extend(self.reached.clone());
-        match self.holds {
-            true if self.is_incomplete() => {
-                parts.push("all replicas agree, but the check is INCOMPLETE".to_owned())
-            }
-            true if self.acknowledged.iter().any(is_error) => {
-                parts.push("all replicas agree, and all errors are acknowledged".to_owned())
-            }
-            true => parts.push("all replicas agree, and all consistency checks passed".to_owned()),
-            false => parts.push(
+        if !self.holds {
+            parts.push(
                 self.findings
                     .iter()
                     .map(|finding| format!("! {finding}"))
                     .collect::<Vec<_>>()
                     .join("\n"),
-            ),
+            );
+        } else if self.is_incomplete() {
+            parts.push("all replicas agree, but the check is INCOMPLETE".to_owned());
+        } else if self.acknowledged.iter().any(is_error) {
+            parts.push("all replicas agree, and all errors are acknowledged".to_owned());
+        } else {
+            parts.push("all replicas agree, and all consistency checks passed".to_owned());
         }
         parts.extend(
             self.not_compared

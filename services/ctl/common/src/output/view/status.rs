@@ -173,8 +173,8 @@ impl Document for Overview {
                 name.clone()
             }
         };
-        let servers: Vec<String> = self.servers.iter().map(server).collect();
-        let mut servers = servers.join(", ");
+        let names: Vec<String> = self.servers.iter().map(server).collect();
+        let mut servers = names.join(", ");
         if self.voters < 3 {
             servers += "; no redundancy until three servers vote";
         }

@@ -111,15 +111,14 @@ impl Document for CheckSummary {
         } = self;
         let time = zone::shown(time);
         let mut text = format!("{time}  {answered} of {replicas} replicas, revision {revision}: ");
-        match self.findings.is_empty() {
-            true if self.is_incomplete => {
-                text.push_str("INCOMPLETE; `berthctl check` says what could not be compared")
+        if !self.findings.is_empty() {
+            for finding in &self.findings {
+                text.push_str(&format!("\n  ! {finding}"));
             }
-            true => text.push_str("all checks passed"),
-            false => {
-                let findings = self.findings.iter();
-                findings.for_each(|finding| text.push_str(&format!("\n  ! {finding}")));
-            }
+        } else if self.is_incomplete {
+            text.push_str("INCOMPLETE; `berthctl check` says what could not be compared");
+        } else {
+            text.push_str("all checks passed");
         }
         text
     }
