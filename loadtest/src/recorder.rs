@@ -47,7 +47,8 @@ impl Recorder {
         // A histogram with three significant digits from 1 µs to an hour takes about 190 KB.
         let histogram = Histogram::new_with_bounds(1, LONGEST_US, 3);
         Self {
-            histogram: histogram.expect("good bounds"), // constants
+            // The bounds and the precision are valid constants, so this cannot fail.
+            histogram: histogram.expect("good bounds"),
             failures: BTreeMap::new(),
         }
     }

@@ -104,7 +104,9 @@ impl Terway {
             let state = import.node(node).await?;
             is_last &= state == State::Imported || self.dry_run;
             if state == State::Stopped {
-                break; // the next node would end the same way
+                // The import failed after Terway was stopped on this node. Do not continue, because
+                // the next node would be left in the same state.
+                break;
             }
         }
         import.import_detached(is_last).await?;

@@ -122,7 +122,8 @@ impl Part {
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)
-            .mode(0o600) // it holds the BGP passwords
+            // Only the owner may read the file, because the snapshot contains the BGP passwords.
+            .mode(0o600)
             .open(&path)?;
         Ok(Self {
             path,
