@@ -28,9 +28,18 @@ const AS_TRANS: u16 = 23_456;
 const AS_SEQUENCE: u8 = 2;
 /// The type code and flags of the AS_PATH attribute. The next two constants give the same pair for
 /// other attributes.
-const AS_PATH: (u8, u8) = (2, 0x40);
-const AS4_PATH: (u8, u8) = (17, 0xc0);
-const LARGE_COMMUNITIES: (u8, u8) = (32, 0xd0);
+const AS_PATH: BgpAttrParams = BgpAttrParams {
+    typecode: 2,
+    flags: 0x40,
+};
+const AS4_PATH: BgpAttrParams = BgpAttrParams {
+    typecode: 17,
+    flags: 0xc0,
+};
+const LARGE_COMMUNITIES: BgpAttrParams = BgpAttrParams {
+    typecode: 32,
+    flags: 0xd0,
+};
 /// In a BGP OPEN message, the type code of the optional parameter that lists capabilities. The next
 /// constants are the codes of the capabilities that we read.
 const CAPABILITIES: u8 = 2;
@@ -392,7 +401,6 @@ fn as_paths(path: &Path<'_>) -> (Vec<u8>, Option<Vec<u8>>) {
     }
 }
 
-fn raw((typecode, flags): (u8, u8), value: Vec<u8>) -> BgpAttrItem {
-    let params = BgpAttrParams { typecode, flags };
+fn raw(params: BgpAttrParams, value: Vec<u8>) -> BgpAttrItem {
     BgpAttrItem::Unknown(BgpAttrUnknown { params, value })
 }

@@ -166,7 +166,7 @@ impl FactsSource {
         let list = Arc::new(List::new(facts, &self));
         let (standing, watched) = watch::channel(Progress::default());
         let (ending, asked) = watch::channel(false);
-        let task = tokio::spawn(run(self, client, Arc::clone(&list), (standing, asked)));
+        let task = tokio::spawn(run(self, client, Arc::clone(&list), standing, asked));
         FactsSession {
             list,
             standing: watched,
@@ -266,7 +266,8 @@ async fn run(
     source: FactsSource,
     client: Client,
     list: Arc<List>,
-    (standing, mut ending): (watch::Sender<Progress>, watch::Receiver<bool>),
+    standing: watch::Sender<Progress>,
+    mut ending: watch::Receiver<bool>,
 ) {
     let mut pause = REOPEN_AFTER;
     while !*ending.borrow() {
@@ -274,7 +275,7 @@ async fn run(
         let failure = match open(&source, &client, &list).await {
             Ok((feed, acks)) => {
                 standing.send_modify(|standing| standing.failure = None);
-                run_stream(feed, acks, &list, (&standing, &mut ending)).await
+                run_stream(feed, acks, &list, &standing, &mut ending).await
             }
             Err(failure) => Some(failure),
         };
@@ -347,7 +348,8 @@ async fn run_stream(
     mut feed: Feed,
     mut acks: Streaming<FactsAck>,
     list: &List,
-    (standing, ending): (&watch::Sender<Progress>, &mut watch::Receiver<bool>),
+    standing: &watch::Sender<Progress>,
+    ending: &mut watch::Receiver<bool>,
 ) -> Option<Error> {
     let period = list.confirmed_at().map_or(HEARTBEAT, |_| AGE_HEARTBEAT);
     let mut heartbeat = interval_at(Instant::now() + period, period);

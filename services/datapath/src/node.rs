@@ -227,7 +227,7 @@ impl Node {
         if may_share && request.is_static {
             delete_transit_entries(&request);
         }
-        let mut attachment = survey::accept(request, (uplink, eni.as_ref()), &pod)?;
+        let mut attachment = survey::accept(request, uplink, eni.as_ref(), &pod)?;
         attachment.starts_closed = self.lacks_policy_state();
         // Save the record before creating anything, so that a DEL after a crash can find the partly
         // created interface.

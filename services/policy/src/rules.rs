@@ -116,8 +116,8 @@ impl<'a> Selection<'a> {
                 variant.set_ids.push(set_id(key));
             }
         }
-        let cache = &policy.groups[self.direction as usize].0;
-        let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache_mutex = &policy.groups[self.direction as usize].0;
+        let mut cache = cache_mutex.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(group) = cache.get(&variant).and_then(Weak::upgrade) {
             return group;
         }

@@ -23,8 +23,8 @@ pub enum ExportTarget {
 /// OpenTelemetry specification requires.
 pub fn value(name: &str) -> Option<String> {
     let text = var(name).ok()?;
-    let text = text.trim();
-    (!text.is_empty()).then(|| text.to_owned())
+    let trimmed = text.trim();
+    (!trimmed.is_empty()).then(|| trimmed.to_owned())
 }
 
 /// Returns a setting of the OTLP exporter. It reads `OTEL_EXPORTER_OTLP_TRACES_<name>`, and falls

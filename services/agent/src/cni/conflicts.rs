@@ -88,11 +88,11 @@ pub(super) async fn find_conflict(call: &Call, response: &AllocateResponse) -> O
 fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) -> Option<Conflict> {
     // Ignore a missing interface here. A later step of the ADD refuses the pod in that case.
     let interface = outside::interface(cluster, address).ok().flatten();
-    let interface = interface.as_ref().map(Interface::name);
+    let interface_name = interface.as_ref().map(Interface::name);
     let ask = |stale: &[neighbour::Mac]| {
         let probe = Probe {
             wait,
-            interface,
+            interface: interface_name,
             ignores_proxies: is_static,
             stale,
         };
@@ -110,7 +110,8 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
         let nodes = cluster.mirror().node_addresses(address);
         let may_be_stale = is_node
             || !nodes.is_empty()
-                && neighbour::is_node_or_proxy(interface, heard, &nodes, wait).unwrap_or(false);
+                && neighbour::is_node_or_proxy(interface_name, heard, &nodes, wait)
+                    .unwrap_or(false);
         Some(Conflict {
             address,
             mac: Mac(host),

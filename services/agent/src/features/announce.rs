@@ -170,14 +170,13 @@ pub(super) fn reconcilers(parts: &'static super::Parts) -> Vec<Reconciler> {
         round.problems.extend(announcer.defender.problems());
         round.problems.extend(parts.bgp.problems());
         Ok(())
-    });
-    let announcements = announcements
-        .on(Cause::Cluster, parts.cluster.changed())
-        .on(Cause::Pods, parts.links.changed())
-        .on(Cause::Signal, parts.session.state.subscribe())
-        .on(Cause::Signal, parts.egress_claims.role())
-        .on(Cause::Signal, announcer.defender.conflicts.subscribe())
-        .on_host(Topic::Links);
+    })
+    .on(Cause::Cluster, parts.cluster.changed())
+    .on(Cause::Pods, parts.links.changed())
+    .on(Cause::Signal, parts.session.state.subscribe())
+    .on(Cause::Signal, parts.egress_claims.role())
+    .on(Cause::Signal, announcer.defender.conflicts.subscribe())
+    .on_host(Topic::Links);
     vec![
         announcements,
         probe::reconciler(announcer, parts.probes_announced),

@@ -228,8 +228,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             return Ok(());
         }
         write(parts, &mut routes, &claims).map(drop)
-    });
-    let repair = repair.on(Cause::Cluster, parts.cluster.check_now.subscribe());
+    })
+    .on(Cause::Cluster, parts.cluster.check_now.subscribe());
     let all = [
         repair.on_host(Topic::Links),
         election::ability(parts),

@@ -33,8 +33,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             return Ok(());
         }
         parts.links.read(|node| clear(parts, node))
-    });
-    let leases = leases.after(async { drop(enis.subscribe().wait_for(Option::is_some).await) });
+    })
+    .after(async { drop(enis.subscribe().wait_for(Option::is_some).await) });
     vec![
         leases
             .every(None)

@@ -48,8 +48,8 @@ fn follow_links(parts: &'static Parts) -> Reconciler {
         let problems = Vec::from_iter(links.summary().fast_path_problem);
         round.problems = limits::as_notes_if(parts.is_auto, problems);
         Ok(())
-    });
-    let reconciler = reconciler.every(None);
+    })
+    .every(None);
     if !links.summary().has_fast_path {
         return reconciler;
     }

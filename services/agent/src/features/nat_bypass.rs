@@ -23,7 +23,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         scope.nodes = parts.cluster.mirror().state.node_addresses().collect();
         bypass.reconcile(parts.host, &scope);
         Ok(())
-    });
-    let reconciler = reconciler.every(ROUND_EVERY).at_least_every(ROUND_EVERY);
+    })
+    .every(ROUND_EVERY)
+    .at_least_every(ROUND_EVERY);
     vec![reconciler.on_host(Topic::Nat)]
 }

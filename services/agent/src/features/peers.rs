@@ -138,7 +138,7 @@ fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Repor
             Some(overlay) => (Some(overlay.paths()), overlay.subnets().unwrap_or_default()),
             None => (None, ranges.subnets().collect()),
         };
-        PeerSnapshot::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
+        PeerSnapshot::new(&cluster.mirror().state, settings, uplink, paths, subnets)
     };
     // Limit the probe's size to what the path supports. During a migration to the overlay, pods
     // created before it still have an MTU that is too large for the tunnel.

@@ -28,8 +28,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     );
     let upkeep = Reconciler::new("check and repair the pods' interfaces and routes", |_| {
         links.change(|node| repair(parts, node))
-    });
-    let upkeep = upkeep.after(cluster.wait_for_report());
+    })
+    .after(cluster.wait_for_report());
     vec![
         removal.every(None),
         upkeep.on(Cause::Signal, links.upkeep_requests.subscribe()),

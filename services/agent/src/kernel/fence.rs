@@ -234,8 +234,9 @@ impl Fences {
     /// Returns true if this run of the agent blocked the interface's addresses after a DEL.
     pub fn has_silenced(&self, key: &Key, sandbox: &Sandbox) -> bool {
         let silenced = self.silenced.lock();
-        let mut silenced = silenced.iter();
-        silenced.any(|(known, interface)| known == sandbox && *interface == key.interface)
+        silenced
+            .iter()
+            .any(|(known, interface)| known == sandbox && *interface == key.interface)
     }
 
     fn change_proxy(&self, change: impl FnOnce(&mut ProxyFence) -> io::Result<()>) {

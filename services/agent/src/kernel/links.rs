@@ -266,11 +266,11 @@ impl Links {
     }
 
     pub fn update_missing_enis(&self, node: &mut Node) -> Result<(), Error> {
-        let users: BTreeMap<&str, &Request> = node
+        let user_by_eni: BTreeMap<&str, &Request> = node
             .requests()
             .map(|request| (request.eni.as_str(), request))
             .collect();
-        let users: Vec<Request> = users.into_values().cloned().collect();
+        let users: Vec<Request> = user_by_eni.into_values().cloned().collect();
         for user in users {
             if let Some(mac) = user.mode.eni()
                 && !node.has_eni(mac)?

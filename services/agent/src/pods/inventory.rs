@@ -289,10 +289,13 @@ impl Entry {
                 .attachments
                 .iter()
                 .any(|(key, allocation)| key.interface == *interface && allocation.is_some());
-            let kind = match !is_reused && self.ended_interfaces().any(|ended| ended == interface) {
-                true if self.contents.fenced.contains(interface) => Kind::Silent,
-                true => Kind::Released,
-                false => Kind::Unspecified,
+            let has_ended = !is_reused && self.ended_interfaces().any(|ended| ended == interface);
+            let kind = if !has_ended {
+                Kind::Unspecified
+            } else if self.contents.fenced.contains(interface) {
+                Kind::Silent
+            } else {
+                Kind::Released
             };
             all.push(self.seen(*address, kind, user.clone()));
         }

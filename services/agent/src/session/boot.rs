@@ -31,9 +31,12 @@ pub struct BootFile {
 impl BootFile {
     /// Opens the boot file, and reads what an earlier run recorded in it.
     pub fn open(path: &Path, boot_id: &str) -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        let options = options.read(true).write(true).create(true).truncate(false);
-        let mut file = options.open(path)?;
+        let mut file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         let number = file.metadata()?.ino();

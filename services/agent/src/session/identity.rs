@@ -23,8 +23,8 @@ pub struct Identity {
 
 impl Identity {
     pub fn of_this_node(arguments: &Arguments) -> io::Result<Self> {
-        let host = rustix::system::uname();
-        let host = host.nodename().to_string_lossy();
+        let uname = rustix::system::uname();
+        let host = uname.nodename().to_string_lossy();
         let node = non_empty(arguments.node.as_deref()).unwrap_or_else(|| host.into_owned());
         let mut identity = Self {
             // Normalize the name as Kubernetes does: lower case, and without the trailing dot of a

@@ -104,14 +104,14 @@ impl Ipam {
         spelling::check(section, &KEYS)?;
         let names_server = section.value("endpoints").or(section.value("socket"));
         let is_minimal = !is_main && names_server.is_none();
-        let cluster = is_minimal.then(installed_cluster).flatten();
-        let cluster = cluster.as_deref().unwrap_or(CLUSTER_DEFAULT);
+        let installed = is_minimal.then(installed_cluster).flatten();
+        let default_cluster = installed.as_deref().unwrap_or(CLUSTER_DEFAULT);
         Ok(Self {
             server: Server::read(section, is_main)?,
             node: node(section)?,
             vswitch: name(section, "vswitch", "", NAME_BYTES_MAX)?,
             deadline: deadline(section)?,
-            cluster: name(section, "cluster", cluster, NAME_BYTES_MAX)?,
+            cluster: name(section, "cluster", default_cluster, NAME_BYTES_MAX)?,
             routes: Route::read_all(section)?,
             status_fails_when_full: section.boolean("status_fails_when_full")?.unwrap_or(false),
             definition: Definition::read(section, is_minimal),
@@ -248,8 +248,8 @@ pub(super) fn node(section: &Section<'_>) -> Result<String, Error> {
 
 /// Returns this machine's hostname in lower case, which is the kubelet's default node name.
 pub(super) fn host() -> String {
-    let host = rustix::system::uname();
-    let host = host.nodename().to_string_lossy();
+    let uname = rustix::system::uname();
+    let host = uname.nodename().to_string_lossy();
     // A fully qualified hostname may end in a dot.
     host.trim().trim_end_matches('.').to_lowercase()
 }

@@ -155,8 +155,11 @@ impl Echoes {
     }
 
     fn sequences(&mut self, set: &str) -> Result<BTreeSet<u16>, Error> {
-        let keys = self.table.socket()?.element_keys(&id(), set);
-        let keys = keys.during("read the answers to the node's pings")?;
+        let keys = self
+            .table
+            .socket()?
+            .element_keys(&id(), set)
+            .during("read the answers to the node's pings")?;
         let numbers = keys.iter().filter_map(|key| key.first_chunk().copied());
         Ok(numbers.map(u16::from_be_bytes).collect())
     }

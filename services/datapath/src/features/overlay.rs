@@ -347,7 +347,7 @@ impl Overlay {
             .is_none_or(|link| (link.vxlan, link.mac) != (Some(wanted), mac))
         {
             found.map_or(Ok(()), |link| kernel.delete_link(&link))?;
-            match kernel.add_vxlan(DEVICE, (mac, DEVICE_GROUP), wanted) {
+            match kernel.add_vxlan(DEVICE, mac, DEVICE_GROUP, wanted) {
                 Err(error) if error.is(Errno::OPNOTSUPP) => {
                     let message = "the node's kernel does not support VXLAN; run `modprobe vxlan` on the node, or use direct routes (Helm \
                         value network.mode=direct) if all nodes are on the same link (layer 2)";

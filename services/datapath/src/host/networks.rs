@@ -51,10 +51,12 @@ impl NodeNetworks {
         let network = |(index, address)| {
             let link = links.iter().find(|link| link.index == index);
             let link = link.filter(|link| !link.is_berths() && link.name != IPVS_LINK)?;
-            let kind = match defaults.iter().any(|way| way.link == index) {
-                true => LinkKind::Default,
-                false if is_card(link, &links) => LinkKind::Card,
-                false => LinkKind::Private,
+            let kind = if defaults.iter().any(|way| way.link == index) {
+                LinkKind::Default
+            } else if is_card(link, &links) {
+                LinkKind::Card
+            } else {
+                LinkKind::Private
             };
             let link = link.name.clone();
             Some(Network {

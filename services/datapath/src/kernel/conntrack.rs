@@ -208,8 +208,8 @@ fn delete(
     mut should_delete: impl FnMut(&[u8]) -> bool,
 ) -> io::Result<()> {
     let socket = &mut Socket::open(NETLINK_NETFILTER)?;
-    let family = (if is_ipv6 { 10 } else { 2 }, 0);
-    let request = netfilter_message(GET, NLM_F_DUMP, family, &filter.0);
+    let family = if is_ipv6 { 10 } else { 2 };
+    let request = netfilter_message(GET, NLM_F_DUMP, family, 0, &filter.0);
     let found = socket.exchange(&request, |message| {
         let (_, entry) = netfilter_body(message).filter(|(_, entry)| should_delete(entry))?;
         // Always include the entry's tuple in the delete request. A request without one would flush
@@ -221,7 +221,7 @@ fn delete(
         Some(more.fold(key, |key, (kind, value)| key.bytes(kind, value)))
     })?;
     for key in found {
-        let request = netfilter_message(DELETE, NLM_F_ACK, family, &key.0);
+        let request = netfilter_message(DELETE, NLM_F_ACK, family, 0, &key.0);
         match socket.exchange(&request, |_| None::<()>) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -143,14 +143,16 @@ impl Kernel {
     /// Returns false if the kernel rejects an item, or if `items` contains any other kind of item.
     /// The caller can then retry each item with [`Self::add`], which reports the cause.
     pub fn replace_batch(&mut self, items: &[impl Borrow<Item>]) -> bool {
-        let requests = items.iter().map(|item| match item.borrow() {
-            item @ (Item::Route { .. } | Item::Neighbour { .. } | Item::Fdb { .. }) => {
-                let message = encode(item, self.protocol, true)?;
-                Some(super::encode(message, NLM_F_CREATE | NLM_F_REPLACE))
-            }
-            _ => None,
-        });
-        let requests: Option<Vec<_>> = requests.collect();
+        let requests: Option<Vec<_>> = items
+            .iter()
+            .map(|item| match item.borrow() {
+                item @ (Item::Route { .. } | Item::Neighbour { .. } | Item::Fdb { .. }) => {
+                    let message = encode(item, self.protocol, true)?;
+                    Some(super::encode(message, NLM_F_CREATE | NLM_F_REPLACE))
+                }
+                _ => None,
+            })
+            .collect();
         requests.is_some_and(|requests| self.socket.send_batch(&requests.concat()).is_ok())
     }
 

@@ -224,7 +224,8 @@ impl Kernel {
     pub fn add_veth(
         &mut self,
         veth: &Veth,
-        (mtu, group): (u32, u32),
+        mtu: u32,
+        group: u32,
         pod: &Namespace,
     ) -> Result<(), Error> {
         let end = |name: &str, mac: Mac, more| {
@@ -281,7 +282,8 @@ impl Kernel {
     pub fn add_vxlan(
         &mut self,
         name: &str,
-        (mac, group): (Mac, u32),
+        mac: Mac,
+        group: u32,
         vxlan: Vxlan,
     ) -> Result<(), Error> {
         let infos = vec![

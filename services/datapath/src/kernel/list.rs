@@ -224,8 +224,10 @@ impl Kernel {
             .first_part(&request, |bytes| match decode(bytes)? {
                 Message::NewRoute(route) if is_default(&route) => to_route_lookup(route),
                 _ => None,
-            });
-        let first = first.during("list the default routes")?.into_iter().next();
+            })
+            .during("list the default routes")?
+            .into_iter()
+            .next();
         Ok(first
             .or_else(|| self.look_up_route(FAR_AWAY[1]))
             .map(|way| way.link))

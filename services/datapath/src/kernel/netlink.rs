@@ -160,7 +160,7 @@ pub fn request(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
 
 /// Builds a netfilter request, which consists of the netlink header, the netfilter header and the
 /// attributes in `body`.
-pub fn netfilter_message(kind: u16, flags: u16, (family, id): (u8, u16), body: &[u8]) -> Vec<u8> {
+pub fn netfilter_message(kind: u16, flags: u16, family: u8, id: u16, body: &[u8]) -> Vec<u8> {
     let body = [&[family, 0], &id.to_be_bytes(), body].concat();
     request(kind, flags, &body)
 }

@@ -66,7 +66,7 @@ fn damaged_answers_are_survived() {
 #[should_panic(expected = "out of range")]
 fn a_trusting_reader_is_found() {
     damage(&Sample {
-        answer: netfilter_message(0xa00, 0, (0, 0), &[0; 4]),
+        answer: netfilter_message(0xa00, 0, 0, 0, &[0; 4]),
         read: || {
             let trusting = |message: &[u8]| Some(message[..usize::from(*message.get(20)?)].len());
             Some(Kernel::open().ok()?.socket.exchange(&[], trusting).is_ok())
@@ -77,7 +77,7 @@ fn a_trusting_reader_is_found() {
 /// Promise: a dump that is interrupted every time ends with an error.
 #[test]
 fn an_interrupted_dump_gives_up() {
-    fake::ANSWER.set(netfilter_message(0xa00, NLM_F_DUMP_INTR, (0, 0), &[]));
+    fake::ANSWER.set(netfilter_message(0xa00, NLM_F_DUMP_INTR, 0, 0, &[]));
     assert!(Kernel::open().expect("a socket").qdiscs().is_err());
 }
 

@@ -118,7 +118,7 @@ impl Node {
         let pod = survey::open_sandbox(&request.netns, &[])?;
         let uplink = Uplink::choose(kernel, &self.settings, request.uplink.as_deref())?;
         survey::check_subnets(kernel, &request, &uplink.link, false)?;
-        let mut attachment = survey::accept(request, (uplink, eni.as_ref()), &pod)?;
+        let mut attachment = survey::accept(request, uplink, eni.as_ref(), &pod)?;
         if let Some(veth) = self.links(kernel, &attachment)?.veth {
             attachment.mtu = veth.mtu;
         }

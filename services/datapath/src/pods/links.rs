@@ -61,7 +61,7 @@ pub fn make(
     let is_overlay = attachment.request.mode == Mode::Overlay;
     let group = if is_overlay { POD_GROUP } else { 0 };
     match attachment.request.veth() {
-        Some(veth) => node.add_veth(&veth, (attachment.mtu, group), pod),
+        Some(veth) => node.add_veth(&veth, attachment.mtu, group, pod),
         None => Ok(()),
     }
 }

@@ -192,7 +192,7 @@ fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
         };
         items.insert(rule(BACK_TO_POD, selector, table));
     }
-    via(items, everywhere, address, veth.index, (table, METRIC));
+    via(items, everywhere, address, veth.index, table, METRIC);
 }
 
 fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
@@ -319,7 +319,7 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
                 route.metric
             };
             for to in destinations(request, route.to, address) {
-                via(&mut items, to, hop, own.index, (MAIN, metric));
+                via(&mut items, to, hop, own.index, MAIN, metric);
             }
         }
         if !is_first {
@@ -385,7 +385,7 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
         .chain(subnets)
         .chain(node_address(attachment, address).map(IpNet::from))
     {
-        via(items, to, hop, link, (MAIN, METRIC));
+        via(items, to, hop, link, MAIN, METRIC);
     }
 }
 
@@ -400,10 +400,10 @@ pub fn unmarked_from(pods: IpNet) -> Selector {
 fn by_source(items: &mut Items, source: Selector, gateway: IpAddr, link: u32) {
     let everywhere = IpNet::new_assert(gateway, 0).trunc();
     items.insert(rule(FROM_POD, source, TABLES + link));
-    via(items, everywhere, gateway, link, (TABLES + link, METRIC));
+    via(items, everywhere, gateway, link, TABLES + link, METRIC);
 }
 
-fn via(items: &mut Items, to: IpNet, gateway: IpAddr, link: u32, (table, metric): (u32, u32)) {
+fn via(items: &mut Items, to: IpNet, gateway: IpAddr, link: u32, table: u32, metric: u32) {
     // For a global IPv6 gateway, add a direct route to it instead of using `onlink`. IPv6 rejects
     // `onlink` if another interface has a route to the gateway.
     if matches!(gateway, IpAddr::V6(gateway) if !gateway.is_unicast_link_local()) {

@@ -47,11 +47,19 @@ impl FirstPod {
         let name = self.uplink.as_deref().or(settings.uplink.as_deref());
         let uplink = Uplink::choose(kernel, settings, name)?;
         let has_ipv6 = self.subnets.iter().any(|subnet| subnet.addr().is_ipv6());
-        let (mode, largest) = if settings.overlay.is_some() {
+        let (mode, limit) = if settings.overlay.is_some() {
             survey::check_overlay_uplink(name, settings)?;
-            (Mode::Overlay, (DEVICE, uplink.overlay_mtu(has_ipv6)))
+            let limit = survey::MtuLimit {
+                link: DEVICE,
+                largest: uplink.overlay_mtu(has_ipv6),
+            };
+            (Mode::Overlay, limit)
         } else {
-            (Mode::Routed, (uplink.name(), uplink.link.mtu))
+            let limit = survey::MtuLimit {
+                link: uplink.name(),
+                largest: uplink.link.mtu,
+            };
+            (Mode::Routed, limit)
         };
         for subnet in &self.subnets {
             let placement = Placement {
@@ -62,7 +70,7 @@ impl FirstPod {
             };
             placement.check(kernel, &host.addresses()?, *subnet)?;
         }
-        survey::mtu(self.mtu, has_ipv6, largest)
+        survey::mtu(self.mtu, has_ipv6, limit)
     }
 
     fn check_ranges(

@@ -78,7 +78,8 @@ pub fn check_overlay_uplink(name: Option<&str>, settings: &Settings) -> Result<(
 
 pub fn accept(
     request: Request,
-    (uplink, eni): (Uplink, Option<&Link>),
+    uplink: Uplink,
+    eni: Option<&Link>,
     pod: &Namespace,
 ) -> Result<Attachment, Error> {
     let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
@@ -99,25 +100,36 @@ pub fn accept(
     })
 }
 
+/// The upper limit for a pod's MTU.
+pub struct MtuLimit<'a> {
+    /// The name of the interface that sets the limit.
+    pub link: &'a str,
+    /// The largest MTU that the interface allows.
+    pub largest: u32,
+}
+
 /// Returns the name of the interface that limits the pod's MTU, and the largest MTU that it allows.
 /// Secondary ENIs start with an MTU of 1500, but can be raised to the uplink's MTU if their driver
 /// supports it.
-fn mtu_limit<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
+fn mtu_limit<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>) -> MtuLimit<'a> {
     match eni {
-        Some(eni) => (&eni.name, eni.mtu.max(uplink.link.mtu.min(eni.max_mtu))),
-        None if request.mode == Mode::Overlay => (
-            DEVICE,
-            uplink.overlay_mtu(request.ips().any(|ip| ip.is_ipv6())),
-        ),
-        None => (uplink.name(), uplink.link.mtu),
+        Some(eni) => MtuLimit {
+            link: &eni.name,
+            largest: eni.mtu.max(uplink.link.mtu.min(eni.max_mtu)),
+        },
+        None if request.mode == Mode::Overlay => MtuLimit {
+            link: DEVICE,
+            largest: uplink.overlay_mtu(request.ips().any(|ip| ip.is_ipv6())),
+        },
+        None => MtuLimit {
+            link: uplink.name(),
+            largest: uplink.link.mtu,
+        },
     }
 }
 
-pub fn mtu(
-    wanted: Option<u32>,
-    has_ipv6: bool,
-    (link, largest): (&str, u32),
-) -> Result<u32, Error> {
+pub fn mtu(wanted: Option<u32>, has_ipv6: bool, limit: MtuLimit<'_>) -> Result<u32, Error> {
+    let MtuLimit { link, largest } = limit;
     let mtu = wanted.unwrap_or(largest);
     if mtu > largest {
         return Err(Error::Config(format!(

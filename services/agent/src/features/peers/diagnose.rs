@@ -31,7 +31,8 @@ impl<'a> PeerSnapshot<'a> {
         state: &ClusterState,
         settings: &'a Settings,
         uplink: &'a Uplink,
-        (paths, subnets): (Option<BTreeMap<NodeId, Path>>, Vec<IpNet>),
+        paths: Option<BTreeMap<NodeId, Path>>,
+        subnets: Vec<IpNet>,
     ) -> Self {
         let holders: BTreeMap<_, _> = subnets
             .into_iter()

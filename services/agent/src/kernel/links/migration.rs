@@ -38,15 +38,15 @@ pub fn obstacle(
     asked: &AddDetails,
     given: &AllocateResponse,
 ) -> Option<Box<Refusal>> {
-    let why = match asked.options.vlan_only {
-        _ if !given.standby => return None,
-        true if asked.key.owner().is_primary() => {
-            "another CNI plugin manages the pod network's routes; restart the virtual machine on the other node instead"
-        }
-        false if !follows_routes => {
-            "this node's agent receives no route updates from the servers; start the agents with --pod-cidr"
-        }
-        _ => return None,
+    if !given.standby {
+        return None;
+    }
+    let why = if asked.options.vlan_only && asked.key.owner().is_primary() {
+        "another CNI plugin manages the pod network's routes; restart the virtual machine on the other node instead"
+    } else if !asked.options.vlan_only && !follows_routes {
+        "this node's agent receives no route updates from the servers; start the agents with --pod-cidr"
+    } else {
+        return None;
     };
     let message = format!(
         "the static address of claim {} cannot move with a live migration, because {why}",

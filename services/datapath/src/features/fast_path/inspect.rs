@@ -85,9 +85,11 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
             folder.display()
         )));
     }
-    let pods = PODS.open(&folder)?;
-    let pods = pods.entries().map(|(key, pod)| (key.to_canonical(), pod));
-    let pods = Pods::from_iter(pods);
+    let pod_map = PODS.open(&folder)?;
+    let pods: Pods = pod_map
+        .entries()
+        .map(|(key, pod)| (key.to_canonical(), pod))
+        .collect();
     let mut text = String::new();
     if CONFIG.read(&folder)?.is_enabled == 0 {
         text += "The fast path is paused, and all packets take the ordinary path: the agent's list of pods or of NetworkPolicies is \

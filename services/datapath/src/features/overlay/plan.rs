@@ -165,7 +165,7 @@ impl Plan {
                 && peer.name != state.own_name
                 && peer.vxlan_port == overlay.port
             {
-                plan.add_peer((*id, peer), overlay, underlay);
+                plan.add_peer(*id, peer, overlay, underlay);
             }
         }
         plan
@@ -304,7 +304,8 @@ impl Plan {
 
     fn add_peer(
         &mut self,
-        (id, peer): (NodeId, &Peer),
+        id: NodeId,
+        peer: &Peer,
         overlay: &OverlaySettings,
         underlay: &Underlay,
     ) {

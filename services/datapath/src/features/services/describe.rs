@@ -47,19 +47,18 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
                 &left.unwrap_or_else(|| line(frontend, header, &entries));
         }
     }
-    let mut text = match maps.namespaces.keys().next().is_none() {
-        true => {
-            "Services: all are left to kube-proxy until the agent receives the list from the servers.\n"
-                .into()
-        }
-        false if Expiry::load(&bpf_dir.join(FOLDER)).has_passed() => {
-            "Services: left to kube-proxy, because this list is outdated; `berthctl check` says why.\n".into()
-        }
-        false => format!(
+    let mut text = if maps.namespaces.keys().next().is_none() {
+        "Services: all are left to kube-proxy until the agent receives the list from the servers.\n"
+            .into()
+    } else if Expiry::load(&bpf_dir.join(FOLDER)).has_passed() {
+        "Services: left to kube-proxy, because this list is outdated; `berthctl check` says why.\n"
+            .into()
+    } else {
+        format!(
             "Services ({}), load-balanced by DataPath V2 for {}:\n",
             services.len(),
             callers.join(", ")
-        ),
+        )
     };
     if !lists_all {
         return Ok(text.replace(":\n", ".\n"));

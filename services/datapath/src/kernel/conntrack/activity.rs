@@ -90,7 +90,7 @@ impl Timeouts {
 }
 
 pub fn visit(timeouts: &Timeouts, mut each: impl FnMut(Activity<'_>)) -> io::Result<()> {
-    let request = netfilter_message(GET, NLM_F_DUMP, (0, 0), &[]);
+    let request = netfilter_message(GET, NLM_F_DUMP, 0, 0, &[]);
     let visited = Socket::open(NETLINK_NETFILTER)?.exchange(&request, |message| {
         each(Activity::decode(netfilter_body(message)?.1, timeouts)?);
         None::<()>

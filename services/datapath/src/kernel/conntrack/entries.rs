@@ -113,7 +113,7 @@ impl Conntrack {
     /// Returns the client-to-server tuples of the established TCP connections that match
     /// `is_wanted`. Connections that have NAT, a zone, a mark, a label or a helper are left out.
     pub fn established(&mut self, is_wanted: impl Fn(Tuple) -> bool) -> io::Result<Vec<Tuple>> {
-        let request = netfilter_message(GET, NLM_F_DUMP, (0, 0), &[]);
+        let request = netfilter_message(GET, NLM_F_DUMP, 0, 0, &[]);
         self.0.exchange(&request, |message| {
             let (_, entry) = netfilter_body(message)?;
             let state = find(entry, &[PROTOCOL_INFO, TCP_INFO, TCP_STATE])?;
@@ -226,7 +226,7 @@ impl Conntrack {
 
 fn message(kind: u16, flags: u16, tuple: Tuple, body: &Attributes) -> Vec<u8> {
     let family = if tuple.source.is_ipv6() { 10 } else { 2 };
-    netfilter_message(kind, flags | NLM_F_ACK, (family, 0), &body.0)
+    netfilter_message(kind, flags | NLM_F_ACK, family, 0, &body.0)
 }
 
 fn ignore(kind: io::ErrorKind, outcome: io::Result<()>) -> io::Result<()> {

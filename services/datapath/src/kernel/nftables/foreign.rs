@@ -113,7 +113,7 @@ impl Nftables {
 
     pub fn elements(&mut self, table: &TableId, set: &str) -> io::Result<Vec<ListedElement>> {
         let filter = Attributes::new().text(1, &table.name).text(2, set);
-        let request = netfilter_message(GET_SET, NLM_F_ACK, (table.family as u8, 0), &filter.0);
+        let request = netfilter_message(GET_SET, NLM_F_ACK, table.family as u8, 0, &filter.0);
         let flags = self.0.exchange(&request, |message| {
             find_number(netfilter_body(message)?.1, &[3])
         })?;
@@ -142,7 +142,8 @@ impl Nftables {
         let request = netfilter_message(
             IPSET_GET_BY_INDEX,
             NLM_F_ACK,
-            (Family::Ip as u8, 0),
+            Family::Ip as u8,
+            0,
             &filter.0,
         );
         let names = self.0.exchange(&request, |message| {
@@ -155,7 +156,7 @@ impl Nftables {
     /// start with an address.
     pub fn ip_set(&mut self, name: &str) -> Option<IpSet> {
         let filter = Attributes::new().bytes(1, &IPSET_PROTOCOL).text(2, name);
-        let request = netfilter_message(IPSET_LIST, NLM_F_DUMP, (Family::Ip as u8, 0), &filter.0);
+        let request = netfilter_message(IPSET_LIST, NLM_F_DUMP, Family::Ip as u8, 0, &filter.0);
         let parts = self
             .0
             .exchange(&request, |message| {

@@ -57,7 +57,7 @@ impl Nftables {
         filter: Attributes,
         mut read: impl FnMut(u8, &[u8]) -> Option<T>,
     ) -> io::Result<Vec<T>> {
-        let request = netfilter_message(SUBSYSTEM << 8 | kind, NLM_F_DUMP, (family, 0), &filter.0);
+        let request = netfilter_message(SUBSYSTEM << 8 | kind, NLM_F_DUMP, family, 0, &filter.0);
         self.0.exchange(&request, |message| {
             netfilter_body(message).and_then(|(family, body)| read(family, body))
         })

@@ -35,7 +35,7 @@ impl Transaction {
     /// Encodes the batch. If `commits` is false, the end marker is left out, so the kernel
     /// validates the batch and then discards it.
     pub fn encode(self, commits: bool) -> Vec<u8> {
-        let marker = |kind| netfilter_message(kind, 0, (0, SUBSYSTEM), &[]);
+        let marker = |kind| netfilter_message(kind, 0, 0, SUBSYSTEM, &[]);
         let end = if commits {
             marker(BATCH_END)
         } else {
@@ -47,11 +47,12 @@ impl Transaction {
     /// Appends one message to the batch. Every message starts with the table's name as attribute 1.
     fn push(&mut self, kind: u16, flags: u16, table: &TableId, rest: Attributes) {
         let body = [Attributes::new().text(1, &table.name).0, rest.0].concat();
-        let family = (table.family as u8, 0);
+        let family = table.family as u8;
         self.0.extend(netfilter_message(
             SUBSYSTEM << 8 | kind,
             flags,
             family,
+            0,
             &body,
         ));
     }
@@ -157,8 +158,9 @@ impl Transaction {
     }
 
     pub fn delete_rule(&mut self, table: &TableId, chain: &str, handle: u64) {
-        let attributes = Attributes::new().text(2, chain);
-        let attributes = attributes.bytes(3, &handle.to_be_bytes());
+        let attributes = Attributes::new()
+            .text(2, chain)
+            .bytes(3, &handle.to_be_bytes());
         self.push(DELETE_RULE, 0, table, attributes);
     }
 
@@ -180,7 +182,7 @@ impl Transaction {
         let encoded = elements
             .into_iter()
             .map(|element| element.encode(timeout_ms));
-        self.push_elements((NEW_ELEMENTS, NLM_F_CREATE), table, set, encoded);
+        self.push_elements(NEW_ELEMENTS, NLM_F_CREATE, table, set, encoded);
     }
 
     pub fn delete_elements<'a>(
@@ -190,12 +192,13 @@ impl Transaction {
         elements: impl IntoIterator<Item = &'a Element>,
     ) {
         let encoded = elements.into_iter().map(Element::encode_key);
-        self.push_elements((DELETE_ELEMENTS, 0), table, set, encoded);
+        self.push_elements(DELETE_ELEMENTS, 0, table, set, encoded);
     }
 
     fn push_elements(
         &mut self,
-        (kind, flags): (u16, u16),
+        kind: u16,
+        flags: u16,
         table: &TableId,
         set: &str,
         elements: impl Iterator<Item = Attributes>,

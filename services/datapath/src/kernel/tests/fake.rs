@@ -42,7 +42,7 @@ pub fn set_socket_send_buffer_size_force(_: &RawSocket, _: usize) -> Result<(), 
 }
 
 pub fn send(socket: &RawSocket, request: &[u8], _: SendFlags) -> Result<usize, Errno> {
-    let done = netfilter_message(NLMSG_DONE, 0, (0, 0), &[]);
+    let done = netfilter_message(NLMSG_DONE, 0, 0, 0, &[]);
     socket
         .unread
         .replace(vec![done, ANSWER.with_borrow(Vec::clone)]);
