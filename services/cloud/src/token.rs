@@ -18,7 +18,7 @@ impl ClientToken {
     ///
     /// `attempt` increases only when the step is restarted with different parameters. That needs a
     /// new token, because the cloud would reject the old one.
-    pub fn of_step(cluster: &str, (job, nonce): (u64, u64), step: u32, attempt: u32) -> Self {
+    pub fn of_step(cluster: &str, job: u64, nonce: u64, step: u32, attempt: u32) -> Self {
         let whose = match nonce {
             // A job without a nonce was started by an older release. Keep the old token format for
             // it, because an earlier leader's call with such a token may still take effect. The old
@@ -53,17 +53,17 @@ mod tests {
     #[test]
     fn a_token_is_its_steps() {
         for nonce in [0, u64::MAX] {
-            let token = ClientToken::of_step("5f0c-77aa", (17, nonce), 2, 0);
-            assert_eq!(token, ClientToken::of_step("5f0c-77aa", (17, nonce), 2, 0));
+            let token = ClientToken::of_step("5f0c-77aa", 17, nonce, 2, 0);
+            assert_eq!(token, ClientToken::of_step("5f0c-77aa", 17, nonce, 2, 0));
             for other in [
-                ClientToken::of_step("5f0c-77aa", (18, nonce), 2, 0),
-                ClientToken::of_step("5f0c-77aa", (17, nonce), 3, 0),
-                ClientToken::of_step("5f0c-77aa", (17, nonce), 2, 1),
+                ClientToken::of_step("5f0c-77aa", 18, nonce, 2, 0),
+                ClientToken::of_step("5f0c-77aa", 17, nonce, 3, 0),
+                ClientToken::of_step("5f0c-77aa", 17, nonce, 2, 1),
             ] {
                 assert_ne!(token, other);
             }
-            let numbers = (u64::MAX, nonce);
-            let longest = ClientToken::of_step(&"f".repeat(64), numbers, u32::MAX, u32::MAX);
+            let longest =
+                ClientToken::of_step(&"f".repeat(64), u64::MAX, nonce, u32::MAX, u32::MAX);
             assert!(longest.as_str().len() <= LIMIT, "{longest}");
         }
     }
@@ -72,7 +72,7 @@ mod tests {
     /// cluster version 5 keeps the token that its call was made with.
     #[test]
     fn tokens_are_one_clusters_alone() {
-        let token = |cluster, nonce| ClientToken::of_step(cluster, (17, nonce), 2, 0);
+        let token = |cluster, nonce| ClientToken::of_step(cluster, 17, nonce, 2, 0);
         assert_ne!(token("production-east-1", 3), token("production-east-2", 4));
         assert_ne!(token("production-east-1", 3), token("production-east-1", 4));
         assert_eq!(token("5f0c-77aa", 0).as_str(), "berth-5f0c77aa-11-2-0");

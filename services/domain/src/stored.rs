@@ -194,13 +194,13 @@ impl<T: Value> Field for Option<T> {
 
 impl<T: Value> Field for Vec<T> {
     fn write(&self, number: u32, to: &mut Output) {
-        match T::IS_NUMBER {
+        if !T::IS_NUMBER {
+            self.iter().for_each(|value| to.one(number, value));
+        } else if !self.is_empty() {
             // Pack a list of numbers into one field.
-            true if !self.is_empty() => to.message(number, |to| {
+            to.message(number, |to| {
                 self.iter().for_each(|value| value.write_value(to));
-            }),
-            true => {}
-            false => self.iter().for_each(|value| to.one(number, value)),
+            });
         }
     }
 

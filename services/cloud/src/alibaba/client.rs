@@ -210,9 +210,11 @@ impl Client {
                  breaks";
             Error::of(request.action, Cause::Credentials, message)
         };
-        let written = written.header("accept", "application/json");
-        let written = written.uri(format!("{PATH}?{query}"));
-        written.body(Default::default()).map_err(unfit)
+        written
+            .header("accept", "application/json")
+            .uri(format!("{PATH}?{query}"))
+            .body(Default::default())
+            .map_err(unfit)
     }
 
     async fn exchange(

@@ -58,8 +58,7 @@ pub fn sign(unsigned: &Unsigned<'_>, signer: &Signer<'_>) -> BTreeMap<&'static s
     if let Some(token) = signer.security_token {
         headers.insert("x-acs-security-token", token.to_owned());
     }
-    let names: Vec<&str> = headers.keys().copied().collect();
-    let names = names.join(";");
+    let names = headers.keys().copied().collect::<Vec<_>>().join(";");
     let lines: Vec<String> = headers
         .iter()
         .map(|(name, value)| format!("{name}:{}\n", value.trim()))

@@ -52,7 +52,12 @@ impl Conductor {
     pub(super) fn token(&self) -> ClientToken {
         let place = Step::ALL.iter().position(|step| *step == self.job.step);
         let step = place.map_or(0, |place| place as u32 + 1); // twelve steps
-        let job = (self.job.id.0, self.job.nonce);
-        ClientToken::of_step(&self.setting.cluster, job, step, self.job.attempt)
+        ClientToken::of_step(
+            &self.setting.cluster,
+            self.job.id.0,
+            self.job.nonce,
+            step,
+            self.job.attempt,
+        )
     }
 }

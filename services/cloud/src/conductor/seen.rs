@@ -23,7 +23,7 @@ impl Conductor {
             return;
         };
         match enis {
-            Ok(enis) => self.evaluate_query(enis, why, (began_ms, moment)),
+            Ok(enis) => self.evaluate_query(enis, why, began_ms, moment),
             Err(error) => {
                 self.trouble = Some(error);
                 self.back_off(moment);
@@ -31,12 +31,7 @@ impl Conductor {
         }
     }
 
-    fn evaluate_query(
-        &mut self,
-        enis: &[Eni],
-        why: QueryReason,
-        (began_ms, moment): (u64, Moment),
-    ) {
+    fn evaluate_query(&mut self, enis: &[Eni], why: QueryReason, began_ms: u64, moment: Moment) {
         let own = self.own(enis);
         self.on = own.and_then(on).cloned();
         self.on_trunk = own.and_then(|own| own.attachment.as_ref()?.trunk.clone());

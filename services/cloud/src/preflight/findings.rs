@@ -123,8 +123,7 @@ fn check_vswitches(seen: &Seen, findings: &mut Vec<Finding>) {
         .map(|vswitch| vswitch.zone.as_str())
         .collect();
     if vpcs.len() > 1 {
-        let names: Vec<&str> = vpcs.iter().copied().collect();
-        let names = names.join(", ");
+        let names = vpcs.iter().copied().collect::<Vec<_>>().join(", ");
         findings.push(missing(format!(
             "the vSwitches must be in one VPC, but are in several: {names}; choose vSwitches of one VPC with --vswitch"
         )));

@@ -52,13 +52,13 @@ impl Inspector<'_> {
     }
 
     async fn types(&mut self) {
-        let names: BTreeSet<_> = self
+        let unique_names: BTreeSet<_> = self
             .seen
             .instances
             .iter()
             .map(|instance| instance.instance_type.clone())
             .collect();
-        let names: Vec<_> = names.into_iter().collect();
+        let names: Vec<_> = unique_names.into_iter().collect();
         for types in names.chunks(TYPES_PER_CALL) {
             let types = types.to_vec();
             let call = |page| Call::DescribeInstanceTypes {

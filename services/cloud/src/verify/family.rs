@@ -14,7 +14,8 @@ pub(super) enum Family {
 }
 
 pub(super) fn token() -> ClientToken {
-    ClientToken::of_step("verify", uuid::Uuid::new_v4().as_u64_pair(), 0, 0)
+    let (job, nonce) = uuid::Uuid::new_v4().as_u64_pair();
+    ClientToken::of_step("verify", job, nonce, 0, 0)
 }
 
 pub(super) fn ipv4(addresses: &[IpAddr]) -> Vec<Ipv4Addr> {

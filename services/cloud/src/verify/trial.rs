@@ -151,11 +151,13 @@ impl<'a> Trial<'a> {
     pub fn bounds(&self, family: Family) -> Checked<(u128, u128)> {
         let vswitch = &self.plan.vswitch;
         let cidr = if family == Family::V4 {
-            Some(&vswitch.cidr)
+            &vswitch.cidr
         } else {
-            vswitch.ipv6_cidr.as_ref()
+            vswitch
+                .ipv6_cidr
+                .as_ref()
+                .ok_or_else(|| Problem::Skipped("the vSwitch has no IPv6".to_owned()))?
         };
-        let cidr = cidr.ok_or_else(|| Problem::Skipped("the vSwitch has no IPv6".to_owned()))?;
         let parsed = cidr.split_once('/').and_then(|(address, length)| {
             let (first, all) = match address.parse().ok()? {
                 IpAddr::V4(address) => (u128::from(address.to_bits()), u128::from(u32::MAX)),

@@ -100,16 +100,19 @@ fn check_as(row: &BgpPeer) -> Result<(), Refusal> {
             return Err(invalid(field, reason));
         }
     }
-    match row.is_internal() {
-        false if row.local_pref.is_some() => Err(invalid(
+    let is_internal = row.is_internal();
+    if !is_internal && row.local_pref.is_some() {
+        Err(invalid(
             "local_pref",
             "is only for iBGP, but the two AS numbers differ; leave it out, and set the preference on the router",
-        )),
-        true if row.ebgp_multi_hop => Err(invalid(
+        ))
+    } else if is_internal && row.ebgp_multi_hop {
+        Err(invalid(
             "ebgp_multi_hop",
             "is only for eBGP, but the two AS numbers are equal; leave it out, iBGP crosses routers anyway",
-        )),
-        _ => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -102,7 +102,7 @@ fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
     check_static_supported(context, node, command)?;
     earlier::end_older_sandboxes(context, command, &mut ended)?;
     let wanted = claim::resolve_claim_use(context, command, lending, &mut ended)?;
-    let places = addresses::check(context, command, vswitch, (&wanted, lending))?;
+    let places = addresses::check(context, command, vswitch, &wanted, lending)?;
     addresses::check_room(command, node, &places, &ended)?;
 
     let mut allocation = new_allocation(context, command, &wanted);
@@ -122,7 +122,7 @@ fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
     addresses::bind(&mut changes, &allocation, places);
     claim::bind(context, &mut changes, &allocation, &wanted);
     for before in &ended {
-        end_replaced_allocation(context, command, &mut changes, (before, &wanted));
+        end_replaced_allocation(context, command, &mut changes, before, &wanted);
     }
     ahead::end(context, &mut changes, &ended);
     Ok(Decision {
@@ -232,7 +232,8 @@ fn end_replaced_allocation(
     context: &Context,
     command: &Bind,
     changes: &mut Vec<Change>,
-    (before, wanted): (&Arc<Allocation>, &ClaimUse),
+    before: &Arc<Allocation>,
+    wanted: &ClaimUse,
 ) {
     let ending = Ending {
         kept: &command.addresses,

@@ -47,12 +47,13 @@ pub fn check_interfaces(interfaces: &[Interface]) -> Result<(), Refusal> {
     for (place, (key, pod, boot)) in interfaces.iter().enumerate() {
         let is_beside = key.cluster == first.cluster && key.container == first.container;
         let mut before = interfaces[..place].iter();
-        let reason = match before.any(|(other, ..)| other.interface == key.interface) {
-            _ if !is_beside || *pod != first_pod || *boot != first_boot => {
-                "belongs to a different pod sandbox than the first interface"
-            }
-            true => "is listed twice",
-            false => continue,
+        let is_duplicate = before.any(|(other, ..)| other.interface == key.interface);
+        let reason = if !is_beside || *pod != first_pod || *boot != first_boot {
+            "belongs to a different pod sandbox than the first interface"
+        } else if is_duplicate {
+            "is listed twice"
+        } else {
+            continue;
         };
         let reason = format!("{} {reason}", key.interface);
         return Err(invalid("interfaces", reason));

@@ -33,7 +33,7 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
         return Ok(decision);
     }
     let mut changes = Vec::with_capacity(1 + command.addresses.len());
-    hold_complete_set(context, &mut changes, vswitch, (id, &command.addresses))?;
+    hold_complete_set(context, &mut changes, vswitch, id, &command.addresses)?;
     let claim = new_claim(context, id, &command.name, command.policy);
     changes.push(claim_creation(Claim {
         vswitch: vswitch.id,
@@ -58,7 +58,7 @@ pub(super) fn create_for_add(context: &Context, command: &CreateClaim) -> Decide
     let id = ClaimId::of(context.revision, 0);
     let addresses = command.addresses.clone();
     let mut changes = Vec::new();
-    hold_complete_set(context, &mut changes, vswitch, (id, &addresses))?;
+    hold_complete_set(context, &mut changes, vswitch, id, &addresses)?;
     let mut claim = Claim {
         vswitch: vswitch.id,
         addresses: addresses.clone(),
@@ -82,7 +82,8 @@ pub(super) fn hold_complete_set(
     context: &Context,
     changes: &mut Vec<Change>,
     vswitch: &VSwitch,
-    (claim, addresses): (ClaimId, &[IpAddr]),
+    claim: ClaimId,
+    addresses: &[IpAddr],
 ) -> Result<(), Refusal> {
     given::check_families_complete(vswitch, addresses)?;
     hold(context, changes, vswitch, claim, addresses)
@@ -133,8 +134,7 @@ fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
         return None;
     };
     let fits = |at: &IpAddr| {
-        ledger.address_state(*at) == state
-            && !is_shared_eni_primary(ledger, (node, Some(&eni)), *at)
+        ledger.address_state(*at) == state && !is_shared_eni_primary(ledger, node, Some(&eni), *at)
     };
     let is_ours = ledger.eni_named(node, &eni).is_some();
     (ledger.version() >= V9 && is_ours && addresses.iter().all(fits)).then_some(OnEni { node, eni })

@@ -152,13 +152,14 @@ pub(super) fn quarantine_reported_addresses(context: &Context, row: &VSwitch) ->
 }
 
 fn excluded(row: &VSwitch, exclusions: &[AddressRange]) -> Vec<AddressRange> {
-    let by_rule = row
-        .subnets()
-        .flat_map(|subnet| match subnet.size() < VPC_SIZE_MIN {
+    let by_rule = row.subnets().flat_map(|subnet| {
+        if subnet.size() < VPC_SIZE_MIN && row.kind == NetworkKind::Vpc {
             // The subnet is too small for the VPC's automatic exclusions. It is rejected later.
-            true if row.kind == NetworkKind::Vpc => Vec::new(),
-            _ => subnet.excluded_by_rule(row.kind),
-        });
+            Vec::new()
+        } else {
+            subnet.excluded_by_rule(row.kind)
+        }
+    });
     merge(by_rule.chain(exclusions.iter().copied()).collect())
 }
 
@@ -286,7 +287,8 @@ fn check_exclusions(exclusions: &[AddressRange], row: &VSwitch) -> Result<(), Re
 }
 
 fn check_overlap(context: &Context, subnet: &Subnet) -> Result<(), Refusal> {
-    let Some(other) = context.ledger.vswitches.overlapping(subnet.span()) else {
+    let (first, last) = subnet.span();
+    let Some(other) = context.ledger.vswitches.overlapping(first, last) else {
         return Ok(());
     };
     let other = context.vswitch(other)?;

@@ -44,7 +44,7 @@ pub(super) fn end(
         .and_then(|id| context.ledger.claim(id))
         .filter(|_| ending.kept != allocation.addresses);
     if claim.is_some_and(|claim| {
-        migration::end_one_sandbox(context, changes, (claim, allocation), ending.settle_ms)
+        migration::end_one_sandbox(context, changes, claim, allocation, ending.settle_ms)
     }) {
         return;
     }

@@ -22,8 +22,10 @@ use std::sync::Arc;
 pub(super) fn begin(
     context: &Context,
     command: &Bind,
-    (claim, source): (&Claim, &PodUid),
-    (vm, instance): (&PodName, &PodUid),
+    claim: &Claim,
+    source: &PodUid,
+    vm: &PodName,
+    instance: &PodUid,
     ended: &mut Vec<Arc<Allocation>>,
 ) -> Result<Arc<Migration>, Refusal> {
     let is_meant = |holder: &&Arc<Allocation>| {
@@ -200,7 +202,7 @@ pub(super) fn switch(context: &Context, command: &SwitchSandbox) -> Decided {
         ..(**migration).clone()
     };
     let mut changes = vec![with_role(last, true)];
-    activate(context, &mut changes, (claim, next), Some(migration));
+    activate(context, &mut changes, claim, next, Some(migration));
     Ok(Decision {
         changes,
         outcome: Outcome::Done,
@@ -213,7 +215,8 @@ pub(super) fn switch(context: &Context, command: &SwitchSandbox) -> Decided {
 pub(super) fn end_one_sandbox(
     context: &Context,
     changes: &mut Vec<Change>,
-    (claim, ended): (&Arc<Claim>, &Allocation),
+    claim: &Arc<Claim>,
+    ended: &Allocation,
     settle_ms: u64,
 ) -> bool {
     let (Some(standby), Some(migration)) = (standby(context, claim), &claim.migration) else {
@@ -238,7 +241,7 @@ pub(super) fn end_one_sandbox(
         };
         changes.push(ending::claim_change(claim, after));
     } else {
-        activate(context, changes, (claim, standby), left);
+        activate(context, changes, claim, standby, left);
     }
     true
 }
@@ -248,7 +251,8 @@ pub(super) fn end_one_sandbox(
 fn activate(
     context: &Context,
     changes: &mut Vec<Change>,
-    (claim, next): (&Arc<Claim>, &Arc<Allocation>),
+    claim: &Arc<Claim>,
+    next: &Arc<Allocation>,
     migration: Option<Migration>,
 ) {
     let key = next.key.clone();

@@ -26,7 +26,7 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     let mut changes = Vec::new();
     delete_claim::cool(context, &mut changes, claim);
     let addresses = command.addresses.clone();
-    create_claim::hold_complete_set(context, &mut changes, vswitch, (claim.id, &addresses))?;
+    create_claim::hold_complete_set(context, &mut changes, vswitch, claim.id, &addresses)?;
     let mut after = (**claim).clone();
     after.vswitch = vswitch.id;
     after.addresses = addresses.clone();

@@ -50,10 +50,12 @@ pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
 fn continue_session(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Decision {
     let needs_update = before.fenced == Revision(0) || context.ledger.has_outdated_fences(before);
     let is_own = command.fenced.0 >= before.epoch.0;
-    let fenced = match command.fences {
-        true if needs_update && is_own => before.fenced.max(command.fenced),
-        true => before.fenced,
-        false => Revision(0),
+    let fenced = if !command.fences {
+        Revision(0)
+    } else if needs_update && is_own {
+        before.fenced.max(command.fenced)
+    } else {
+        before.fenced
     };
     // A stopping agent may have got an extended lease to cover its restart. End that lease once an
     // agent confirms a revision at or after the lease's start. Only the restarted agent can do

@@ -184,7 +184,7 @@ fn check_use(
     let mut used = Vec::new();
     let mut count = 0;
     for subnet in before.subnets() {
-        for (number, place) in context.ledger.addresses.span(subnet.span()) {
+        for (number, place) in context.ledger.addresses.in_subnet(subnet) {
             let at = address(number);
             if is_removed(at) && !is_forgettable(place.phase()) && !freed.contains(&at) {
                 count += 1;

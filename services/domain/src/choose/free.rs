@@ -188,7 +188,7 @@ fn eni_of(state: &AddressState) -> Option<(NodeId, &EniId)> {
 fn is_tied_to_eni(ledger: &Ledger, address: IpAddr) -> bool {
     let state = ledger.address_state(address);
     let place = state.as_ref().and_then(eni_of);
-    place.is_some_and(|(node, eni)| is_shared_eni_primary(ledger, (node, Some(eni)), address))
+    place.is_some_and(|(node, eni)| is_shared_eni_primary(ledger, node, Some(eni), address))
 }
 
 /// Finds an address that satisfies `fits`, and has the same state and ENI as `named`. A claim's two

@@ -30,8 +30,8 @@ impl VSwitchPool {
     pub fn new(ledger: &Ledger, id: VSwitchId) -> Option<Self> {
         let vswitch = ledger.vswitch(id)?.clone();
         let pool = |family: Family| {
-            let span = vswitch.subnet(family)?.span();
-            Some(FamilyPool::new(span, &vswitch))
+            let (first, last) = vswitch.subnet(family)?.span();
+            Some(FamilyPool::new(first, last, &vswitch))
         };
         let mut families = Family::ALL.map(pool);
         for (address, state) in ledger.addresses(id) {

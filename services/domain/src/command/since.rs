@@ -19,10 +19,12 @@ fn version_for_cloud(uses_cloud: bool) -> ClusterVersion {
 /// Returns the minimum cluster version for a claim. The first release supports only claims that are
 /// named after a pod, and lacks the policy `OnScaleDown`.
 fn version_for_claim(name: &ClaimName, policy: Policy) -> ClusterVersion {
-    match matches!(name.identity, ClaimIdentity::Pod(_)) && policy != Policy::OnScaleDown {
-        true => V1,
-        false if name.has_owner() => V6,
-        false => V4,
+    if matches!(name.identity, ClaimIdentity::Pod(_)) && policy != Policy::OnScaleDown {
+        V1
+    } else if name.has_owner() {
+        V6
+    } else {
+        V4
     }
 }
 

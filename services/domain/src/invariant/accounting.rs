@@ -16,7 +16,7 @@ pub(super) fn counters_match_recount(ledger: &Ledger) -> Result<(), Violation> {
     for vswitch in ledger.vswitches() {
         let mut recounted = initial_counts(vswitch);
         for subnet in vswitch.subnets() {
-            for (number, place) in ledger.addresses.span(subnet.span()) {
+            for (number, place) in ledger.addresses.in_subnet(subnet) {
                 rows += 1;
                 if let Some(counts) = recounted.family_mut(Family::of(address(number))) {
                     counts.record_transition(Phase::NeverUsed, place.phase());
@@ -51,7 +51,7 @@ pub(super) fn counters_match_recount(ledger: &Ledger) -> Result<(), Violation> {
 
 fn node_counters_match_recount(ledger: &Ledger) -> Result<(), Violation> {
     let mut recounted: BTreeMap<NodeId, NodeUsage> = BTreeMap::new();
-    for (number, place) in ledger.addresses.span((0, u128::MAX)) {
+    for (number, place) in ledger.addresses.span(0, u128::MAX) {
         let Some(node) = place.node() else { continue };
         let usage = recounted.entry(node).or_default();
         let standing = &mut usage.families[Family::of(address(number)) as usize];
@@ -97,7 +97,7 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
         .cooling()
         .map(|(at, number)| (number, at))
         .collect();
-    for (number, place) in ledger.addresses.span((0, u128::MAX)) {
+    for (number, place) in ledger.addresses.span(0, u128::MAX) {
         let kept = match ledger.state_of(place) {
             Some(AddressState::Bound { key, .. }) => ledger
                 .allocation(&key)
@@ -133,11 +133,7 @@ pub(super) fn nothing_leaks(ledger: &Ledger) -> Result<(), Violation> {
             Some(AddressState::Cooling { .. } | AddressState::Answered { .. })
         )
     };
-    let cooling = ledger
-        .addresses
-        .span((0, u128::MAX))
-        .filter(cooling)
-        .count();
+    let cooling = ledger.addresses.span(0, u128::MAX).filter(cooling).count();
     if cooling == queued.len() {
         Ok(())
     } else {
@@ -158,7 +154,7 @@ pub(super) fn free_counts_are_correct(ledger: &Ledger) -> Result<(), Violation> 
         for subnet in vswitch.subnets() {
             let taken = ledger
                 .addresses
-                .span(subnet.span())
+                .in_subnet(subnet)
                 .filter(|(_, place)| place.phase() != Phase::Free)
                 .count();
             let counts = initial_counts(vswitch);

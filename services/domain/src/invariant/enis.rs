@@ -110,7 +110,7 @@ pub(super) fn jobs_own_their_addresses(ledger: &Ledger) -> Result<(), Violation>
             }
         }
     }
-    for (number, place) in ledger.addresses.span((0, u128::MAX)) {
+    for (number, place) in ledger.addresses.span(0, u128::MAX) {
         let by = match ledger.state_of(place) {
             Some(AddressState::Reserved { job, .. } | AddressState::Releasing { job, .. }) => job,
             _ => continue,

@@ -8,7 +8,7 @@ use crate::row::Allocation;
 /// Checks that every recorded address is inside a vSwitch and not excluded (invariant A16). Each
 /// allocation must also have one address for each IP family of its vSwitch, with IPv4 first.
 pub(super) fn in_range(ledger: &Ledger) -> Result<(), Violation> {
-    for (number, _) in ledger.addresses.span((0, u128::MAX)) {
+    for (number, _) in ledger.addresses.span(0, u128::MAX) {
         let address = address(number);
         let vswitch = ledger.vswitch_containing(address);
         if vswitch.is_none_or(|vswitch| vswitch.excludes(address)) {

@@ -3,6 +3,7 @@
 
 use super::slab::Slab;
 use super::sorted::Sorted;
+use crate::address::Subnet;
 use crate::id::{ClaimId, NodeId, Revision};
 use crate::row::{AddressState, Phase};
 use std::sync::Arc;
@@ -207,7 +208,8 @@ impl Addresses {
     /// Iterates in order over the addresses from `first` to `last` (inclusive) that have a row.
     pub(crate) fn span(
         &self,
-        (first, last): (u128, u128),
+        first: u128,
+        last: u128,
     ) -> impl Iterator<Item = (u128, &CompactState)> {
         let blocks = self.blocks.from(block_of(first).0);
         let rows = blocks.filter_map(|(block, slot)| Some((block, self.rows.get(*slot)?)));
@@ -219,6 +221,12 @@ impl Addresses {
         })
         .skip_while(move |(number, _)| *number < first)
         .take_while(move |(number, _)| *number <= last)
+    }
+
+    /// Iterates in order over the subnet's addresses that have a row.
+    pub(crate) fn in_subnet(&self, subnet: &Subnet) -> impl Iterator<Item = (u128, &CompactState)> {
+        let (first, last) = subnet.span();
+        self.span(first, last)
     }
 
     /// Iterates over the addresses that become free at a set time, as (time, address), earliest

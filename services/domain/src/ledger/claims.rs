@@ -122,7 +122,7 @@ impl Claims {
             })
     }
 
-    fn update_namespace_index(&mut self, (id, name): (ClaimId, &ClaimName), is_added: bool) {
+    fn update_namespace_index(&mut self, id: ClaimId, name: &ClaimName, is_added: bool) {
         let near = (namespace_hash(&name.cluster, &name.namespace), id);
         if is_added {
             self.by_namespace.insert(near, ())
@@ -185,11 +185,11 @@ impl Claims {
         if before.map(|claim| &claim.name) != after.map(|claim| &claim.name) {
             if let Some(before) = before {
                 self.by_name.remove(name_hash(&before.name), slot);
-                self.update_namespace_index((before.id, &before.name), false);
+                self.update_namespace_index(before.id, &before.name, false);
             }
             if let Some(after) = after {
                 self.by_name.insert(name_hash(&after.name), slot);
-                self.update_namespace_index((after.id, &after.name), true);
+                self.update_namespace_index(after.id, &after.name, true);
             }
         }
         if before.map(|claim| &claim.addresses) != after.map(|claim| &claim.addresses) {

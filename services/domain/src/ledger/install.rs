@@ -194,7 +194,7 @@ impl Ledger {
         };
         let subnets = before.iter().flat_map(|row| row.subnets());
         let used: Vec<u128> = subnets
-            .flat_map(|subnet| self.addresses.span(subnet.span()))
+            .flat_map(|subnet| self.addresses.in_subnet(subnet))
             .map(|(number, _)| number)
             .collect();
         let (stay, go): (Vec<u128>, Vec<u128>) = used.into_iter().partition(is_kept);

@@ -54,9 +54,9 @@ impl Ledger {
     /// included, but no allocation is listed twice.
     pub fn page(&self, selection: &Selection, after: Option<Cursor>, limit: usize) -> Page {
         match selection {
-            Selection::All => self.page_of_addresses((0, u128::MAX), after, limit, |_| true),
+            Selection::All => self.page_of_addresses(0, u128::MAX, after, limit, |_| true),
             Selection::Namespace(cluster, namespace) => {
-                self.page_of_addresses((0, u128::MAX), after, limit, |row| {
+                self.page_of_addresses(0, u128::MAX, after, limit, |row| {
                     row.pod.namespace == *namespace
                         && cluster
                             .as_ref()
@@ -86,14 +86,18 @@ impl Ledger {
         // Scan only the first subnet, because a dual-stack allocation is listed under its first
         // address.
         match entry.row.subnets().next() {
-            Some(subnet) => self.page_of_addresses(subnet.span(), after, limit, |_| true),
+            Some(subnet) => {
+                let (first, last) = subnet.span();
+                self.page_of_addresses(first, last, after, limit, |_| true)
+            }
             None => Page::default(),
         }
     }
 
     fn page_of_addresses(
         &self,
-        (first, last): (u128, u128),
+        first: u128,
+        last: u128,
         after: Option<Cursor>,
         limit: usize,
         matches: impl Fn(&Allocation) -> bool,
@@ -103,7 +107,7 @@ impl Ledger {
             _ => first,
         };
         let mut page = Page::default();
-        for (examined, (at, place)) in self.addresses.span((from, last)).enumerate() {
+        for (examined, (at, place)) in self.addresses.span(from, last).enumerate() {
             if page.allocations.len() == limit || examined == EXAMINED_MAX {
                 page.next = Some(Cursor::Address(address(at - 1)));
                 break;

@@ -35,7 +35,8 @@ impl Phases {
     /// Iterates in order over the addresses in this inclusive range that have a row, with their
     /// states.
     pub fn span(&self, span: (u128, u128)) -> impl Iterator<Item = (u128, Phase)> {
-        let places = self.0.span(span);
+        let (first, last) = span;
+        let places = self.0.span(first, last);
         places.map(|(number, place)| (number, place.phase()))
     }
 }
@@ -245,7 +246,7 @@ impl Ledger {
             .into_iter()
             .flat_map(|entry| entry.row.subnets());
         subnets
-            .flat_map(|subnet| self.addresses.span(subnet.span()))
+            .flat_map(|subnet| self.addresses.in_subnet(subnet))
             .filter_map(|(number, place)| Some((address(number), self.state_of(place)?)))
     }
 

@@ -273,7 +273,7 @@ fn slots_by_generation(ledger: &Ledger) -> Vec<u32> {
 fn addresses(ledger: &Ledger, from: u128, implied: &[u128]) -> (Vec<Record>, Part) {
     let start = implied.partition_point(|number| *number < from);
     let mut implied = implied[start..].iter().copied().peekable();
-    let places = ledger.addresses.span((from, u128::MAX)).take(STRIDE);
+    let places = ledger.addresses.span(from, u128::MAX).take(STRIDE);
     let mut last = None;
     let mut rows = Vec::with_capacity(STRIDE);
     for (number, place) in places {

@@ -67,11 +67,11 @@ impl VSwitches {
 
     /// Returns the vSwitch whose subnet contains this address, which is given as a number.
     pub(crate) fn containing(&self, number: u128) -> Option<VSwitchId> {
-        self.overlapping((number, number))
+        self.overlapping(number, number)
     }
 
     /// Returns a vSwitch whose subnet overlaps this inclusive range of addresses, if any.
-    pub(crate) fn overlapping(&self, (first, last): (u128, u128)) -> Option<VSwitchId> {
+    pub(crate) fn overlapping(&self, first: u128, last: u128) -> Option<VSwitchId> {
         let (_, (end, id)) = self.spans.range(..=last).next_back()?;
         (*end >= first).then_some(*id)
     }

@@ -200,8 +200,10 @@ fn selected_namespaces(selector: &PodSelector) -> Option<Vec<String>> {
 impl PodsNeedingLeader {
     /// Adds these pods to those that are already listed for the namespace.
     fn add(&mut self, place: (Option<ClusterName>, String), pods: Pods) {
-        let known = self.namespaces.entry(place);
-        let known = known.or_insert_with(|| Pods::Named(BTreeSet::new()));
+        let known = self
+            .namespaces
+            .entry(place)
+            .or_insert_with(|| Pods::Named(BTreeSet::new()));
         match (known, pods) {
             (Pods::All, _) => {}
             (Pods::Named(known), Pods::Named(more)) => known.extend(more),

@@ -80,7 +80,8 @@ impl InstanceTypes {
     pub fn may_join(
         &self,
         instance_type: &InstanceType,
-        (mode, stack): (NodeMode, Stack),
+        mode: NodeMode,
+        stack: Stack,
         allow_few_pods: bool,
     ) -> Result<(), Refusal> {
         if instance_type.as_str().is_empty() {
@@ -141,10 +142,11 @@ mod tests {
 
     fn may_join(
         name: &str,
-        (mode, stack): (NodeMode, Stack),
+        mode: NodeMode,
+        stack: Stack,
         allow_few_pods: bool,
     ) -> Result<(), Refusal> {
-        InstanceTypes::default().may_join(&named(name), (mode, stack), allow_few_pods)
+        InstanceTypes::default().may_join(&named(name), mode, stack, allow_few_pods)
     }
 
     /// Promise: ecs.g7.4xlarge has 8 ENIs x 30 addresses, so 7 slots and 210 pods.
@@ -166,7 +168,7 @@ mod tests {
     fn an_unknown_type_names_near_ones() {
         for refusal in [
             capacity("ecs.g7.4xlrage", NodeMode::Shared).map(|_| ()),
-            may_join("ecs.g7.4xlrage", (NodeMode::Shared, Stack::Ipv4), true),
+            may_join("ecs.g7.4xlrage", NodeMode::Shared, Stack::Ipv4, true),
         ] {
             let refusal = refusal.expect_err("unknown").to_string();
             assert!(refusal.starts_with("instance_type:"), "{refusal}");
@@ -180,7 +182,7 @@ mod tests {
     /// Promise: a type with too few pods may not join, and both numbers are said; one with one pod more may, and so may none.
     #[test]
     fn too_few_pods_may_not_join() {
-        let join = |name: &str, allow: bool| may_join(name, (NodeMode::Shared, Stack::Ipv4), allow);
+        let join = |name: &str, allow: bool| may_join(name, NodeMode::Shared, Stack::Ipv4, allow);
         let refusal = join("ecs.g6.large", false).expect_err("6 pods");
         assert_eq!(
             refusal.to_string(),
@@ -198,7 +200,7 @@ mod tests {
     #[test]
     fn too_few_ipv6_may_not_join() {
         let join =
-            |name: &str, mode: NodeMode, allow: bool| may_join(name, (mode, Stack::Dual), allow);
+            |name: &str, mode: NodeMode, allow: bool| may_join(name, mode, Stack::Dual, allow);
         for allow in [false, true] {
             let refusal = join("ecs.g6.4xlarge", NodeMode::Shared, allow).expect_err("1 of 20");
             assert_eq!(

@@ -152,7 +152,7 @@ impl NodeSpec {
             },
             supports_ipv6: types.find(instance_type).is_none()
                 || types
-                    .may_join(instance_type, (pool.mode, Stack::Dual), true)
+                    .may_join(instance_type, pool.mode, Stack::Dual, true)
                     .is_ok(),
         }
     }

@@ -128,7 +128,8 @@ impl Router {
     pub fn new(
         spawner: Spawner,
         journal: Address<Journal>,
-        (facts, sessions): (Facts, Sessions),
+        facts: Facts,
+        sessions: Sessions,
         ledger: LedgerReader,
         announced: watch::Sender<Role>,
     ) -> Self {

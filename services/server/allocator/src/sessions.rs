@@ -287,13 +287,13 @@ impl Sessions {
     /// open.
     pub fn check_takeover(
         &self,
-        (current_boot, session): (&BootId, Option<SessionEpoch>),
+        current_boot: &BootId,
+        session: Option<SessionEpoch>,
         claimant: &Claimant,
     ) -> Result<(), Contested> {
         let now_ms = self.clock.now_ms();
-        let last = (current_boot, session);
         self.state()
-            .check_takeover(last, claimant, now_ms, self.times)
+            .check_takeover(current_boot, session, claimant, now_ms, self.times)
     }
 
     /// Records that a machine with a different identity has asked for a node's session.

@@ -113,7 +113,7 @@ impl CloudQueries {
             return Err(failure);
         }
         let room = types.capacity(instance_type, mode)?;
-        types.may_join(instance_type, (mode, stack), allow_few_pods)?;
+        types.may_join(instance_type, mode, stack, allow_few_pods)?;
         Ok(room)
     }
 }

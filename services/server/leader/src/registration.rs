@@ -195,11 +195,11 @@ impl Registration {
             .last
             .as_deref()
             .filter(|row| row.boot != opening.boot)?;
-        let asked = (&last.boot, known.is_open.then_some(last.epoch));
+        let session = known.is_open.then_some(last.epoch);
         Some((
             last,
             self.sessions
-                .check_takeover(asked, &opening.claimant())
+                .check_takeover(&last.boot, session, &opening.claimant())
                 .err()?,
         ))
     }

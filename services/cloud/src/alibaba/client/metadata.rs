@@ -86,27 +86,35 @@ impl Metadata<'_> {
     /// Obtains a token for the metadata service. If that fails and `is_optional` is true, returns
     /// an empty token. Requests are then sent without a token (IMDSv1).
     pub async fn token(&self, is_optional: bool) -> Result<String, Error> {
-        match self.text("PUT", TOKEN_PATH, (TOKEN_TTL, TOKEN_TTL_S)).await {
+        match self.text("PUT", TOKEN_PATH, TOKEN_TTL, TOKEN_TTL_S).await {
             Err(_) if is_optional => Ok(String::new()),
             token => token,
         }
     }
 
     pub async fn get(&self, path: &str, token: &str) -> Result<String, Error> {
-        self.text("GET", path, (TOKEN, token)).await
+        self.text("GET", path, TOKEN, token).await
     }
 
     /// Sends a request to the metadata service, and returns the response body. `header` is omitted
-    /// if its value is empty.
-    async fn text(&self, method: &str, path: &str, header: (&str, &str)) -> Result<String, Error> {
+    /// if `value` is empty.
+    async fn text(
+        &self,
+        method: &str,
+        path: &str,
+        header: &str,
+        value: &str,
+    ) -> Result<String, Error> {
         let wrong = |cause, message: String| Error::of(self.action, cause, message);
         let Self {
             endpoint, advice, ..
         } = self;
-        let request = Request::builder().method(method).uri(path);
-        let mut request = request.header("host", endpoint.host_header());
-        if !header.1.is_empty() {
-            request = request.header(header.0, header.1.trim());
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", endpoint.host_header());
+        if !value.is_empty() {
+            request = request.header(header, value.trim());
         }
         let request: Outgoing = request
             .body(Default::default())

@@ -43,10 +43,11 @@ pub fn page(document: EnisDocument) -> Result<Decoded, Unreadable> {
 }
 
 pub fn assigned4(document: Assigned4Document) -> Result<Decoded, Unreadable> {
-    let set = document.assigned_private_ip_addresses_set;
-    let set = list("AssignedPrivateIpAddressesSet", set)?;
-    let addresses = list("PrivateIpSet", set.private_ip_set)?;
-    let addresses = addresses
+    let set = list(
+        "AssignedPrivateIpAddressesSet",
+        document.assigned_private_ip_addresses_set,
+    )?;
+    let addresses = list("PrivateIpSet", set.private_ip_set)?
         .0
         .into_iter()
         .map(|text| address(Some(text)))
@@ -55,8 +56,7 @@ pub fn assigned4(document: Assigned4Document) -> Result<Decoded, Unreadable> {
 }
 
 pub fn assigned6(document: Assigned6Document) -> Result<Decoded, Unreadable> {
-    let addresses = list("Ipv6Sets", document.ipv6_sets)?;
-    let addresses = addresses
+    let addresses = list("Ipv6Sets", document.ipv6_sets)?
         .0
         .into_iter()
         .map(|text| address(Some(text)))

@@ -40,8 +40,7 @@ fn instance_type(document: InstanceTypeDocument) -> Result<InstanceTypeFacts, Un
 }
 
 pub fn instances(document: InstancesDocument) -> Result<Decoded, Unreadable> {
-    let instances = list("Instances", document.instances)?;
-    let instances = instances
+    let instances = list("Instances", document.instances)?
         .0
         .into_iter()
         .map(instance)
@@ -87,9 +86,10 @@ fn security_group(document: SecurityGroupDocument) -> Result<SecurityGroup, Unre
 }
 
 pub fn eni_quota(document: AccountAttributesDocument) -> Result<Decoded, Unreadable> {
-    let items = list("AccountAttributeItems", document.account_attribute_items)?;
-    let mut items = items.0.into_iter();
-    let found = items.find(|item| item.attribute_name.as_deref() == Some(ENI_QUOTA));
+    let found = list("AccountAttributeItems", document.account_attribute_items)?
+        .0
+        .into_iter()
+        .find(|item| item.attribute_name.as_deref() == Some(ENI_QUOTA));
     let values = list(
         "AttributeValues",
         found.and_then(|item| item.attribute_values),

@@ -19,7 +19,7 @@ pub(super) fn create<'a>(
             eni,
             mac,
             addresses,
-        } => on_created(working, (eni, mac), addresses).map(Some),
+        } => on_created(working, eni, mac, addresses).map(Some),
         // An earlier call with an unknown outcome may still create the ENI, so keep its addresses
         // reserved despite this refusal.
         Report::Refused { cause, .. } if working.is_in_doubt() => {
@@ -39,7 +39,8 @@ pub(super) fn create<'a>(
 
 fn on_created<'a>(
     mut working: JobUpdate<'a>,
-    (eni, mac): (&EniId, &MacAddress),
+    eni: &EniId,
+    mac: &MacAddress,
     assigned: &[IpAddr],
 ) -> Result<JobUpdate<'a>, Refusal> {
     let is_unrequested = |address: &&IpAddr| !working.job.addresses.contains(address);

@@ -31,7 +31,7 @@ pub(super) fn move_to_node(
         None => take_held_addresses(context, claim, &coming)?,
         Some(generation) => {
             let holder = take_over::holder(context, claim, generation)?;
-            take_over::end_holder(context, (claim, holder), &coming)
+            take_over::end_holder(context, claim, holder, &coming)
         }
     };
     changes.push(eni_change(eni, after));

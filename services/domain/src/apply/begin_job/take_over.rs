@@ -44,7 +44,7 @@ pub(super) fn decide(
         node: Some(eni.node),
         job: job.id,
     };
-    let mut changes = end_holder(context, (claim, holder), &after);
+    let mut changes = end_holder(context, claim, holder, &after);
     changes.extend(is_own.then(|| mark_leaving(eni)));
     Ok(start_job(job, changes))
 }
@@ -84,7 +84,8 @@ pub(super) fn holder<'a>(
 /// refused. A delayed DEL has no effect.
 pub(super) fn end_holder(
     context: &Context,
-    (claim, holder): (&Arc<Claim>, &Arc<Allocation>),
+    claim: &Arc<Claim>,
+    holder: &Arc<Allocation>,
     after: &AddressState,
 ) -> Vec<Change> {
     let mut changes: Vec<Change> = { &holder.addresses }

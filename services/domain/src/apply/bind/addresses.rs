@@ -29,14 +29,15 @@ pub(super) fn check(
     context: &Context,
     command: &Bind,
     vswitch: &VSwitch,
-    (wanted, lending): (&ClaimUse, Lending),
+    wanted: &ClaimUse,
+    lending: Lending,
 ) -> Result<PreviousStates, Refusal> {
     if matches!(wanted, ClaimUse::Standby(..)) {
         return Ok(PreviousStates::new()); // they stay bound to the sandbox in which the guest runs
     }
     let mut places = Vec::with_capacity(command.addresses.len());
-    let place = (command.node, command.eni.as_ref());
-    let uses_managed_eni = is_managed_eni(context, place.0, place.1);
+    let eni = command.eni.as_ref();
+    let uses_managed_eni = is_managed_eni(context, command.node, eni);
     for address in command.addresses.iter().copied() {
         given::check_in_range(vswitch, address)?;
         let before = context.ledger.address_state(address);
@@ -54,7 +55,8 @@ pub(super) fn check(
             // The primary address of a shared ENI cannot become static, because it could never move
             // to another node.
             (ClaimUse::New { .. } | ClaimUse::Elsewhere(_), _)
-                if uses_managed_eni && is_shared_eni_primary(context.ledger, place, address) =>
+                if uses_managed_eni
+                    && is_shared_eni_primary(context.ledger, command.node, eni, address) =>
             {
                 false
             }
@@ -93,7 +95,8 @@ fn is_on_requested_eni(command: &Bind, on: Option<&OnEni>, uses_managed_eni: boo
 /// cannot be removed from that ENI.
 pub(crate) fn is_shared_eni_primary(
     ledger: &Ledger,
-    (node, eni): (NodeId, Option<&EniId>),
+    node: NodeId,
+    eni: Option<&EniId>,
     address: IpAddr,
 ) -> bool {
     let eni = eni.and_then(|id| ledger.eni_named(node, id));
@@ -114,8 +117,9 @@ pub(crate) fn is_shared_eni_primary(
 /// Returns true if one of the allocation's addresses cannot leave its ENI, and so cannot become a
 /// static address.
 pub(in crate::apply) fn is_tied_to_eni(ledger: &Ledger, row: &Allocation) -> bool {
-    let place = (row.node, row.eni.as_ref());
-    { row.addresses.iter() }.any(|at| is_shared_eni_primary(ledger, place, *at))
+    row.addresses
+        .iter()
+        .any(|at| is_shared_eni_primary(ledger, row.node, row.eni.as_ref(), *at))
 }
 
 /// Returns true if Berth manages the ENI, so that only cloud jobs add and remove its addresses.

@@ -196,7 +196,7 @@ pub(super) fn resolve_claim_use(
             source,
         } => {
             let claim = context.ledger.claim(*claim).ok_or_else(stale_choice)?;
-            let begun = migration::begin(context, command, (claim, source), (vm, instance), ended)?;
+            let begun = migration::begin(context, command, claim, source, vm, instance, ended)?;
             Ok(ClaimUse::Standby(claim.clone(), begun))
         }
     }

@@ -41,7 +41,7 @@ pub(super) fn remove_enis(context: &Context, changes: &mut Vec<Change>, node: &N
             take_off_node(context, changes, eni);
             continue;
         }
-        if kept::keep_if_dedicated(context, changes, (eni, node), new_job_id) {
+        if kept::keep_if_dedicated(context, changes, eni, node, new_job_id) {
             continue;
         }
         if is_kept && !(planted::has(Planted::OldRowsTrusted) && context.ledger.is_recovering()) {

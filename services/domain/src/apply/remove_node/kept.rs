@@ -14,7 +14,8 @@ use std::sync::Arc;
 pub(super) fn keep_if_dedicated(
     context: &Context,
     changes: &mut Vec<Change>,
-    (eni, node): (&Arc<Eni>, &Node),
+    eni: &Arc<Eni>,
+    node: &Node,
     new_job_id: JobId,
 ) -> bool {
     if !is_dedicated_to_claim(context, eni) {

@@ -97,12 +97,7 @@ fn repair_claim(
                 claim: claim.id,
                 on: None,
             };
-            swap(
-                context,
-                changes,
-                (claim.vswitch, &claim.addresses),
-                (new, held),
-            );
+            swap(context, changes, claim.vswitch, &claim.addresses, new, held);
         }
     }
     let after = Claim {
@@ -132,12 +127,7 @@ fn repair_allocation(
         key: row.key.clone(),
         generation: row.generation,
     };
-    swap(
-        context,
-        changes,
-        (row.vswitch, &row.addresses),
-        (new, bound),
-    );
+    swap(context, changes, row.vswitch, &row.addresses, new, bound);
 }
 
 /// Sets the address `new` to `state`. If the IPv4-mapped address that it replaces is in that same
@@ -145,8 +135,10 @@ fn repair_allocation(
 fn swap(
     context: &Context,
     changes: &mut Vec<Change>,
-    (vswitch, addresses): (VSwitchId, &[IpAddr]),
-    (new, state): (IpAddr, AddressState),
+    vswitch: VSwitchId,
+    addresses: &[IpAddr],
+    new: IpAddr,
+    state: AddressState,
 ) {
     for old in addresses.iter().filter(|address| is_mapped(address)) {
         let before = context.ledger.address_state(*old);
@@ -170,7 +162,10 @@ fn normalize_exclusions(context: &Context, row: &Arc<VSwitch>) -> Option<Change>
         AddressRange::from_numbers(first, last)
     };
     let excluded = merge(row.excluded.iter().map(plain).collect());
-    let used = |range| context.ledger.addresses.span(span(range));
+    let used = |range| {
+        let (first, last) = span(range);
+        context.ledger.addresses.span(first, last)
+    };
     let is_used = { row.excluded.iter() }
         .flat_map(used)
         .any(|(_, place)| place.phase() != Phase::Free);

@@ -56,7 +56,7 @@ fn is_within(ranges: &[AddressRange], number: u128) -> bool {
 
 impl FamilyPool {
     /// Creates the pool for a subnet in which no address has been used.
-    pub(super) fn new((first, last): (u128, u128), vswitch: &Arc<VSwitch>) -> Self {
+    pub(super) fn new(first: u128, last: u128, vswitch: &Arc<VSwitch>) -> Self {
         Self {
             vswitch: vswitch.clone(),
             next: Some(first),

@@ -122,10 +122,11 @@ impl Model {
             return Err("Taken");
         }
         if leaves || matches!(bind.claim, BindClaim::Existing(_)) {
-            match is_shared(&claim.name) {
-                true => return Err("Taken"),
-                false if !is_for(&claim.name, &own) => return Err("Invalid"),
-                false => {}
+            if is_shared(&claim.name) {
+                return Err("Taken");
+            }
+            if !is_for(&claim.name, &own) {
+                return Err("Invalid");
             }
         }
         if !leaves && (claim.vswitch != bind.vswitch.0 || claim.addresses != bind.addresses) {

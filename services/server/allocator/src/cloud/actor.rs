@@ -244,7 +244,7 @@ impl Handler<Urgent> for CloudActor {
 impl Handler<Answered> for CloudActor {
     fn handle(&mut self, Answered { ticket, answer }: Answered, context: &mut Context<Self>) {
         self.work(context, |state, now_ms, troubles, out| {
-            state.on_answer((ticket, answer), now_ms, troubles, out);
+            state.on_answer(ticket, answer, now_ms, troubles, out);
         });
     }
 }
@@ -311,7 +311,7 @@ impl Handler<ProposalFinished> for CloudActor {
         context: &mut Context<Self>,
     ) {
         self.work(context, |state, now_ms, troubles, out| {
-            state.on_committed((job, &committed), now_ms, troubles, out);
+            state.on_committed(job, &committed, now_ms, troubles, out);
         });
     }
 }

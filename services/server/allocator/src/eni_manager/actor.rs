@@ -22,6 +22,16 @@ use berthd_replica::request::Request;
 use std::cell::Cell;
 use std::rc::Rc;
 
+/// A request for free addresses of one vSwitch. [`Effect::Ask`] describes the fields.
+struct AddressRequest {
+    vswitch: VSwitchId,
+    families: Families,
+    ranges: Option<Ranges>,
+    count: u32,
+    purpose: Purpose,
+    give_up_at_ms: u64,
+}
+
 /// The actor that serves one node's ADDs and DELs, and manages the node's ENIs and warm
 /// (pre-allocated) addresses.
 #[derive(Debug)]
@@ -236,12 +246,17 @@ impl EniManager {
                 count,
                 purpose,
                 give_up_at_ms,
-            } => self.request_addresses(
-                number,
-                (vswitch, ranges),
-                (families, count, purpose, give_up_at_ms),
-                context,
-            ),
+            } => {
+                let request = AddressRequest {
+                    vswitch,
+                    families,
+                    ranges,
+                    count,
+                    purpose,
+                    give_up_at_ms,
+                };
+                self.request_addresses(number, request, context);
+            }
             Effect::GiveBack { vswitch, addresses } => {
                 if let Some(address) = self.term.vswitches.borrow().get(&vswitch) {
                     let node = self.node;
@@ -298,13 +313,15 @@ impl EniManager {
 
     /// Requests free addresses from a vSwitch's `IpAllocator`. The answer arrives as a [`Granted`]
     /// message with the same `number`, even if the request fails.
-    fn request_addresses(
-        &self,
-        number: u64,
-        (vswitch, ranges): (VSwitchId, Option<Ranges>),
-        (families, count, purpose, give_up_at_ms): (Families, u32, Purpose, u64),
-        context: &mut Context<Self>,
-    ) {
+    fn request_addresses(&self, number: u64, request: AddressRequest, context: &mut Context<Self>) {
+        let AddressRequest {
+            vswitch,
+            families,
+            ranges,
+            count,
+            purpose,
+            give_up_at_ms,
+        } = request;
         let address = context.address();
         let node = self.node;
         let allocator = self.term.vswitches.borrow().get(&vswitch).cloned();

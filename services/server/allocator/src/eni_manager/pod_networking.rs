@@ -122,8 +122,8 @@ pub(super) fn candidates(
     if found.is_empty() {
         let ids = rule.spec.vswitches.iter();
         let rows = ids.filter_map(|id| world.view.vswitch_by_id(*id));
-        let zones: BTreeSet<&str> = rows.map(|row| row.zone.as_str()).collect();
-        let zones: Vec<&str> = zones.into_iter().collect();
+        let unique_zones: BTreeSet<&str> = rows.map(|row| row.zone.as_str()).collect();
+        let zones: Vec<&str> = unique_zones.into_iter().collect();
         let reason = format!(
             "PodNetworking {} has no vSwitch in zone {}, where node {} is; schedule the pod in zone {}",
             rule.name,

@@ -138,7 +138,7 @@ impl IpAllocator {
                     node,
                     addresses,
                     pods,
-                } => self.reclaim_from_node(node, (addresses, pods), context),
+                } => self.reclaim_from_node(node, addresses, pods, context),
                 Effect::WakeAt(at_ms) => self.wake.at(at_ms, context, Self::on_alarm),
             }
         }
@@ -149,7 +149,8 @@ impl IpAllocator {
     fn reclaim_from_node(
         &mut self,
         node: NodeId,
-        (addresses, pods): (Vec<IpAddr>, u32),
+        addresses: Vec<IpAddr>,
+        pods: u32,
         context: &mut Context<Self>,
     ) {
         let pooled = self.term.pooled.borrow().get(&node).cloned();

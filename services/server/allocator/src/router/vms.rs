@@ -68,8 +68,12 @@ fn switch_if_migrated(
     };
     let active = view.static_sandbox(key)?;
     let standby = view.static_sandbox(claim.standby()?)?;
-    let place = (&claim.name.cluster, &claim.name.namespace);
-    let Object::Known(fact, version) = facts.object(place, INSTANCE, migration.vm.as_str()) else {
+    let Object::Known(fact, version) = facts.object(
+        &claim.name.cluster,
+        &claim.name.namespace,
+        INSTANCE,
+        migration.vm.as_str(),
+    ) else {
         return None;
     };
     let instance = fact
@@ -78,16 +82,15 @@ fn switch_if_migrated(
         .filter(|it| it.uid == migration.instance.as_str())?;
     let state = instance.migration.as_ref()?;
     let node = &view.node_by_id(standby.node)?.name;
-    let what = match state.failed {
-        false if state.arrived && state.target_pod == standby.pod.name.as_str() => {
-            "has migrated to"
-        }
-        true if state.target_pod == active.pod.name.as_str()
-            && node.matches_lenient(&instance.node) =>
-        {
-            "failed to migrate, and stays on"
-        }
-        _ => return None,
+    let what = if !state.failed && state.arrived && state.target_pod == standby.pod.name.as_str() {
+        "has migrated to"
+    } else if state.failed
+        && state.target_pod == active.pod.name.as_str()
+        && node.matches_lenient(&instance.node)
+    {
+        "failed to migrate, and stays on"
+    } else {
+        return None;
     };
     let switch = SwitchSandbox {
         claim: claim.id,

@@ -315,7 +315,8 @@ impl SessionsState {
     /// `None` if it has ended.
     pub fn check_takeover(
         &mut self,
-        (current_boot, session): (&BootId, Option<SessionEpoch>),
+        current_boot: &BootId,
+        session: Option<SessionEpoch>,
         claimant: &Claimant,
         now_ms: u64,
         times: Times,

@@ -62,7 +62,7 @@ fn a_long_lease_is_waited_out() {
         identity: None,
         former: Former::Boot(old.clone(), 1),
     };
-    let follows = state.check_takeover((&old, Some(A)), &claimant, 314_000, times);
+    let follows = state.check_takeover(&old, Some(A), &claimant, 314_000, times);
     assert_eq!(follows, Err(Contested::For(315_000)));
     assert_eq!(watch(&mut state, &[A], 315_000, 320_000), [(315_000, A)]);
 }
@@ -287,8 +287,7 @@ fn renewed() -> SessionsState {
 }
 
 fn follow(state: &mut SessionsState, claimant: &Claimant, now_ms: u64) -> Result<(), Contested> {
-    let last = (&boot("one"), Some(A));
-    state.check_takeover(last, claimant, now_ms, Times::default())
+    state.check_takeover(&boot("one"), Some(A), claimant, now_ms, Times::default())
 }
 
 /// Promise: a machine that reboots is its node again at once, by what it wrote down. Without that it waits until the old boot has certainly ended: a short
@@ -336,8 +335,7 @@ fn a_clone_is_never_the_node() {
         let refused = follow(&mut state, &clone, 46_000).expect_err("it is another one");
         assert_eq!(refused, Contested::ForEver);
         assert_eq!(state.rivals(&boot("one"), 47_000)[0].heard_ms_ago, 1_000);
-        let last = (&boot("one"), None);
-        let over = state.check_takeover(last, &clone, 900_000, Times::default());
+        let over = state.check_takeover(&boot("one"), None, &clone, 900_000, Times::default());
         assert!(over.is_err(), "the session has ended, and it asks on");
     }
     let mut state = renewed();

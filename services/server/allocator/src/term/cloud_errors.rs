@@ -356,19 +356,22 @@ impl CloudErrors {
     /// Returns the cloud error that keeps a node from getting addresses of this vSwitch, if one is
     /// known. An error is reported until a request succeeds, including during retries.
     pub fn why(&self, node: NodeId, vswitch: VSwitchId) -> Option<&str> {
-        let own = [
+        let scopes = [
             Scope::Node(node),
             Scope::Enis(node),
             Scope::Pair(node, vswitch),
             Scope::VSwitch(vswitch),
         ];
-        let own = own.iter().filter_map(|what| self.rests.get(what));
+        let own = scopes.iter().filter_map(|what| self.rests.get(what));
         let enis = self.rests.range(Scope::each_eni(node));
         let mut all = own
             .chain(enis.map(|(_, rest)| rest))
             .filter(|rest| !rest.why.is_empty());
-        let mut slow = self.slow.range((node, JobId(0))..=(node, JobId(u64::MAX)));
-        let slow = slow.next().map(|(_, why)| why.as_str());
+        let slow = self
+            .slow
+            .range((node, JobId(0))..=(node, JobId(u64::MAX)))
+            .next()
+            .map(|(_, why)| why.as_str());
         self.bad_vswitch(vswitch)
             .or(slow)
             .or_else(|| all.next().map(|rest| rest.why.as_str()))
@@ -395,13 +398,13 @@ impl CloudErrors {
             });
         // Report only the first delayed job of each node, as `why` does. The messages of its other
         // jobs differ only in their request IDs.
-        let slow: BTreeMap<NodeId, &String> = self
+        let slow_by_node: BTreeMap<NodeId, &String> = self
             .slow
             .iter()
             .rev()
             .map(|((node, _), why)| (*node, why))
             .collect();
-        let slow = slow.into_iter().map(|(node, why)| Trouble {
+        let slow = slow_by_node.into_iter().map(|(node, why)| Trouble {
             node: Some(node),
             vswitch: None,
             why: why.clone(),

@@ -140,7 +140,8 @@ impl Components {
         let router = Router::new(
             spawner.clone(),
             journal.clone(),
-            (facts.clone(), sessions.clone()),
+            facts.clone(),
+            sessions.clone(),
             ledger_reader(&raft, environment.aside),
             announce,
         )

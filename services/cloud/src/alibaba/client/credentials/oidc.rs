@@ -65,12 +65,12 @@ fn request(client: &Client, host: String, form: &Parameters) -> Result<Outgoing,
     query.set("Version", Product::Sts.version());
     query.set("Format", "JSON");
     query.set("Timestamp", humantime::format_rfc3339_seconds(client.now()));
-    let request = hyper::Request::builder()
+    hyper::Request::builder()
         .method(METHOD)
         .uri(format!("/?{}", query.query()))
         .header("host", host)
         .header("accept", "application/json")
-        .header("content-type", "application/x-www-form-urlencoded");
-    let request = request.body(form.query().into());
-    request.map_err(|error| Error::of(ACTION, Cause::Credentials, error.to_string()))
+        .header("content-type", "application/x-www-form-urlencoded")
+        .body(form.query().into())
+        .map_err(|error| Error::of(ACTION, Cause::Credentials, error.to_string()))
 }

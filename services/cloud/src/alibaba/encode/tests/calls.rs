@@ -168,5 +168,5 @@ fn groups(count: u32) -> Vec<SecurityGroupId> {
 }
 
 fn token(step: u32) -> ClientToken {
-    ClientToken::of_step("5f0c", (17, 0), step, 0)
+    ClientToken::of_step("5f0c", 17, 0, step, 0)
 }

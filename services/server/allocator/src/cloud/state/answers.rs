@@ -18,7 +18,8 @@ impl CloudState {
     /// result to the code that made the request.
     pub(crate) fn on_answer(
         &mut self,
-        (ticket, answer): (Ticket, Result<Reply, Error>),
+        ticket: Ticket,
+        answer: Result<Reply, Error>,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
@@ -27,7 +28,7 @@ impl CloudState {
             return;
         };
         let action = request.call().action();
-        self.record_outcome(action, (ticket, classify_answer(&answer)), now_ms);
+        self.record_outcome(action, ticket, classify_answer(&answer), now_ms);
         update_account_status(&answer, troubles);
         troubles.count_call(classify_answer(&answer) != CallOutcome::Failed);
         if troubles.outage().is_some() && self.conducting.is_empty() {
@@ -94,25 +95,16 @@ impl CloudState {
             CloudRequest::Call(ask) => ask.1.answer(Some(answer.map(|reply| reply.body))),
             // Ignore the result. The next audit shows whether the ENI was removed.
             CloudRequest::Remove(_) => {}
-            CloudRequest::Inventory(call, others) => {
-                self.on_inventory((*call, others), answer, out)
-            }
+            CloudRequest::Inventory(call, others) => self.on_inventory(*call, others, answer, out),
             CloudRequest::Repair(eni, _) => {
-                self.on_repaired((eni, answer.err()), now_ms, troubles, out)
+                self.on_repaired(eni, answer.err(), now_ms, troubles, out)
             }
             CloudRequest::Types(asked) => self.on_types_answered(asked, answer, now_ms, out),
-            CloudRequest::Look(looking) => {
-                self.on_eni_page((looking, answer), now_ms, troubles, out)
-            }
+            CloudRequest::Look(looking) => self.on_eni_page(looking, answer, now_ms, troubles, out),
         }
     }
 
-    fn record_outcome(
-        &mut self,
-        action: Action,
-        (ticket, heard): (Ticket, CallOutcome),
-        now_ms: u64,
-    ) {
+    fn record_outcome(&mut self, action: Action, ticket: Ticket, heard: CallOutcome, now_ms: u64) {
         let Some((level, why)) = self.budget.record_outcome(action, heard, ticket.0, now_ms) else {
             return;
         };
@@ -128,7 +120,8 @@ impl CloudState {
     /// otherwise passes the whole result to all waiting jobs.
     fn on_eni_page(
         &mut self,
-        (mut query, answer): (DescribeInFlight, Result<Reply, Error>),
+        mut query: DescribeInFlight,
+        answer: Result<Reply, Error>,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
@@ -166,7 +159,8 @@ impl CloudState {
     /// here, the report had no effect, and the job must try again.
     pub(crate) fn on_committed(
         &mut self,
-        (job, committed): (JobId, &Committed),
+        job: JobId,
+        committed: &Committed,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,

@@ -129,9 +129,9 @@ impl CloudState {
             .conducting
             .values()
             .filter_map(|running| self.possibly_hung_instance(&running.conductor));
-        let instances: BTreeSet<_> = instances.chain(carriers).cloned().chain(silent).collect();
-        let instances = Vec::from_iter(instances);
-        let instances = instances
+        let unique_ids: BTreeSet<_> = instances.chain(carriers).cloned().chain(silent).collect();
+        let ids = Vec::from_iter(unique_ids);
+        let instance_calls = ids
             .chunks(IDS_PER_CALL)
             .map(|some| Call::DescribeInstances {
                 instances: some.to_vec(),
@@ -144,7 +144,7 @@ impl CloudState {
                 ..DescribeVSwitches::default()
             })
         });
-        instances.chain(groups).chain(vswitches).collect()
+        instance_calls.chain(groups).chain(vswitches).collect()
     }
 
     /// Sets the security groups to query in every inventory round, besides those of the pools.
@@ -197,7 +197,8 @@ impl CloudState {
 
     pub(super) fn on_inventory(
         &mut self,
-        (call, others): (Call, Others),
+        call: Call,
+        others: Others,
         answer: Result<Reply, Error>,
         out: &mut Vec<Effect>,
     ) {

@@ -181,8 +181,14 @@ impl CloudState {
         let eni = EniId::new(row.id.as_ref()?.as_str())?;
         // Use a new idempotency token for every call. With a repeated token, the cloud would return
         // its earlier answer and do nothing.
-        let unique = (self.clock.ledger_ms(now_ms), self.cluster_row.uid);
-        let token = ClientToken::of_step(self.cluster.as_str(), unique, 0, self.number as u32);
+        let ledger_ms = self.clock.ledger_ms(now_ms);
+        let token = ClientToken::of_step(
+            self.cluster.as_str(),
+            ledger_ms,
+            self.cluster_row.uid,
+            0,
+            self.number as u32,
+        );
         Some(match repair {
             Repair::Groups(groups) if self.new_groups(row).as_ref() != Some(groups) => return None,
             Repair::Groups(groups) => Call::ModifyNetworkInterfaceAttribute {
@@ -232,7 +238,8 @@ impl CloudState {
 
     pub(super) fn on_repaired(
         &mut self,
-        (eni, error): (EniNumber, Option<Error>),
+        eni: EniNumber,
+        error: Option<Error>,
         now_ms: u64,
         troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,

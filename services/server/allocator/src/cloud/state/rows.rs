@@ -265,20 +265,17 @@ impl CloudState {
         if let Some(mut conducting) = self.conducting.remove(&id) {
             let job = Arc::clone(conducting.conductor.job());
             let was_refused = conducting.on_report_applied(&job, now_ms, troubles);
-            match job.work.adds_addresses() {
-                _ if was_refused => {}
-                true if is_forward_step(job.step) => {
+            if !was_refused {
+                if !job.work.adds_addresses() {
+                    let freed = troubles.record_removed(&job);
+                    out.extend((!freed.is_empty()).then_some(Effect::Replan(freed)));
+                } else if is_forward_step(job.step) {
+                    // A job that ends on any other step was rejected earlier, and has now finished
+                    // rolling back. It has no success to record.
                     troubles.record_added(&job);
                     if let Some(groups) = conducting.own_class {
                         troubles.record_class_success(job.vswitch, groups);
                     }
-                }
-                // The job was rejected at an earlier step, and has now finished rolling back. There
-                // is no success to record.
-                true => {}
-                false => {
-                    let freed = troubles.record_removed(&job);
-                    out.extend((!freed.is_empty()).then_some(Effect::Replan(freed)));
                 }
             }
             troubles.set_job_delay(&job, None);

@@ -77,7 +77,7 @@ fn changed_at(eni: &CloudEni, ledger: &Ledger, until_ms: u64) -> Option<(u64, Ca
                     };
                     let body = Body::Enis(page);
                     let answer = Ok(Reply { call: None, body });
-                    state.on_answer((ticket, answer), now_ms, &mut troubles, &mut sent);
+                    state.on_answer(ticket, answer, now_ms, &mut troubles, &mut sent);
                 }
                 change => return Some((now_ms, change)),
             }
@@ -238,8 +238,8 @@ fn many_rebuilds_cost_one_list() {
         items: vec![eni.clone()],
         next: None,
     });
-    let answer = (ticket, Ok(Reply { call: None, body }));
-    state.on_answer(answer, 20_000, &mut troubles, &mut Vec::new());
+    let answer = Ok(Reply { call: None, body });
+    state.on_answer(ticket, answer, 20_000, &mut troubles, &mut Vec::new());
     assert!(state.audits.is_orphan(&eni.id));
 }
 
@@ -279,7 +279,7 @@ fn an_audit_shows_more_than_a_thousand() {
             call: None,
             body: Body::Enis(page),
         });
-        state.on_answer((ticket, answer), 20_000, &mut troubles, &mut sent);
+        state.on_answer(ticket, answer, 20_000, &mut troubles, &mut sent);
     }
     let (_, seen) = state.audits.last().expect("an audit");
     assert_eq!(seen.len(), 1_300);
@@ -303,7 +303,7 @@ fn an_account_that_is_not_taken_is_said() {
             None => Ok(Reply { call: None, body }),
         };
         let ticket = ticket.expect("a look each minute");
-        state.on_answer((ticket, answer), now_ms, &mut troubles, &mut out);
+        state.on_answer(ticket, answer, now_ms, &mut troubles, &mut out);
         troubles.all(now_ms).len()
     };
     assert_eq!(said_after(20_000, Some(error::Cause::Credentials)), 1);
@@ -353,8 +353,8 @@ fn audits_find_out_that_the_cloud_is_back() {
             if let Effect::Send { ticket, .. } = one {
                 let (items, next) = (Vec::new(), None);
                 let body = Body::Enis(Page { items, next });
-                let answer = (ticket, Ok(Reply { call: None, body }));
-                state.on_answer(answer, now_ms, &mut troubles, &mut later);
+                let answer = Ok(Reply { call: None, body });
+                state.on_answer(ticket, answer, now_ms, &mut troubles, &mut later);
             }
         }
         troubles.level()
@@ -405,8 +405,14 @@ fn a_machine_is_off_after_the_bind() {
             status: "Stopped".into(),
         };
         let (call, body) = (None, Body::Instances(vec![machine]));
-        let answer = (asked.expect("a look"), Ok(Reply { call, body }));
-        state.on_answer(answer, now_ms, &mut troubles, &mut Vec::new());
+        let answer = Ok(Reply { call, body });
+        state.on_answer(
+            asked.expect("a look"),
+            answer,
+            now_ms,
+            &mut troubles,
+            &mut Vec::new(),
+        );
         [1, 2].map(|generation| troubles.is_off(bind(generation)))
     };
     let both = [bind(1), bind(2)];

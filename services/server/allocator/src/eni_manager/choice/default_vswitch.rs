@@ -152,7 +152,8 @@ pub(super) fn restrict_to_link(
 /// does not change just because a pod has several interfaces.
 pub(in crate::eni_manager) fn warm_vswitch_of_node(
     node: &Node,
-    (allocations, stocked): (&Allocations, Option<VSwitchId>),
+    allocations: &Allocations,
+    stocked: Option<VSwitchId>,
     view: &LedgerView,
 ) -> Option<Arc<VSwitch>> {
     let mut found = vswitches_in_zone(node, view).ok()?;

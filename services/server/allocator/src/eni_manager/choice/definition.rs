@@ -159,10 +159,13 @@ fn check_size(
     // The vSwitch may be larger than this definition because another network shares it, and caused
     // it to grow. Accept that case.
     let is_shared = row.is_managed() && has_own_link(&add.request, row) && !exceptions.subnet;
-    match definition.is_within(row) {
-        true if may_differ || is_shared && has_grown_from(definition, row) => Ok(()),
-        false if may_differ && definition.may_grow(row) => Err(missing(definition)),
-        _ => Err(refused(reason)),
+    let is_within = definition.is_within(row);
+    if is_within && (may_differ || is_shared && has_grown_from(definition, row)) {
+        Ok(())
+    } else if !is_within && may_differ && definition.may_grow(row) {
+        Err(missing(definition))
+    } else {
+        Err(refused(reason))
     }
 }
 

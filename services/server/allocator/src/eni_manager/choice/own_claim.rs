@@ -36,10 +36,14 @@ pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> O
         return Some(positional.map_or(own, |claim| claim.name.clone()));
     }
     let is_positional = |claim: &Claim| positional.is_some_and(|it| it.id == claim.id);
-    let fitting = all(add, world).filter(|claim| match is_positional(claim) {
-        _ if claim.is_bound_to_sibling_interface(&add.key) => false,
-        true => still_belongs_to_interface(add, claim, world),
-        false => has_moved_to_interface(add, claim, world),
+    let fitting = all(add, world).filter(|claim| {
+        if claim.is_bound_to_sibling_interface(&add.key) {
+            false
+        } else if is_positional(claim) {
+            still_belongs_to_interface(add, claim, world)
+        } else {
+            has_moved_to_interface(add, claim, world)
+        }
     });
     let best = fitting.max_by_key(|claim| {
         let is_there = is_in_vswitch(add, claim, world) != Some(false);

@@ -29,8 +29,9 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
                     "the running pod {}/{} ({holder})",
                     row.pod.namespace, row.pod.name
                 );
-                let advice = deadlock_advice(add, &fact, listed_count(add).unwrap_or(1), world);
-                let advice = advice
+                let specific_advice =
+                    deadlock_advice(add, &fact, listed_count(add).unwrap_or(1), world);
+                let advice = specific_advice
                     .as_deref()
                     .unwrap_or("Give one of them another address, or delete one");
                 *awaited =
@@ -51,9 +52,10 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
                 .iter()
                 .map(|name| running_holder(add, name, world))
                 .collect();
-            let mut holders = holders.into_iter().flatten();
-            if let Some(advice) =
-                holders.find_map(|(_, fact)| deadlock_advice(add, &fact, *slots, world))
+            if let Some(advice) = holders
+                .into_iter()
+                .flatten()
+                .find_map(|(_, fact)| deadlock_advice(add, &fact, *slots, world))
             {
                 *rollout = format!(". {advice}");
             }

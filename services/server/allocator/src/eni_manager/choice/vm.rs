@@ -164,7 +164,7 @@ impl Case<'_> {
         let policy = Policy::Delete;
         if let Some(launcher) = &launcher {
             self.inherit(&name, &plan, launcher)?;
-            self.keep_imported((&name, policy), &plan, launcher)?;
+            self.keep_imported(&name, policy, &plan, launcher)?;
         }
         plan.claim = BindClaim::Owned { name, policy };
         Ok(Decision::Find(plan))
@@ -236,12 +236,12 @@ impl Case<'_> {
             BindClaim::New { policy, .. } => policy,
             _ if self.is_static_by_default() => Policy::Delete,
             _ if self.has_imported_secondary(vm) => {
-                self.keep_imported((&name, Policy::Delete), &plan, &self.launcher(vm)?)?;
+                self.keep_imported(&name, Policy::Delete, &plan, &self.launcher(vm)?)?;
                 return Ok(None);
             }
             _ => return Ok(None),
         };
-        self.keep_imported((&name, policy), &plan, &self.launcher(vm)?)?;
+        self.keep_imported(&name, policy, &plan, &self.launcher(vm)?)?;
         plan.claim = BindClaim::Owned { name, policy };
         Ok(Some(Decision::Find(plan)))
     }
@@ -317,8 +317,10 @@ impl Case<'_> {
     }
 
     fn object(&self, kind: &str, name: &str) -> Object {
-        let place = (&self.add.key.cluster, &self.add.request.pod.namespace);
-        self.world.facts.object(place, kind, name)
+        let namespace = &self.add.request.pod.namespace;
+        self.world
+            .facts
+            .object(&self.add.key.cluster, namespace, kind, name)
     }
 
     fn of_vm(&self, vm: &str) -> Option<ClaimName> {

@@ -130,7 +130,7 @@ impl EniManagerState {
                 failure,
             } => {
                 out.extend(claim.map(Effect::Watch));
-                Some(park(add, (until_ms, failure), world, out))
+                Some(park(add, until_ms, failure, world, out))
             }
             Decision::AwaitSlot {
                 until_ms,
@@ -138,7 +138,7 @@ impl EniManagerState {
                 failure,
             } => {
                 out.extend(slots.into_iter().map(Effect::Watch));
-                Some(park(add, (until_ms, failure), world, out))
+                Some(park(add, until_ms, failure, world, out))
             }
         }
     }
@@ -174,11 +174,12 @@ impl EniManagerState {
             let mut proposal =
                 request::proposal(&add.request.principal, add.request.trace_id, None, command);
             proposal.reason = Reason::new(why).unwrap_or(proposal.reason);
-            self.propose(&add.key, proposal, (&add.span, add.until_ms), out);
+            self.propose(&add.key, proposal, &add.span, add.until_ms, out);
         }
         Some(park(
             add,
-            (Some(world.now_ms + choice::FACTS_LAG_MS), failure),
+            Some(world.now_ms + choice::FACTS_LAG_MS),
+            failure,
             world,
             out,
         ))
@@ -251,7 +252,7 @@ impl EniManagerState {
         };
         let proposal =
             request::proposal(&request.principal, request.trace_id, choice.facts, command);
-        let number = self.propose(&add.key, proposal, (&add.span, add.until_ms), out);
+        let number = self.propose(&add.key, proposal, &add.span, add.until_ms, out);
         add.phase = Phase::Proposed { number, choice };
         add
     }
@@ -305,7 +306,7 @@ impl EniManagerState {
                 format!("{host} already uses {address} on the local network of node {node}");
             proposal.reason = Reason::new(&reason).unwrap_or(proposal.reason);
         }
-        let number = self.propose(&del.key, proposal, (&del.span, del.until_ms), out);
+        let number = self.propose(&del.key, proposal, &del.span, del.until_ms, out);
         del.proposed = Some(number);
         Some(del)
     }
@@ -344,7 +345,8 @@ impl EniManagerState {
         &mut self,
         key: &Arc<AttachmentKey>,
         proposal: Proposal,
-        (span, until_ms): (&Span, u64),
+        span: &Span,
+        until_ms: u64,
         out: &mut Vec<Effect>,
     ) -> u64 {
         let number = self.next_number();
@@ -376,7 +378,8 @@ impl EniManagerState {
 /// earlier. `failure` is recorded as the reason for the wait.
 fn park(
     mut add: Box<Add>,
-    (until_ms, failure): (Option<u64>, Failure),
+    until_ms: Option<u64>,
+    failure: Failure,
     world: World<'_>,
     out: &mut Vec<Effect>,
 ) -> Box<Add> {

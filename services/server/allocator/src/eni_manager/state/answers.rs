@@ -34,7 +34,7 @@ impl EniManagerState {
     ) {
         match tag {
             Tag::Work { key, number } => {
-                self.on_work_committed((&key, number), committed, world, out)
+                self.on_work_committed(&key, number, committed, world, out)
             }
             Tag::GroupState { number } => self.on_all_committed(number, committed, world, out),
             Tag::Begin {
@@ -65,12 +65,13 @@ impl EniManagerState {
 
     pub(super) fn on_work_committed(
         &mut self,
-        (key, number): (&Arc<AttachmentKey>, u64),
+        key: &Arc<AttachmentKey>,
+        number: u64,
         committed: Committed,
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        self.finish_proposal((key, number), committed, world, out);
+        self.finish_proposal(key, number, committed, world, out);
         self.run(key, world, out);
     }
 
@@ -79,7 +80,8 @@ impl EniManagerState {
     /// the queue.
     pub(super) fn finish_proposal(
         &mut self,
-        (key, number): (&Arc<AttachmentKey>, u64),
+        key: &Arc<AttachmentKey>,
+        number: u64,
         committed: Committed,
         world: World<'_>,
         out: &mut Vec<Effect>,
@@ -133,12 +135,7 @@ impl EniManagerState {
                     self.put_back(choice, out);
                 }
                 let carrier = self.carrier(allocation.eni.as_ref(), world);
-                add.answer(allocated(
-                    (allocation, carrier),
-                    created,
-                    revision,
-                    world.view,
-                ));
+                add.answer(allocated(allocation, carrier, created, revision, world.view));
             }
             Ok(Answer { result: Ok(_), .. }) => add.answer(Err(Failure::Unavailable {
                 reason: "the ledger returned an unexpected result for an address assignment; this is a bug, please report it".into(),
@@ -146,7 +143,7 @@ impl EniManagerState {
             Ok(Answer {
                 result: Err(refusal),
                 ..
-            }) => return self.add_refused(add, (choice, refusal), world, out),
+            }) => return self.add_refused(add, choice, refusal, world, out),
             // Give the addresses back only if the proposal certainly failed. If its outcome is
             // unknown, this server is no longer the leader, and that cancels all address
             // reservations anyway.
@@ -163,7 +160,8 @@ impl EniManagerState {
     fn add_refused(
         &mut self,
         mut add: Box<Add>,
-        (choice, refusal): (Choice, Refusal),
+        choice: Choice,
+        refusal: Refusal,
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) -> Option<Box<Add>> {
@@ -365,7 +363,8 @@ impl EniManagerState {
 }
 
 fn allocated(
-    (allocation, carrier): (Arc<Allocation>, Option<berthd_replica::request::Carrier>),
+    allocation: Arc<Allocation>,
+    carrier: Option<berthd_replica::request::Carrier>,
     created: bool,
     revision: Revision,
     view: &LedgerView,

@@ -294,7 +294,8 @@ impl EniManagerState {
             }
             let result = Err(*why);
             return self.on_work_committed(
-                (&key, number),
+                &key,
+                number,
                 Ok(Answer { revision, result }),
                 world,
                 out,
@@ -303,7 +304,7 @@ impl EniManagerState {
         self.bind_groups.remove(&number);
         for (place, key) in keys.iter().enumerate() {
             let own = own_answer(&committed, place);
-            self.finish_proposal((key, number), own, world, out);
+            self.finish_proposal(key, number, own, world, out);
         }
         // Continue with the queues only after all ADDs have their result, because the next request
         // in one queue may involve the other interfaces too.

@@ -129,7 +129,8 @@ impl EniManagerState {
         }
         let home = choice::default_vswitch::warm_vswitch_of_node(
             &self.node,
-            (&self.allocations, stocked),
+            &self.allocations,
+            stocked,
             world.view,
         );
         let id = home.as_ref().map(|row| row.id);

@@ -132,10 +132,10 @@ impl Play {
     /// Whether a report comes of the cloud having done what this call asks.
     fn reports(&mut self, ticket: u64) -> bool {
         let (call, body) = (None, Body::Accepted);
-        let answer = (Ticket(ticket), Ok(Reply { call, body }));
+        let answer = Ok(Reply { call, body });
         let mut out = Vec::new();
         self.state
-            .on_answer(answer, 2_000, &mut self.troubles, &mut out);
+            .on_answer(Ticket(ticket), answer, 2_000, &mut self.troubles, &mut out);
         out.iter().any(|one| matches!(one, Effect::Propose { .. }))
     }
 
@@ -271,9 +271,9 @@ fn a_job_takes_its_trouble_along() {
     let cause = berth_cloud::error::Cause::WrongState;
     let error = berth_cloud::Error::of("assign", cause, "it is being moved");
     let mut out = Vec::new();
-    let answer = (Ticket(1), Err(error));
+    let answer = Err(error);
     play.state
-        .on_answer(answer, 1_000, &mut play.troubles, &mut out);
+        .on_answer(Ticket(1), answer, 1_000, &mut play.troubles, &mut out);
     assert!(play.troubles.why(NODE, VSwitchId(1)).is_some());
     let left = Job {
         node: NO_NODE,
@@ -291,9 +291,9 @@ fn a_refusal_is_not_forgotten_on_the_way_back() {
     let cause = berth_cloud::error::Cause::EniAddressLimit;
     let full = berth_cloud::Error::of("assign", cause, "it is full");
     let mut out = Vec::new();
-    let answer = (Ticket(1), Err(full));
+    let answer = Err(full);
     play.state
-        .on_answer(answer, 1_000, &mut play.troubles, &mut out);
+        .on_answer(Ticket(1), answer, 1_000, &mut play.troubles, &mut out);
     assert!(out.iter().any(|one| matches!(one, Effect::Propose { .. })));
     let back = Job {
         step: Step::UnassignIpv4,
@@ -367,8 +367,8 @@ fn detach_until(end_ms: u64) -> (Vec<u64>, Option<u64>) {
                             next: None,
                         })
                     };
-                    let answer = (ticket, Ok(Reply { call: None, body }));
-                    state.on_answer(answer, now_ms, &mut troubles, &mut out);
+                    let answer = Ok(Reply { call: None, body });
+                    state.on_answer(ticket, answer, now_ms, &mut troubles, &mut out);
                 }
                 Effect::Propose { proposal, .. } => {
                     let Command::AdvanceJob(advance) = proposal.command else {
@@ -430,12 +430,14 @@ fn throttled_assigns_hold_unassigns_back() {
         };
         play.change(&of_claim(4, Work::Assign, Step::AssignIpv4), 0);
         assert_eq!(play.wake(60_000), ["onto eni-1"]);
-        let answer = (
+        let answer = Err(Error::of("AssignPrivateIpAddresses", cause, "no"));
+        play.state.on_answer(
             Ticket(4),
-            Err(Error::of("AssignPrivateIpAddresses", cause, "no")),
+            answer,
+            60_000,
+            &mut play.troubles,
+            &mut Vec::new(),
         );
-        play.state
-            .on_answer(answer, 60_000, &mut play.troubles, &mut Vec::new());
         let sent = play.change(&of_claim(5, Work::Unassign, Step::UnassignIpv4), 60_000);
         assert_eq!(sent.len(), calls, "{sent:?}");
     }

@@ -22,7 +22,8 @@ impl Case<'_> {
     /// decision to first create a claim for the source pod's address.
     pub(super) fn keep_imported(
         &self,
-        (name, policy): (&ClaimName, Policy),
+        name: &ClaimName,
+        policy: Policy,
         plan: &Plan,
         launcher: &Launcher,
     ) -> Step<()> {
