@@ -51,7 +51,8 @@ impl Conductor {
     /// the job computes the same token.
     pub(super) fn token(&self) -> ClientToken {
         let place = Step::ALL.iter().position(|step| *step == self.job.step);
-        let step = place.map_or(0, |place| place as u32 + 1); // twelve steps
+        // There are only a few steps, so the cast cannot overflow.
+        let step = place.map_or(0, |place| place as u32 + 1);
         ClientToken::of_step(
             &self.setting.cluster,
             self.job.id.0,

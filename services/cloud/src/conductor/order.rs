@@ -97,7 +97,8 @@ impl Conductor {
     /// instance's ENI slots.
     fn trunk(&self) -> EniId {
         let trunk = self.setting.trunk.clone();
-        trunk.unwrap_or_else(|| EniId::new("eni-none").expect("a name")) // fixed text
+        // The name is a short constant, so it is always valid.
+        trunk.unwrap_or_else(|| EniId::new("eni-none").expect("a name"))
     }
 
     fn attachment(&self, instance: InstanceId, trunk: Option<EniId>) -> Attachment {
@@ -119,7 +120,8 @@ impl Conductor {
     /// has no ID for it, and a dummy ID is returned.
     pub(super) fn cloud_eni(&self) -> EniId {
         let id = self.eni.id.as_ref().and_then(|id| EniId::new(id.as_str()));
-        id.unwrap_or_else(|| EniId::new("eni-none").expect("a name")) // fixed text
+        // The name is a short constant, so it is always valid.
+        id.unwrap_or_else(|| EniId::new("eni-none").expect("a name"))
     }
 
     pub(super) fn ipv4(&self) -> Vec<Ipv4Addr> {

@@ -150,7 +150,8 @@ fn new_allocation(
         key: command.key.clone(),
         generation: Generation(context.revision.0),
         node: node.id,
-        boot: boot.unwrap_or_else(|| BootId::new("").expect("allowed")), // the empty text is a valid boot id
+        // An empty boot ID is allowed, so creating it cannot fail.
+        boot: boot.unwrap_or_else(|| BootId::new("").expect("allowed")),
         // Use time 0, so that every DEL counts as newer than this allocation.
         invoked_at_ms: 0,
         pod: command.pod.clone(),

@@ -128,7 +128,8 @@ pub(super) fn jobs_own_their_addresses(ledger: &Ledger) -> Result<(), Violation>
 
 fn job_owns_its_addresses(ledger: &Ledger, job: &Job) -> Result<(), Violation> {
     let Some(eni) = ledger.eni(job.eni) else {
-        return Ok(()); // A20 reports it
+        // Invariant A20 reports a job whose ENI is missing.
+        return Ok(());
     };
     if (eni.node, eni.vswitch) != (job.node, job.vswitch) {
         return violation(

@@ -53,7 +53,8 @@ impl Ledger {
                     allocation,
                     created,
                 }) => bound.push((allocation, created)),
-                Ok(_) => {} // a bind answers nothing else
+                // This cannot happen, because a successful bind always returns `Bound`.
+                Ok(_) => {}
                 Err(why) => {
                     *self = before;
                     groups.truncate(made);

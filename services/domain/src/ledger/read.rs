@@ -347,7 +347,8 @@ impl Ledger {
         let leaving = self.jobs_from(node).filter_map(|job| self.eni(job.eni));
         let all = self.enis_of(node).chain(leaving);
         let used = all.filter(|eni| eni.kind != EniKind::Member).count();
-        used as u32 // a few dozen at most
+        // A node has at most a few dozen ENIs, so the cast cannot overflow.
+        used as u32
     }
 
     /// Returns the sorted addresses that are on an ENI, or are being added or removed. This scans

@@ -51,7 +51,8 @@ pub struct Provision {
 /// Wraps a command in a proposal whose author is `berthd/cloud`, regardless of which server is the
 /// leader.
 fn proposal(command: Command) -> Proposal {
-    let principal = Principal::new("berthd/cloud").expect("plain"); // fixed text within the limit
+    // The name is a short constant, so it is always valid.
+    let principal = Principal::new("berthd/cloud").expect("plain");
     berthd_replica::request::proposal(&principal, None, None, command)
 }
 

@@ -162,7 +162,8 @@ impl NodeSpec {
     pub(crate) fn detached(groups: Vec<SecurityGroup>) -> Self {
         let pool = NodePool {
             id: NodePoolId(0),
-            name: NodePoolName::new("none").expect("plain"), // fixed text
+            // The name is a short constant, so it is always valid.
+            name: NodePoolName::new("none").expect("plain"),
             mode: NodeMode::Shared,
             vswitches: Vec::new(),
             draining: Vec::new(),
@@ -176,8 +177,10 @@ impl NodeSpec {
             network_policy_exempt: false,
         };
         Self {
-            name: NodeName::new("none").expect("plain"), // fixed text
-            zone: Zone::new("").expect("may be empty"),  // fixed text
+            // The name is a short constant, so it is always valid.
+            name: NodeName::new("none").expect("plain"),
+            // An empty zone is allowed, so creating it cannot fail.
+            zone: Zone::new("").expect("may be empty"),
             pool: Arc::new(pool),
             pool_groups: groups,
             eni_slots: u32::MAX,

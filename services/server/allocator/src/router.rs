@@ -399,7 +399,8 @@ impl Router {
     /// attachment.
     fn locate(&mut self, request: Request, context: &mut Context<Self>) {
         let Request::Del { request: del, .. } = &request else {
-            return; // only those are located
+            // Only DELs are passed to this function.
+            return;
         };
         let sought = AllocationSearch::of(del);
         let number = self.role.term;

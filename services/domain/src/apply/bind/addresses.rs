@@ -33,7 +33,9 @@ pub(super) fn check(
     lending: Lending,
 ) -> Result<PreviousStates, Refusal> {
     if matches!(wanted, ClaimUse::Standby(..)) {
-        return Ok(PreviousStates::new()); // they stay bound to the sandbox in which the guest runs
+        // During a live migration, the addresses stay bound to the sandbox in which the virtual
+        // machine runs, so there is nothing to check.
+        return Ok(PreviousStates::new());
     }
     let mut places = Vec::with_capacity(command.addresses.len());
     let eni = command.eni.as_ref();

@@ -126,7 +126,8 @@ impl Router {
     /// ledger remembers it, so that an ADD which arrives late is rejected.
     pub(super) fn release_unknown(&mut self, request: Request) {
         let (Some(leading), Request::Del { request, caller }) = (self.leading(), request) else {
-            return; // the reply is dropped, which says that the outcome is not known
+            // Returning drops the reply, which tells the caller that the outcome is unknown.
+            return;
         };
         let Some(key) = request.named.key() else {
             let revision = leading.term.view.borrow().revision();
@@ -223,7 +224,8 @@ impl TermActors {
     }
 
     pub(super) fn propose(&self, command: Command, reply: Reply<Committed>) {
-        let principal = Principal::new("berthd/housekeeping").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/housekeeping").expect("plain");
         let span = Span::none();
         let proposal = proposal(&principal, None, None, command);
         self.term.journal.deliver(Propose {

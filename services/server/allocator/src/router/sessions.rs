@@ -193,7 +193,8 @@ impl TermActors {
         reason: &str,
         reply: Reply<Committed>,
     ) {
-        let principal = Principal::new("berthd/housekeeping").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/housekeeping").expect("plain");
         let mut proposal = proposal(&principal, None, facts, command);
         let shortened: String = reason.chars().take(REASON_CHARS).collect();
         proposal.reason = Reason::new(&shortened).unwrap_or(proposal.reason);
@@ -268,7 +269,8 @@ pub(super) fn release_for_dead_node(
     Release {
         key: key.clone(),
         node,
-        boot: BootId::new("").expect("allowed"), // the empty text is one of those allowed
+        // An empty boot ID is allowed, so creating it cannot fail.
+        boot: BootId::new("").expect("allowed"),
         invoked_at_ms: 0,
         generation: Some(generation),
         proof: Proof::NodeDead,

@@ -322,7 +322,8 @@ impl SessionsState {
         times: Times,
     ) -> Result<(), Contested> {
         let Some(at_ms) = self.clock.map(|clock| clock.at(now_ms)) else {
-            return Ok(()); // whoever leads decides
+            // This server is not the leader, so leave the decision to the leader.
+            return Ok(());
         };
         let is_another = self.rivals.is_another(current_boot, &claimant.boot);
         let last_seen =

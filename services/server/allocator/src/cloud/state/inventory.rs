@@ -66,7 +66,8 @@ impl Inventories {
     /// numbers are lower than registered if the instance has ENIs that Berth does not manage, or
     /// was resized. Returns `None` if the instance's ENIs have not been listed yet.
     fn room(&self, node: &Node) -> Option<Room> {
-        let others = self.others.get(node.identity.as_str())?.len() as u32; // an instance's ENIs
+        // An instance has only a few ENIs, so the cast cannot overflow.
+        let others = self.others.get(node.identity.as_str())?.len() as u32;
         let there = self
             .known
             .instances

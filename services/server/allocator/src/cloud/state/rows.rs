@@ -72,7 +72,8 @@ impl CloudState {
         conductor: fn(Setting, Arc<Job>, Arc<berth_domain::row::Eni>, Moment) -> Conductor,
     ) {
         let Some(eni) = self.enis.get(&job.eni).cloned() else {
-            return; // the ledger has no job without its ENI (E2)
+            // This cannot happen, because every job's ENI exists in the ledger (invariant A20).
+            return;
         };
         let setting = self.setting(job);
         let conducting = RunningJob {
@@ -91,10 +92,12 @@ impl CloudState {
         Setting {
             cluster: self.cluster.to_string(),
             instance: instance.unwrap_or_else(|| {
-                InstanceId::new(UNKNOWN_INSTANCE).expect("a name") // fixed text
+                // The name is a short constant, so it is always valid.
+                InstanceId::new(UNKNOWN_INSTANCE).expect("a name")
             }),
             vswitch: vswitch.unwrap_or_else(|| {
-                CloudVSwitchId::new("vsw-unknown").expect("a name") // fixed text
+                // The name is a short constant, so it is always valid.
+                CloudVSwitchId::new("vsw-unknown").expect("a name")
             }),
             has_own_class: self
                 .enis

@@ -228,7 +228,8 @@ fn check<'a>(
     found: Option<&'a Arc<VSwitch>>,
     node: &Node,
 ) -> Result<&'a Arc<VSwitch>, Failure> {
-    let first = &definition.subnets[0]; // the caller has seen one
+    // The caller has checked that the definition has at least one subnet.
+    let first = &definition.subnets[0];
     let key = &first.key;
     let cidr = first.subnet.cidr;
     let named = add.request.vswitch.as_ref();

@@ -59,7 +59,8 @@ pub(in crate::eni_manager) fn prepare(
         bound.filter(|row| row.boot == add.request.boot && row.parameters != BOUND_AHEAD)
     {
         add.provenance = row.provenance();
-        return Ok(()); // a repeat gets what it has
+        // This is a repeated ADD, so it gets its existing allocation.
+        return Ok(());
     }
     definition::apply(add, node, world).map_err(refuse)?;
     if !add.request.pod.name.as_str().is_empty() {

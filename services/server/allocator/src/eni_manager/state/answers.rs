@@ -342,7 +342,9 @@ impl EniManagerState {
 
     fn take_asking(&mut self, key: &Arc<AttachmentKey>) -> Option<(Box<Add>, Plan, usize)> {
         let Some(Work::Add(mut add)) = self.lanes.get_mut(key)?.pop_front() else {
-            return None; // the caller has just seen an ADD there
+            // This cannot happen, because the caller has just found an ADD at the front of the
+            // queue.
+            return None;
         };
         match std::mem::replace(&mut add.phase, Phase::New) {
             Phase::Asking {

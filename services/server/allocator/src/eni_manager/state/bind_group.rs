@@ -194,7 +194,8 @@ impl EniManagerState {
         let failed: Vec<_> = self.bind_groups.extract_if(.., failed).collect();
         for (number, together) in failed {
             let Some(failure) = together.group.failure() else {
-                continue; // it was taken out for having one
+                // This cannot happen, because only failed groups were removed above.
+                continue;
             };
             for (key, choice) in together.members {
                 if let Some(choice) = choice {
@@ -231,7 +232,9 @@ impl EniManagerState {
         for (key, choice) in chosen {
             let Some(Work::Add(add)) = self.lanes.get_mut(&key).and_then(VecDeque::front_mut)
             else {
-                continue; // it has told its pact that it is ready from there
+                // This cannot happen, because an ADD stays at the front of its queue after it has
+                // stored its choice in the group.
+                continue;
             };
             binds.push(add.bind(self.node.id, &choice));
             until_ms = until_ms.min(add.until_ms);

@@ -111,7 +111,8 @@ impl EniManagerState {
             returned: None,
         };
         self.lending.is_under_way = true;
-        let principal = Principal::new("berthd/node").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/node").expect("plain");
         out.push(Effect::Propose {
             proposal: request::proposal(&principal, None, None, Command::Lend(lend)),
             span: Span::none(),

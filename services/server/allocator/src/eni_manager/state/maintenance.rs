@@ -165,7 +165,8 @@ impl EniManagerState {
             node: self.node.id,
             addresses: addresses.clone(),
         };
-        let principal = Principal::new("berthd/node").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/node").expect("plain");
         out.push(Effect::Propose {
             proposal: request::proposal(&principal, None, None, Command::Reclaim(reclaim)),
             span: Span::none(),
@@ -193,7 +194,8 @@ impl EniManagerState {
             eni: None,
             addresses: addresses.clone(),
         };
-        let principal = Principal::new("berthd/node").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/node").expect("plain");
         out.push(Effect::Propose {
             proposal: request::proposal(&principal, None, None, Command::Stock(stock)),
             span: Span::none(),

@@ -31,7 +31,8 @@ impl EniManagerState {
             .view
             .jobs()
             .filter(|job| job.work == Work::DeleteEni && !is_stuck(job, world.ledger_ms()));
-        let count = needed.min(CREATES_MAX).saturating_sub(going.count()) as u32; // at most CREATES_MAX
+        // The count is at most `CREATES_MAX`, so the cast cannot overflow.
+        let count = needed.min(CREATES_MAX).saturating_sub(going.count()) as u32;
         if needed > 0 {
             self.supply.room_asked_ms = reached_ms;
         }

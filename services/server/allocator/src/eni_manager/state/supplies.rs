@@ -380,7 +380,8 @@ impl EniManagerState {
 }
 
 fn begin_job(node: NodeId, plan: Plan, tag: Tag) -> Effect {
-    let principal = Principal::new("berthd/node").expect("plain"); // fixed text within the limit
+    // The name is a short constant, so it is always valid.
+    let principal = Principal::new("berthd/node").expect("plain");
     let command = Command::BeginJob(BeginJob { node, plan });
     Effect::Propose {
         proposal: request::proposal(&principal, None, None, command),

@@ -320,7 +320,8 @@ impl IpAllocatorState {
     }
 
     pub(super) fn propose(&mut self, command: Command, tag: Tag, out: &mut Vec<Effect>) {
-        let principal = Principal::new("berthd/vswitch").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/vswitch").expect("plain");
         let proposal = proposal(&principal, None, None, command);
         out.push(Effect::Propose { proposal, tag });
     }
