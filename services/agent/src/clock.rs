@@ -13,8 +13,9 @@ const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 /// this clock, and the session's expiry is measured on it.
 pub fn boot_time_ms() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(now.tv_sec).unwrap_or(0); // the boot-time clock is never negative
-    let milliseconds = u64::try_from(now.tv_nsec / 1_000_000).unwrap_or(0); // nor is its fraction
+    // The boot-time clock is never negative, so neither conversion can fail.
+    let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
+    let milliseconds = u64::try_from(now.tv_nsec / 1_000_000).unwrap_or(0);
     seconds * 1_000 + milliseconds
 }
 

@@ -158,7 +158,9 @@ impl Keepalive {
                             .session
                             .update_warm_pool(self.parts.pods, List::default())
                     });
-                    let _ = given_up.await; // a panic ends with the next list
+                    // Ignore a panic in the task. The servers' next list of warm addresses updates
+                    // the pool again.
+                    let _ = given_up.await;
                 }
                 let is_over = is_restored && self.recovery.report().await;
                 Box::new(move |session| {

@@ -358,7 +358,8 @@ impl Pem {
     /// Returns the time until our certificate expires, or `None` if we have no certificate.
     pub fn time_left(&self) -> Option<Duration> {
         let (_, _, until) = self.valid.as_ref()?;
-        let left = u64::try_from(until - now()).unwrap_or(0); // it has expired
+        // If the certificate has expired, the difference is negative and no time is left.
+        let left = u64::try_from(until - now()).unwrap_or(0);
         Some(Duration::from_secs(left))
     }
 

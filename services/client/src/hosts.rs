@@ -81,7 +81,8 @@ impl HostsFile {
                 Err(_) => {}
             }
         }
-        Err(first_error.expect("one failed")) // there always is an attempt at place 0
+        // There is always an attempt at place 0, and every attempt has failed, so the error is set.
+        Err(first_error.expect("one failed"))
     }
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {

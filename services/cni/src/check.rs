@@ -111,7 +111,8 @@ fn belongs_to_interface(previous: &Value, ip: &Value, interface: &str) -> bool {
     let Some(at) = ip.get("interface").and_then(Value::as_u64) else {
         return true;
     };
-    let at = usize::try_from(at).unwrap_or(usize::MAX); // beyond every list, so nobody's
+    // An index that is too large for `usize` becomes `usize::MAX`, which matches no interface.
+    let at = usize::try_from(at).unwrap_or(usize::MAX);
     let named = previous
         .get("interfaces")
         .and_then(|interfaces| interfaces.get(at))

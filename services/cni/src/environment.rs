@@ -68,8 +68,9 @@ pub struct Started {
 
 fn boot_time_ms() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
-    let seconds = u64::try_from(now.tv_sec).unwrap_or(0); // the boot-time clock is never negative
-    let milliseconds = u64::try_from(now.tv_nsec / 1_000_000).unwrap_or(0); // nor is its fraction
+    // The boot-time clock is never negative, so neither conversion can fail.
+    let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
+    let milliseconds = u64::try_from(now.tv_nsec / 1_000_000).unwrap_or(0);
     seconds * 1_000 + milliseconds
 }
 

@@ -54,7 +54,8 @@ impl Slots {
         let slot = Slot {
             slots: Arc::clone(self),
             last_use: AtomicU64::new(self.enqueue(evict)),
-            _permit: permit.expect("open"), // nothing closes the semaphore
+            // The semaphore is never closed, so acquiring a permit cannot fail.
+            _permit: permit.expect("open"),
         };
         (slot, evicted)
     }

@@ -46,7 +46,8 @@ impl Registry {
         let mut text = String::new();
         match encode(&mut text, &self.lock()) {
             Ok(()) => text,
-            Err(fmt::Error) => String::new(), // cannot be: a String takes everything
+            // This cannot happen, because writing to a `String` never fails.
+            Err(fmt::Error) => String::new(),
         }
     }
 

@@ -86,7 +86,9 @@ pub(super) async fn run(
     request.node.clone_from(&call.session.identity.node);
     request.boot_id.clone_from(&call.session.identity.boot_id);
     if let Some(response) = call.pods.attachments().offline_response(&key) {
-        return Ok(response); // a repeat of an ADD that the servers have not heard of yet
+        // This repeats an ADD that the agent served without the servers and has not yet reported to
+        // them, so return the same response.
+        return Ok(response);
     }
     call.scanner.before_add(&key.network, call.deadline).await;
     if !call.session.is_leader_unreachable() {

@@ -88,7 +88,8 @@ fn compare(
         ..AssignedAddress::default()
     };
     Ok(CheckResponse {
-        revision: 0, // the servers' to say
+        // Only the servers know the revision, and this response does not come from them.
+        revision: 0,
         addresses: known.iter().map(address).collect(),
     })
 }

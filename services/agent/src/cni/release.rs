@@ -158,7 +158,8 @@ async fn queue_release(
     let written = spawn_blocking(move || session.outbox.push(pending)).await;
     match written {
         Ok(Ok(())) => Ok(ReleaseResponse {
-            revision: 0, // the servers' to say
+            // Only the servers know the revision, and the release is still queued for them.
+            revision: 0,
             released: true,
         }),
         Ok(Err(error @ Error::Full)) => Err(refusal(RefusalCode::Busy, error.to_string())),

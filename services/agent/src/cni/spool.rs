@@ -66,7 +66,8 @@ impl Spool {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if name.starts_with('.') {
-                continue; // the plugin is writing it
+                // Skip this temporary file, because the CNI plugin has not finished writing it.
+                continue;
             }
             match ReleaseRequest::decode(&fs::read(&path)?[..]) {
                 Ok(release) => self.enqueue(&release)?,
@@ -99,7 +100,8 @@ impl Spool {
         for key in matching_keys {
             let known = self.0.pods.attachments().get(&key).cloned();
             if known.is_some_and(|known| known.invoked_at_ms > release.invoked_at_ms) {
-                continue; // the sandbox was attached again since
+                // An ADD attached the sandbox again after this DEL, so keep the attachment.
+                continue;
             }
             let release = ReleaseRequest {
                 attachment: Some(AttachmentKey::from(&key)),

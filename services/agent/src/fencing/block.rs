@@ -31,7 +31,8 @@ pub fn carry_out(order: &BlockOrder, pods: &Pods, kernel: &Kernel) -> io::Result
         .as_ref()
         .is_some_and(|allocation| allocation.generation > order.generation)
     {
-        return Ok(()); // the servers have bound the attachment again
+        // The order is outdated, because the servers have since bound the attachment again.
+        return Ok(());
     }
     let has_veth = || if_nametoindex(key.owner().veth_name().as_str()).is_ok();
     let mut is_cut_off = record.link.is_some() || has_veth();

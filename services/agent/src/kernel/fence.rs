@@ -70,7 +70,9 @@ impl Fences {
         let is_same =
             |known: &Fence| known.sandbox == *sandbox && known.rules.addresses == addresses;
         if self.all.lock().get(key).is_some_and(is_same) {
-            return Ok(()); // asked twice; the pod may be speaking already
+            // The same fence is already installed. Do not close it again, because the pod may
+            // already be using its addresses.
+            return Ok(());
         }
         let fence = Fence::install(key, sandbox, addresses)?;
         self.all.lock().insert(key.clone(), fence);

@@ -195,7 +195,9 @@ pub fn announce(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
 /// Sends several gratuitous ARPs or neighbour advertisements, so that hosts on the link send these
 /// addresses' packets to this interface.
 pub fn announce_now(interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
-    let link = Link::open(interface, eth::ARP)?; // nobody listens
+    // The protocol only selects which frames the socket receives. We never read from this socket,
+    // so ARP also works for IPv6 addresses.
+    let link = Link::open(interface, eth::ARP)?;
     for count in 0..ANNOUNCEMENTS {
         if count > 0 {
             thread::sleep(BETWEEN_ANNOUNCEMENTS);

@@ -130,7 +130,8 @@ fn encode(fact: &Report) -> EncodedFact {
 
 /// Decodes a stored fact into a report with the given stream version.
 pub(super) fn report(sent: &[u8], version: u64) -> FactsReport {
-    let report = FactsReport::decode(sent).unwrap_or_default(); // we wrote it ourselves
+    // We encoded these bytes ourselves, so decoding them cannot fail.
+    let report = FactsReport::decode(sent).unwrap_or_default();
     FactsReport { version, ..report }
 }
 

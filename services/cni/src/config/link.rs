@@ -48,7 +48,8 @@ pub fn read(top: &Section<'_>, ipam: &Ipam) -> Result<LinkOptions, Error> {
     }
     Ok(LinkOptions {
         mode: one_of(top, "mode", &MODES)?,
-        mtu: mtu as u32, // checked above
+        // The range check above ensures that the MTU fits in a `u32`.
+        mtu: mtu as u32,
         uplink: ipam::name(top, "uplink", "", LINK_NAME_BYTES_MAX)?,
         node_cidrs: top
             .texts("node_cidrs")?

@@ -102,7 +102,8 @@ impl Route {
     pub fn to_wire(&self) -> Result<PodRoute, Error> {
         let metric = match (self.gateway, self.numbers.as_slice()) {
             (None, []) => 0,
-            (None, [("priority", metric)]) => *metric as u32, // see NUMBERS
+            // Parsing checked the priority against its limit in `NUMBERS`, so it fits in a `u32`.
+            (None, [("priority", metric)]) => *metric as u32,
             _ => {
                 let message = format!(
                     "ipam.routes has the unsupported entry {}; when berth-cni is the main plugin, a route may have only dst and priority",

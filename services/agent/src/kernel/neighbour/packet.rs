@@ -221,7 +221,8 @@ fn neighbour(kind: u8, flags: u8, target: Ipv6Addr, link: Option<Mac>) -> Vec<u8
 
 fn ipv6(own: Mac, source: Ipv6Addr, group: Ipv6Addr, message: &[u8]) -> Vec<u8> {
     let [.., a, b, c, d] = group.octets();
-    let length = u8::try_from(message.len()).unwrap_or(u8::MAX); // 24 or 32
+    // The message is 24 or 32 bytes long, so its length always fits in a `u8`.
+    let length = u8::try_from(message.len()).unwrap_or(u8::MAX);
     let mut message = message.to_vec();
     let hop_limit = 255;
     let pseudo = [
@@ -252,7 +253,8 @@ fn checksum(bytes: &[u8]) -> u16 {
     let sum: u32 = words.sum();
     let folded = (sum & 0xffff) + (sum >> 16);
     let folded = (folded & 0xffff) + (folded >> 16);
-    !u16::try_from(folded).unwrap_or(u16::MAX) // two foldings leave sixteen bits
+    // After the carry is folded in twice, the sum always fits in 16 bits.
+    !u16::try_from(folded).unwrap_or(u16::MAX)
 }
 
 #[cfg(test)]

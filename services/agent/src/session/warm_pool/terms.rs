@@ -17,7 +17,8 @@ pub fn why_leader_is_needed(terms: &Lending, request: &AllocateRequest) -> Optio
     }
     let pod = request.pod.clone().unwrap_or_default();
     if pod.name.is_empty() {
-        return None; // no claim and no annotation is of a pod without a name
+        // A pod without a name cannot have a claim or an annotation.
+        return None;
     }
     if terms.reserved_everywhere {
         return Some("a PodNetworking that can match any namespace may give the pod a static address or another vSwitch; make it select \
