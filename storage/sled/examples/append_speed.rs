@@ -265,8 +265,10 @@ fn query_speed(
 }
 
 fn record(revision: u64) -> Record {
-    let pod = noise(revision, 8);
-    let pod: String = pod.iter().map(|byte| format!("{byte:02x}")).collect();
+    let pod: String = noise(revision, 8)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     let address = noise(revision, 4);
     let address = u32::from_le_bytes(address.try_into().unwrap_or_default()) % 200_000;
     let keys = [
@@ -276,14 +278,14 @@ fn record(revision: u64) -> Record {
         format!("uid/{pod}"),
         format!("ns/{}", revision % 50),
     ];
-    let body = format!(
+    let text = format!(
         "bind address 10.{address} to pod web-{pod} in namespace shop-{} on node worker-{:04}; by agent of worker-{:04}; {pod}{pod}; \
          before: free since {revision}, after: bound by generation {revision}; cause: add; reason: none",
         revision % 50,
         revision % 1000,
         revision % 1000,
     );
-    let mut body = body.into_bytes();
+    let mut body = text.into_bytes();
     body.resize(300, b'.');
     let chain = noise(revision, 32);
     Record {

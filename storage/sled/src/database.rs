@@ -401,8 +401,8 @@ fn is_lock_held(error: &sled::Error) -> bool {
 fn remove_unfinished_snapshots(path: &Path) -> Result<(), Error> {
     for entry in fs::read_dir(path).map_err(Error::io("list", path))? {
         let entry = entry.map_err(Error::io("list", path))?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
+        let file_name = entry.file_name();
+        let name = file_name.to_string_lossy();
         if name.starts_with("snap.") && name.ends_with(".generating") {
             fs::remove_file(entry.path()).map_err(Error::io("remove", &entry.path()))?;
         }

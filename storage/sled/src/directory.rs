@@ -297,8 +297,8 @@ impl Directory {
     /// Returns `Damaged` if the log is corrupt or was copied from another data directory, or an IO
     /// error.
     pub fn log(&self) -> Result<SledLog, Error> {
-        let log = SledLog::open(&self.path.join(LOG), self.options.database)?;
-        let log = log.with_owner_checked(self.identity.store)?;
+        let log = SledLog::open(&self.path.join(LOG), self.options.database)?
+            .with_owner_checked(self.identity.store)?;
         Ok(log.with_lock(self.lock.clone()))
     }
 

@@ -188,8 +188,8 @@ impl SledLog {
         if let Some(membership) = &batch.membership {
             head.membership = membership.clone();
         }
-        if let Some(floor) = batch.compact_to {
-            head.compact_to(floor)?;
+        if let Some((index, term)) = batch.compact_to {
+            head.compact_to(index, term)?;
         }
         let tail = tail.finish();
         self.database.apply(changes, &head.encode())?;

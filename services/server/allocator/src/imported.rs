@@ -40,7 +40,7 @@ pub(crate) fn ipam_claim(
     };
     let reference = fact.ipam_claims.get(key.interface.as_str())?;
     let vm = fact.owner.strip_prefix(INSTANCE)?;
-    let object = |kind, name| match facts.object((&key.cluster, &pod.namespace), kind, name) {
+    let object = |kind, name| match facts.object(&key.cluster, &pod.namespace, kind, name) {
         Object::Known(object, _) => Some(object),
         _ => None,
     };

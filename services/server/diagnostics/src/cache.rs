@@ -44,8 +44,8 @@ impl<T: Send + Sync + 'static> Cache<T> {
     ) -> Result<Arc<T>, Failure> {
         let asked = Instant::now();
         let within = |age: Duration| {
-            let last = self.last.borrow();
-            let last = last.as_ref()?;
+            let guard = self.last.borrow();
+            let last = guard.as_ref()?;
             (last.term == term && last.begun + age > asked).then(|| Arc::clone(&last.value))
         };
         if let Some(value) = within(age_max) {

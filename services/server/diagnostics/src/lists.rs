@@ -160,8 +160,8 @@ mod tests {
     use super::*;
 
     fn many(reason: Reason, count: usize) -> Vec<Finding> {
-        let one = |node| Finding::new(reason.clone(), Subject::node(node), String::new());
-        (0..count).map(one).collect()
+        let finding = |node| Finding::new(reason.clone(), Subject::node(node), String::new());
+        (0..count).map(finding).collect()
     }
 
     /// Promise: warnings that are cut off are counted, and a list that fits says nothing (the control).

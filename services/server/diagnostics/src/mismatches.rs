@@ -14,7 +14,7 @@ use berth_domain::row::{Allocation, ClaimState};
 use berthd_allocator::request::{AddressRequest, Pod};
 use berthd_facts::annotations::{socket_services, unknown_annotation_warnings};
 use berthd_facts::{Facts, INSTANCE, NamedPod, PodFact};
-use berthd_leader::Backend;
+use berthd_leader::{Backend, DefinitionKey};
 use berthd_replica::failure::Failure;
 use difference::Comparison;
 use running::{FreeSlots, Running};
@@ -127,11 +127,11 @@ pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRe
     let Some(row) = rows.first() else {
         return AddressRequest::of_pod(pod, ledger);
     };
-    let place = (
-        row.key.cluster.clone(),
-        row.key.network.clone(),
-        row.pod.namespace.clone(),
-    );
+    let place = DefinitionKey {
+        cluster: row.key.cluster.clone(),
+        network: row.key.network.clone(),
+        namespace: row.pod.namespace.clone(),
+    };
     let definitions = backend.admission.definitions();
     let peer_annotations = definitions
         .get(&place)

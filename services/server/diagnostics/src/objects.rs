@@ -29,7 +29,8 @@ pub(crate) async fn list(
     let changed = changed_in_cloud(&ledger, backend).await;
     let of_policies = policies.troubles().await?;
     let unschedulable = scheduling::unschedulable(backend).await?;
-    let (backend, facts) = (backend.clone(), backend.reads.facts().clone());
+    let facts = backend.reads.facts().clone();
+    let backend = backend.clone();
     let found = tokio::task::spawn_blocking(move || {
         let mut found = audit::findings(&ledger, &backend);
         found.extend(nodes(&ledger, &backend));

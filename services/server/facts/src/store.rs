@@ -282,8 +282,10 @@ impl Facts {
         state.sessions += 1;
         let number = state.sessions;
         let stale_after_ms = state.stale_after_ms;
-        let known = state.clusters.entry(cluster.clone());
-        let known = known.or_insert_with(|| Cluster::new(stale_after_ms));
+        let known = state
+            .clusters
+            .entry(cluster.clone())
+            .or_insert_with(|| Cluster::new(stale_after_ms));
         let now_ms = self.inner.clock.now_ms();
         known.check_begin(begin.epoch, now_ms)?;
         known.session = number;
@@ -719,15 +721,20 @@ impl Cluster {
         let last = lists.max_by_key(|list| list.last_report_ms);
         let silent_ms = last.map_or(0, |list| now_ms.saturating_sub(list.last_report_ms));
         let is_over = self.ended || silent_ms > self.stale_after_ms;
-        let newest = match epoch >= OPERATOR_EPOCH_MIN {
+        let newest = if epoch >= OPERATOR_EPOCH_MIN {
             // If the previous operator has stopped reporting, accept any epoch. An epoch contains
             // the Lease's fencing token, and a restore of etcd can lower that token. Accepting it
             // is safe, because a deposed operator exits before its Lease expires. An operator that
             // still connects must therefore hold the Lease.
-            true if silent_ms > self.stale_after_ms => 0,
-            true => self.highest_operator_epoch,
-            false if is_over => 0,
-            false => self.epoch,
+            if silent_ms > self.stale_after_ms {
+                0
+            } else {
+                self.highest_operator_epoch
+            }
+        } else if is_over {
+            0
+        } else {
+            self.epoch
         };
         if epoch >= newest {
             return Ok(());
@@ -748,10 +755,12 @@ impl Cluster {
     fn usable(&self, now_ms: u64) -> Result<Option<&List>, String> {
         if let Some(list) = &self.current {
             let age_ms = now_ms.saturating_sub(list.last_report_ms);
-            return match age_ms <= self.stale_after_ms {
-                true => Ok(Some(list)),
-                false if self.ended => Ok(None),
-                false => Err(format!("are {} s old", age_ms / 1_000)),
+            return if age_ms <= self.stale_after_ms {
+                Ok(Some(list))
+            } else if self.ended {
+                Ok(None)
+            } else {
+                Err(format!("are {} s old", age_ms / 1_000))
             };
         }
         match self.expected_until_ms {

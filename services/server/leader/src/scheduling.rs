@@ -104,7 +104,8 @@ pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> 
 pub async fn placement(
     backend: &Backend,
     network: PodNetwork,
-    (namespace, name): (Namespace, PodName),
+    namespace: Namespace,
+    name: PodName,
     pod: v1::PodFact,
 ) -> Result<v1::GetPodPlacementResponse, Failure> {
     let facts = backend.reads.facts();

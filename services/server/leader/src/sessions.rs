@@ -223,10 +223,9 @@ impl NodeSessions {
         }
         recorded?;
         if !renewal.returned.is_empty() {
-            let agent = (renewal.node.clone(), epoch);
             let returned = renewal.returned.clone();
             let taken = self
-                .take_returned(agent, returned, renewal.returned_at)
+                .take_returned(renewal.node.clone(), epoch, returned, renewal.returned_at)
                 .await;
             if let Err(failure) = taken {
                 tracing::debug!(%failure, "what an agent returns is not taken yet");

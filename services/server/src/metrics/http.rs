@@ -21,7 +21,8 @@ const PROMOTED_WITHIN: Duration = Duration::from_secs(60);
 
 pub fn router(
     registry: Registry,
-    (gauges, backend): (Gauges, Backend),
+    gauges: Gauges,
+    backend: Backend,
     is_ready: impl Fn() -> bool + Clone + Send + Sync + 'static,
 ) -> Router {
     let started = Instant::now();

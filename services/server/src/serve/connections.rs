@@ -60,7 +60,8 @@ struct Server {
 /// Accepts and serves connections until `shutdown` completes and the calls in progress have been
 /// answered.
 pub async fn serve(
-    (listener, acceptor): (Listener, Option<Acceptor>),
+    listener: Listener,
+    acceptor: Option<Acceptor>,
     limits: Limits,
     entry: Entry,
     shutdown: impl Future<Output = ()>,
@@ -244,7 +245,7 @@ mod tests {
             keepalive_timeout: IDLE_TIMEOUT,
             age: Duration::MAX,
         };
-        tokio::spawn(serve((listener, None), limits, entry, pending()));
+        tokio::spawn(serve(listener, None, limits, entry, pending()));
         let handshake = h2::client::handshake(socket.expect("connected"));
         let (mut sender, connection) = handshake.await.expect("HTTP/2");
         let connection = tokio::spawn(connection);

@@ -58,6 +58,14 @@ pub struct BoundListener {
     pub calls: Calls,
 }
 
+/// The components that answer calls on the client listener.
+pub struct ClientHandlers {
+    pub routes: Routes,
+    pub queries: Queries,
+    pub network: Network,
+    pub policies: NetworkPolicies,
+}
+
 // === impl BoundListener ===
 
 impl BoundListener {
@@ -65,29 +73,26 @@ impl BoundListener {
     pub async fn clients(
         self,
         backend: Backend,
-        (routes, queries, network, policies): (Routes, Queries, Network, NetworkPolicies),
+        handlers: ClientHandlers,
         health: HealthServer<impl Health>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), Error> {
         let services = Services::new(backend.reads.clone());
         let direct = AllocatorService::new(backend);
         let limits = self.client_limits();
-        let routes = reflection::add_to(routes.add_service(health));
+        let routes = reflection::add_to(handlers.routes.add_service(health));
         let entry = Entry {
             without_certificate: Caller::local(),
             calls: self.calls,
             routes: routes.prepare(),
             allocator: Some(direct),
-            queries: Some(queries),
-            network: Some(network),
+            queries: Some(handlers.queries),
+            network: Some(handlers.network),
             services: Some(services),
-            policies: Some(policies),
+            policies: Some(handlers.policies),
         };
-        let listener = (
-            self.listener,
-            acceptor(self.certificates, self.revocations)?,
-        );
-        connections::serve(listener, limits, entry, shutdown).await;
+        let acceptor = acceptor(self.certificates, self.revocations)?;
+        connections::serve(self.listener, acceptor, limits, entry, shutdown).await;
         Ok(())
     }
 
@@ -145,11 +150,8 @@ impl BoundListener {
             services: None,
             policies: None,
         };
-        let listener = (
-            self.listener,
-            acceptor(self.certificates, self.revocations)?,
-        );
-        connections::serve(listener, limits, entry, shutdown).await;
+        let acceptor = acceptor(self.certificates, self.revocations)?;
+        connections::serve(self.listener, acceptor, limits, entry, shutdown).await;
         Ok(())
     }
 }
@@ -193,7 +195,8 @@ pub fn services(
 /// Serves `/metrics` and the console until `shutdown` completes. If certificates are given, uses
 /// TLS and requires a client certificate.
 pub async fn serve_metrics(
-    (listener, certificates): (Listener, Option<Certificates>),
+    listener: Listener,
+    certificates: Option<Certificates>,
     revocations: Arc<Revocations>,
     router: axum::Router,
     shutdown: impl Future<Output = ()> + Send,

@@ -331,13 +331,13 @@ impl Running {
                 .watch_locked_out(certificates);
             self.background_tasks.push(tokio::spawn(watch));
         }
-        let peers = BoundListener {
+        let peer_listener = BoundListener {
             listener: bound.peer,
             certificates: self.dialer.certificates.clone(),
             revocations: Arc::clone(&revocations),
             calls: calls.clone(),
         };
-        let peers = peers.peers(
+        let peers = peer_listener.peers(
             self.local_member.clone(),
             Arc::clone(&self.replica),
             self.closed(),
@@ -353,25 +353,25 @@ impl Running {
         };
         let clients = self.serve(clients.clients(
             self.engine.backend(),
-            (
-                gateway.routes.clone(),
-                self.queries.clone(),
-                self.network.clone(),
-                self.policies.clone(),
-            ),
+            listeners::ClientHandlers {
+                routes: gateway.routes.clone(),
+                queries: self.queries.clone(),
+                network: self.network.clone(),
+                policies: self.policies.clone(),
+            },
             health,
             self.closed(),
         ));
         let follow = health::follow(reporter, self.engine.role(), self.closed());
         self.background_tasks.push(tokio::spawn(follow));
         let role = self.engine.role();
-        let scrapes = metrics::router(metrics, (gauges, self.engine.backend()), move || {
+        let scrapes = metrics::router(metrics, gauges, self.engine.backend(), move || {
             health::reaches_a_leader(&role.borrow())
         });
         let console = berth_console::router(Arc::new(move |request| gateway.session(request)));
         let scrapes = scrapes.merge(self.queries.wrap_console(console));
         let scrapes =
-            listeners::serve_metrics((bound.metrics, secure), revocations, scrapes, self.closed());
+            listeners::serve_metrics(bound.metrics, secure, revocations, scrapes, self.closed());
         let scrapes = self.serve(scrapes);
         self.listener_tasks = vec![clients, scrapes];
     }

@@ -73,7 +73,7 @@ impl Standby<'_> {
         let secure = self.certificates.clone().filter(|_| bound.metrics_secure);
         tokio::try_join!(
             clients.standby(routes.fallback(refuse).into()),
-            listeners::serve_metrics((bound.metrics, secure), revocations, probes, pending()),
+            listeners::serve_metrics(bound.metrics, secure, revocations, probes, pending()),
         )?;
         Ok(())
     }

@@ -93,10 +93,12 @@ async fn a_del_frees_or_names_the_field() {
         client.allocate(add(&name)).await.expect("an address");
         let field = named(client.release(without(del(&name), omitted)).await);
         let lacks = |field| omitted.contains(field);
-        let expected = match lacks("boot_id") {
-            true if lacks("node") && lacks("attachment") => "node",
-            false if lacks("invoked_at_ms") => "invoked_at_ms",
-            _ => "",
+        let expected = if lacks("boot_id") && lacks("node") && lacks("attachment") {
+            "node"
+        } else if !lacks("boot_id") && lacks("invoked_at_ms") {
+            "invoked_at_ms"
+        } else {
+            ""
         };
         assert_eq!(field, expected, "without {omitted}");
         assert_eq!(

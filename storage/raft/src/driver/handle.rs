@@ -89,8 +89,11 @@ impl Shared {
     /// it as an input for the replica. A store id identifies a member's data directory. Returns
     /// `None` if the map has not been set since the previous call.
     pub(super) fn take_known_stores(&self) -> Option<Input> {
-        let stores = self.known_stores.lock();
-        let stores = stores.unwrap_or_else(PoisonError::into_inner).take();
+        let stores = self
+            .known_stores
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         stores.map(Input::KnownStores)
     }
 }

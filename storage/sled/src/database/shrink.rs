@@ -62,7 +62,8 @@ impl Database {
     /// Starts copying the database into a smaller file. Returns false if the copy could not be
     /// created.
     pub(crate) fn begin_shrinking(&mut self, record_bytes: u64) -> Result<bool, Error> {
-        (self.draft, self.sizes_at_last_shrink) = (None, (self.file_bytes()?, record_bytes));
+        self.sizes_at_last_shrink = (self.file_bytes()?, record_bytes);
+        self.draft = None;
         match self.open_draft() {
             Ok(draft) => self.draft = Some(Box::new(draft)),
             Err(error) => self.give_up(&error),

@@ -114,10 +114,12 @@ impl HistoryWriter {
     }
 
     fn fill(&mut self, mut records: Vec<Record>) -> Result<(), Error> {
-        let (Some(first), Some(last)) = (records.first(), records.last()) else {
+        let (Some(first_record), Some(last_record)) = (records.first(), records.last()) else {
             return Ok(());
         };
-        let (first, last, chain) = (first.revision, last.revision, last.chain);
+        let first = first_record.revision;
+        let last = last_record.revision;
+        let chain = last_record.chain;
         let head = &mut self.head;
         let gap = head.gaps.iter_mut().find(|gap| gap.first == first);
         let Some(gap) = gap.filter(|gap| gap.last >= last) else {

@@ -63,7 +63,7 @@ impl Head {
 
     /// Marks the log as compacted up to `index`. Does nothing if it is already compacted that far.
     /// Fails if `index` is beyond the last entry, which would leave a hole.
-    pub(super) fn compact_to(&mut self, (index, term): (u64, u64)) -> Result<(), Error> {
+    pub(super) fn compact_to(&mut self, index: u64, term: u64) -> Result<(), Error> {
         if index <= self.truncated_index {
             return Ok(());
         }

@@ -35,7 +35,7 @@ pub(super) async fn list(
     let size = decode::page_size(request.page_size)?;
     if request.only_with_warnings {
         let after = Generation(decode::page_number(&request.page_token)?);
-        return list_mismatched(service, (after, size)).await;
+        return list_mismatched(service, after, size).await;
     }
     let mut next = cursor::read(&request.page_token)?;
     let filter = Arc::new(Filter {
@@ -67,7 +67,8 @@ pub(super) async fn list(
 /// Returns one page of the allocations that do not match what their pods ask for in Kubernetes.
 async fn list_mismatched(
     service: &AdminService,
-    (after, size): (Generation, usize),
+    after: Generation,
+    size: usize,
 ) -> Result<v1::ListAllocationsResponse, Failure> {
     let found = mismatches::find(&service.backend, None).await?;
     let mut left = { found.into_iter() }

@@ -49,7 +49,7 @@ pub(super) async fn create(
     let security_groups = groups(&request.security_groups)?;
     let vswitches = vswitches(&request)?;
     pod_networking::check_claim(service, &claim).await?;
-    let repeated = addresses_of_first_attempt(service, (caller, &change)).await?;
+    let repeated = addresses_of_first_attempt(service, caller, &change).await?;
     if request.declared_wall_ms != 0 && repeated.is_none() {
         let declared = give_way::Declaration {
             name: claim.clone(),
@@ -101,7 +101,7 @@ async fn propose_somewhere(
         let query = move |ledger: &Ledger| match running {
             Some(claim)
                 if let Some(kept) =
-                    addresses_of_running_pod(ledger, &claim, (&names, &wanted.ranges)) =>
+                    addresses_of_running_pod(ledger, &claim, &names, &wanted.ranges) =>
             {
                 kept
             }
@@ -187,7 +187,8 @@ fn vswitches(request: &v1::CreateClaimRequest) -> decode::Decoded<Vec<VSwitchNam
 /// If this request is a retry, returns the addresses that its first attempt got.
 async fn addresses_of_first_attempt(
     service: &AdminService,
-    (caller, change): (&Caller, &decode::Change),
+    caller: &Caller,
+    change: &decode::Change,
 ) -> Result<Option<Vec<AddressRange>>, Failure> {
     let before = service
         .backend
@@ -208,7 +209,8 @@ async fn addresses_of_first_attempt(
 fn addresses_of_running_pod(
     ledger: &Ledger,
     claim: &ClaimName,
-    (names, ranges): (&[VSwitchName], &[AddressRange]),
+    names: &[VSwitchName],
+    ranges: &[AddressRange],
 ) -> Option<Placed> {
     let row = find_adoptable_allocation(ledger, claim)?;
     let vswitch = ledger.vswitch(row.vswitch).cloned()?;
@@ -419,8 +421,13 @@ pub(super) async fn list(
         return orphans::list(service, namespace, after, size).await;
     }
     let page = service.read_ledger(request.stale, move |ledger| {
-        let asked = (namespace.as_ref(), request.ending_within_ms);
-        let (claims, next_page_token, revision) = view::claims(ledger, asked, after, size);
+        let (claims, next_page_token, revision) = view::claims(
+            ledger,
+            namespace.as_ref(),
+            request.ending_within_ms,
+            after,
+            size,
+        );
         v1::ListClaimsResponse {
             claims,
             next_page_token,

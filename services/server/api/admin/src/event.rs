@@ -562,8 +562,12 @@ impl Writer<'_> {
     }
 
     fn claim(&self, row: &Claim) -> String {
-        let addresses: Vec<String> = row.addresses.iter().map(ToString::to_string).collect();
-        let addresses = addresses.join(" ");
+        let addresses = row
+            .addresses
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(" ");
         let policy = release_policy::text(row.policy);
         let policy = match &row.description {
             Some(description) => format!("{policy}, \"{description}\""),

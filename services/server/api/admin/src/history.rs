@@ -76,7 +76,7 @@ pub(super) async fn list(
         subject: tagged.unwrap_or_else(|| query.subject.clone()),
         ..query.clone()
     };
-    let read = read(service, narrowed, (words, selection), revision);
+    let read = read(service, narrowed, words, selection, revision);
     let (mut page, mut last, mut hidden) = read.await?;
     let mut imports = BTreeMap::new();
     if request.fold_imports && !is_search {
@@ -164,7 +164,8 @@ async fn indexed_subject(
 async fn read(
     service: &AdminService,
     query: Query,
-    (words, selection): (Option<Words>, Selection),
+    words: Option<Words>,
+    selection: Selection,
     at_least: Revision,
 ) -> Result<(Page, Revision, Vec<Revision>), Failure> {
     let history = service.backend.reads.history();
@@ -245,8 +246,10 @@ pub(super) async fn state(
         })
         .await?;
     let reader = service.backend.reads.history();
-    let place = (address, at.unwrap_or(u64::MAX));
-    let (vswitch, then) = reader.address_state_at(place, revision, now).await?;
+    let at_wall_ms = at.unwrap_or(u64::MAX);
+    let (vswitch, then) = reader
+        .address_state_at(address, at_wall_ms, revision, now)
+        .await?;
     let Some(vswitch) = vswitch else {
         return Ok(v1::WhoHasResponse {
             address: address.to_string(),

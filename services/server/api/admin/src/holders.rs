@@ -48,7 +48,7 @@ pub(super) async fn list(
         ..Default::default()
     };
     if let Some(at) = at {
-        let then = rewind(service, rows.clone(), (at, revision)).await?;
+        let then = rewind(service, rows.clone(), at, revision).await?;
         answer.left_out = shrunk_subnet_warnings(&then, &rows, range);
         rows = then;
     }
@@ -129,7 +129,8 @@ fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
 pub(super) async fn rewind(
     service: &AdminService,
     mut rows: Rows,
-    (wall_ms, revision): (u64, Revision),
+    wall_ms: u64,
+    revision: Revision,
 ) -> Result<Rows, Failure> {
     let mut query = Query {
         subject: Subject::VSwitches,

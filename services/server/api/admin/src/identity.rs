@@ -135,8 +135,10 @@ fn target(name: &str) -> Decoded<Caller> {
 /// "0a:1b" or "0xA1B".
 fn serial(text: &str) -> Decoded<SerialNumber> {
     let upper = text.trim().to_ascii_uppercase();
-    let digits = upper.trim_start_matches("SERIAL=").trim_start_matches("0X");
-    let digits = digits.replace([':', ' '], "");
+    let digits = upper
+        .trim_start_matches("SERIAL=")
+        .trim_start_matches("0X")
+        .replace([':', ' '], "");
     let number = match digits.trim_start_matches('0') {
         // Reject a text without digits. Treating it as "no serial number" would revoke the whole
         // identity.

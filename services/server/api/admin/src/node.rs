@@ -38,11 +38,11 @@ pub(super) async fn register(
     let pool = pool(service, &request.pool).await?;
     let instance_type = name("instance_type", &request.instance_type, InstanceType::new)?;
     let identity = identity(service, &request).await?;
-    let wanted = (
+    let wanted = NodeSettings {
         identity,
         instance_type,
-        pool.as_ref().map(|(row, _)| row.id),
-    );
+        pool: pool.as_ref().map(|(row, _)| row.id),
+    };
     let again = wanted.clone();
     let there = service
         .backend
@@ -52,10 +52,11 @@ pub(super) async fn register(
         Some(room) => room,
         None => {
             let pool = pool.as_ref().map(|(row, stack)| (row.mode, *stack));
-            let room = service
-                .backend
-                .cloud
-                .node_capacity(&wanted.1, pool, request.allow_few_pods);
+            let room = service.backend.cloud.node_capacity(
+                &wanted.instance_type,
+                pool,
+                request.allow_few_pods,
+            );
             room.await?
         }
     };
@@ -224,17 +225,19 @@ async fn pool(
 }
 
 /// The identity, instance type and pool that a node is to be registered with.
-type NodeSettings = (NodeIdentity, InstanceType, Option<NodePoolId>);
+#[derive(Clone)]
+struct NodeSettings {
+    identity: NodeIdentity,
+    instance_type: InstanceType,
+    pool: Option<NodePoolId>,
+}
 
 /// Returns the node's stored capacity if it is already registered with this instance type and pool.
 /// Such a node was accepted under the limits that applied then, so registering it again must not
 /// check it against the current ones.
-fn registered_capacity(
-    ledger: &Ledger,
-    (identity, instance_type, pool): &NodeSettings,
-) -> Option<Capacity> {
-    let known = ledger.node_identified(identity)?;
-    let is_same = known.instance_type == *instance_type && known.pool == *pool;
+fn registered_capacity(ledger: &Ledger, settings: &NodeSettings) -> Option<Capacity> {
+    let known = ledger.node_identified(&settings.identity)?;
+    let is_same = known.instance_type == settings.instance_type && known.pool == settings.pool;
     is_same.then_some(Capacity {
         eni_slots: known.eni_slots,
         addresses_per_eni: known.addresses_per_eni,
@@ -243,14 +246,14 @@ fn registered_capacity(
 
 fn command(
     request: &v1::RegisterNodeRequest,
-    (identity, instance_type, pool): NodeSettings,
+    settings: NodeSettings,
     room: Capacity,
 ) -> Decoded<RegisterNode> {
     Ok(RegisterNode {
         name: name("name", &request.name, NodeName::parse_lenient)?,
-        identity,
+        identity: settings.identity,
         zone: name("zone", &request.zone, Zone::new)?,
-        instance_type,
+        instance_type: settings.instance_type,
         eni_slots: room.eni_slots,
         addresses_per_eni: room.addresses_per_eni,
         warm_target: number(
@@ -258,7 +261,7 @@ fn command(
             request.warm_target,
             0..=limits::WARM_TARGET_MAX,
         )?,
-        pool,
+        pool: settings.pool,
         joined: false,
     })
 }
@@ -285,7 +288,12 @@ mod tests {
                 unreachable!("it is one")
             };
             let instance_type = InstanceType::new(instance_type).expect("a name");
-            registered_capacity(&ledger, &(command.identity, instance_type, command.pool))
+            let settings = NodeSettings {
+                identity: command.identity,
+                instance_type,
+                pool: command.pool,
+            };
+            registered_capacity(&ledger, &settings)
         };
         assert_eq!(again("one", ""), Some(Capacity::default()));
         assert_eq!(again("one", "ecs.g6.large"), None);

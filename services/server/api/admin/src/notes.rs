@@ -47,7 +47,8 @@ pub(super) async fn reserve(
         .await?;
     note(
         service,
-        (caller, request.change),
+        caller,
+        request.change,
         row.name.clone(),
         Note::Reserve(reservation),
     )
@@ -62,7 +63,8 @@ pub(super) async fn unreserve(
     let (range, row) = locate(service, request.range).await?;
     note(
         service,
-        (caller, request.change),
+        caller,
+        request.change,
         row.name.clone(),
         Note::Unreserve(range),
     )
@@ -85,7 +87,8 @@ pub(super) async fn set_tags(
         .collect::<Decoded<_>>()?;
     note(
         service,
-        (caller, request.change),
+        caller,
+        request.change,
         vswitch,
         Note::Tags { set, remove },
     )
@@ -99,7 +102,7 @@ pub(super) async fn set_namespaces(
 ) -> Result<v1::VSwitch, Failure> {
     let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
     let limit = namespaces(&request.namespaces)?;
-    note(service, (caller, request.change), vswitch, limit).await
+    note(service, caller, request.change, vswitch, limit).await
 }
 
 pub(super) fn namespaces(texts: &[String]) -> Decoded<Note> {
@@ -120,7 +123,7 @@ pub(super) async fn set_network_ranges(
         network: name("network", &request.network, NetworkName::new)?,
         ranges: merge(decode::ranges("ranges", &request.ranges)?),
     });
-    note(service, (caller, request.change), vswitch, ranges).await
+    note(service, caller, request.change, vswitch, ranges).await
 }
 
 /// Parses a tag key. Berth gives a meaning to one key, `warn-at`. Misspellings such as `warnAt` or
@@ -179,7 +182,8 @@ async fn locate(
 
 async fn note(
     service: &AdminService,
-    (caller, change): (&Caller, Option<v1::Change>),
+    caller: &Caller,
+    change: Option<v1::Change>,
     name: VSwitchName,
     note: Note,
 ) -> Result<v1::VSwitch, Failure> {

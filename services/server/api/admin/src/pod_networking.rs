@@ -102,7 +102,8 @@ pub(super) async fn set(
         if let Some(refusal) = refused {
             return Err(Failure::Refused(refusal));
         }
-        let shown = with_reach(service, copy.clone(), found?).await;
+        let (rule_name, all) = found?;
+        let shown = with_reach(service, copy.clone(), rule_name, all).await;
         let mut shown = readiness::check_servable(service, copy, vec![shown], false)
             .await?
             .remove(0);
@@ -169,7 +170,8 @@ async fn find(
         (rule_with_all(ledger, name), ledger.clone())
     });
     let (found, ledger) = query.await?;
-    let shown = with_reach(service, ledger.clone(), found?).await;
+    let (name, all) = found?;
+    let shown = with_reach(service, ledger.clone(), name, all).await;
     Ok(
         readiness::check_servable(service, ledger, vec![shown], !stale)
             .await?
@@ -205,7 +207,8 @@ fn pod_networkings(ledger: &Ledger) -> PodNetworkings {
 async fn with_reach(
     service: &AdminService,
     ledger: Ledger,
-    (name, all): (PodNetworkingName, PodNetworkings),
+    name: PodNetworkingName,
+    all: PodNetworkings,
 ) -> v1::PodNetworking {
     let shown = all.into_iter().find(|(rule, _)| rule.name == name);
     let shown = shown.map(|(_, shown)| shown).unwrap_or_default();

@@ -61,7 +61,7 @@ pub(super) async fn set(
     let types = service.backend.cloud.instance_types().clone();
     let named = service.backend.reads.read(move |ledger| {
         let found = ids(ledger, &vswitches)?;
-        check_nodes(ledger, (&pool, &found), &types)?;
+        check_nodes(ledger, &pool, &found, &types)?;
         Ok::<_, Refusal>((found, ids(ledger, &draining)?))
     });
     let (vswitches, draining) = named.await??;
@@ -138,7 +138,8 @@ pub(super) fn missing(name: &NodePoolName) -> Refusal {
 /// support. Such a node would not be allowed to join the changed pool.
 fn check_nodes(
     ledger: &Ledger,
-    (pool, vswitches): (&NodePoolName, &[VSwitchId]),
+    pool: &NodePoolName,
+    vswitches: &[VSwitchId],
     types: &InstanceTypes,
 ) -> Decoded<()> {
     let Some(pool) = ledger.node_pool_named(pool) else {
@@ -150,7 +151,7 @@ fn check_nodes(
         return Ok(());
     }
     ledger.nodes_of(pool.id).try_for_each(|node| {
-        let joins = types.may_join(&node.instance_type, (pool.mode, after), true);
+        let joins = types.may_join(&node.instance_type, pool.mode, after, true);
         joins.map_err(|refusal| match refusal {
             Refusal::Invalid { reason, .. } => decode::invalid(
                 "vswitches",

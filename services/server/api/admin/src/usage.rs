@@ -40,7 +40,7 @@ pub(super) async fn map(
     });
     let (row, phases, revision) = now.await??;
     let history = service.backend.reads.history();
-    let mut map = Map::of((&phases, revision), &row, cidr).ok_or_else(|| {
+    let mut map = Map::of(&phases, revision, &row, cidr).ok_or_else(|| {
         invalid(
             "cidr",
             format_args!(
@@ -88,7 +88,7 @@ pub(super) async fn forecasts(
     )?;
     let index = service.forecaster.index().await;
     let name = request.vswitch.clone();
-    let now = service
+    let (fills, revision) = service
         .read_ledger(request.stale, move |ledger| {
             let only = named(ledger, &name)?;
             let mut fills = SubnetUsage::all(ledger);
@@ -96,7 +96,10 @@ pub(super) async fn forecasts(
             Decoded::Ok((fills, ledger.revision()))
         })
         .await??;
-    service.forecaster.forecasts(index, now, request).await
+    service
+        .forecaster
+        .forecasts(index, fills, revision, request)
+        .await
 }
 
 pub(super) async fn refused_pods(

@@ -294,11 +294,7 @@ fn decode_set_request(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
 
 /// Decodes a subnet and its gateway. The gateway "none" means that there is no gateway. An empty
 /// gateway means the default for this kind of network.
-fn subnet(
-    family: Family,
-    (cidr, gateway): (&str, &str),
-    kind: NetworkKind,
-) -> Decoded<Option<Subnet>> {
+fn subnet(family: Family, cidr: &str, gateway: &str, kind: NetworkKind) -> Decoded<Option<Subnet>> {
     let has_none = gateway.trim().eq_ignore_ascii_case(NO_GATEWAY);
     let (cidr_field, gateway_field) = match family {
         Family::V4 => ("ipv4_cidr", "ipv4_gateway"),
@@ -332,10 +328,8 @@ fn default_gateway(subnet: &Subnet) -> Option<IpAddr> {
 
 pub(super) fn command(request: &v1::CreateVSwitchRequest) -> Decoded<CreateVSwitch> {
     let kind = decode::network_kind(&request.network_kind)?;
-    let ipv4 = (request.ipv4_cidr.as_str(), request.ipv4_gateway.as_str());
-    let ipv4 = subnet(Family::V4, ipv4, kind)?;
-    let ipv6 = (request.ipv6_cidr.as_str(), request.ipv6_gateway.as_str());
-    let ipv6 = subnet(Family::V6, ipv6, kind)?;
+    let ipv4 = subnet(Family::V4, &request.ipv4_cidr, &request.ipv4_gateway, kind)?;
+    let ipv6 = subnet(Family::V6, &request.ipv6_cidr, &request.ipv6_gateway, kind)?;
     if ipv4.is_none() && ipv6.is_none() {
         return Err(decode::invalid(
             "ipv4_cidr",

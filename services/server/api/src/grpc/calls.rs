@@ -108,8 +108,9 @@ impl Calls {
         }
         let reason = refusal
             .and_then(status::read)
-            .map_or(RefusalCode::Unspecified, |refusal| refusal.code());
-        let reason = reason.as_str_name().trim_start_matches("REFUSAL_CODE_");
+            .map_or(RefusalCode::Unspecified, |refusal| refusal.code())
+            .as_str_name()
+            .trim_start_matches("REFUSAL_CODE_");
         self.refusals
             .with(&[&reason.to_ascii_lowercase()])
             .increase();

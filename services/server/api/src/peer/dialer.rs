@@ -51,8 +51,8 @@ impl Dialer {
     /// Connects to a replica, using the current contents of the certificate files and the hosts
     /// file.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, Unreachable> {
-        let origin = transport::Endpoint::from_shared(endpoint.to_string())?;
-        let origin = origin.uri();
+        let parsed = transport::Endpoint::from_shared(endpoint.to_string())?;
+        let origin = parsed.uri();
         let attempt = |address| self.connect_at(origin, address);
         self.hosts.connect(host(origin), attempt).await
     }

@@ -28,8 +28,8 @@ impl Pacer {
     /// Returns the time at which `bytes` more bytes may be sent. `revision` is the ledger's newest
     /// revision; a change of it marks the server as busy.
     pub fn due(&self, bytes: usize, revision: Revision, now: Instant) -> Instant {
-        let mut budget = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let budget = budget.get_or_insert(Budget {
+        let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let budget = guard.get_or_insert(Budget {
             revision,
             busy_until: now,
             paid_at: now,

@@ -59,11 +59,11 @@ fn networks<'a>(
     }
     let mut found: BTreeMap<&DefinitionKey, Pods<'_>> = BTreeMap::new();
     for row in ledger.allocations_unordered() {
-        let place = (
-            row.key.cluster.clone(),
-            row.key.network.clone(),
-            row.pod.namespace.clone(),
-        );
+        let place = DefinitionKey {
+            cluster: row.key.cluster.clone(),
+            network: row.key.network.clone(),
+            namespace: row.pod.namespace.clone(),
+        };
         let Some((place, definition)) = defined.get_key_value(&place) else {
             continue;
         };

@@ -89,13 +89,14 @@ impl Forecaster {
     pub async fn forecasts(
         &self,
         mut index: OwnedMutexGuard<Index>,
-        (fills, revision): (Vec<SubnetUsage>, Revision),
+        fills: Vec<SubnetUsage>,
+        revision: Revision,
         request: v1::ListForecastsRequest,
     ) -> Result<v1::ListForecastsResponse, Failure> {
         let history = self.reads.history();
         history.wait_for_whole_history(revision).await?;
         let history = history.clone();
-        blocking(move || forecast_all(&history, &mut index, (&fills, revision.0), &request)).await
+        blocking(move || forecast_all(&history, &mut index, &fills, revision.0, &request)).await
     }
 
     /// Returns forecasts for all subnets. Waits up to `max_wait` for new ones, and otherwise
@@ -133,8 +134,9 @@ impl Forecaster {
             let now = self
                 .reads
                 .read_frozen(move |ledger, _| (fills(ledger), ledger.revision()));
+            let (fills, revision) = now.await?;
             let answer = self
-                .forecasts(index, now.await?, Default::default())
+                .forecasts(index, fills, revision, Default::default())
                 .await?;
             if !answer.indexing {
                 let at = Instant::now();
@@ -149,7 +151,8 @@ impl Forecaster {
 fn forecast_all(
     history: &Reader,
     index: &mut Index,
-    (fills, revision): (&[SubnetUsage], u64),
+    fills: &[SubnetUsage],
+    revision: u64,
     request: &v1::ListForecastsRequest,
 ) -> Result<v1::ListForecastsResponse, Failure> {
     let hour = now_wall_ms() / HOUR_MS;

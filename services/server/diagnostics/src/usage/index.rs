@@ -111,7 +111,7 @@ impl Index {
     }
 
     fn forwards(&mut self, store: &HistoryReader, until: u64) -> Result<(), Failure> {
-        let groups = read(store, (self.covers.1 + 1, until), Order::OldestFirst)?;
+        let groups = read(store, self.covers.1 + 1, until, Order::OldestFirst)?;
         let open = self
             .segments
             .pop_back_if(|newest| newest.groups < SEGMENT_GROUPS);
@@ -122,7 +122,7 @@ impl Index {
     }
 
     fn backwards(&mut self, store: &HistoryReader) -> Result<(), Failure> {
-        let mut groups = read(store, (1, self.covers.0), Order::NewestFirst)?;
+        let mut groups = read(store, 1, self.covers.0, Order::NewestFirst)?;
         groups.reverse();
         self.segments.push_front(Segment::default().with(&groups));
         self.covers.0 = groups.first().map_or(0, |group| group.revision.0 - 1);
@@ -166,7 +166,8 @@ impl Index {
 
 fn read(
     store: &HistoryReader,
-    (first_revision, last_revision): (u64, u64),
+    first_revision: u64,
+    last_revision: u64,
     order: Order,
 ) -> Result<Vec<EventGroup>, Failure> {
     let query = Query {

@@ -48,7 +48,8 @@ impl Map {
     /// Builds the current map of a vSwitch, or of its part in `cidr`. Returns `None` if `cidr` does
     /// not overlap the vSwitch. This takes too long to run on the raft thread.
     pub fn of(
-        (phases, revision): (&Phases, Revision),
+        phases: &Phases,
+        revision: Revision,
         row: &Arc<VSwitch>,
         cidr: Option<IpNet>,
     ) -> Option<Self> {
@@ -300,7 +301,7 @@ mod tests {
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
         let map = |ledger: &Ledger| {
             let row = ledger.vswitches().next().expect("created");
-            Map::of((&ledger.phases(), ledger.revision()), row, None).expect("a map")
+            Map::of(&ledger.phases(), ledger.revision(), row, None).expect("a map")
         };
         let mut due = vec![
             create_vswitch("a", "10.0.0.0/28", 0),

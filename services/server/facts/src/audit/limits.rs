@@ -157,8 +157,8 @@ impl<'a> Limits<'a> {
 
 impl Capacity {
     fn of_subnet(ledger: &Ledger, vswitch: VSwitchId, family: Family) -> Self {
-        let counts = ledger.counts(vswitch).unwrap_or_default();
-        let counts = counts.family(family);
+        let vswitch_counts = ledger.counts(vswitch).unwrap_or_default();
+        let counts = vswitch_counts.family(family);
         Self {
             size: counts.map_or(0, |family_counts| {
                 family_counts.size.saturating_sub(family_counts.excluded)

@@ -147,13 +147,7 @@ impl List {
                     self.nodes_missing_ms = 0;
                 }
                 let name = normalize_node_name(&node.name);
-                match node.gone {
-                    true if self.gone_nodes.len() < FACTS_MAX => {
-                        self.gone_nodes.insert(name.clone())
-                    }
-                    true => false,
-                    false => self.gone_nodes.remove(&name),
-                };
+                if !node.gone { self.gone_nodes.remove(&name); } else if self.gone_nodes.len() < FACTS_MAX { self.gone_nodes.insert(name.clone()); }
                 put(&mut self.nodes, name, node.gone, node)
             }
             Report::Namespace(namespace) => {

@@ -113,7 +113,8 @@ impl Observed {
         &mut self,
         cluster: &ClusterName,
         pod: &PodIdentity,
-        (failure, now_ms): (&Failure, u64),
+        failure: &Failure,
+        now_ms: u64,
     ) {
         let observed = self.pod_entry(cluster, pod);
         let before = observed.waits.take();

@@ -75,7 +75,8 @@ pub struct PolicyList {
 
 impl PodFact {
     /// Converts the pod to the type that the NetworkPolicy model uses.
-    pub fn to_pod(&self, (namespace, name): &PodKey) -> Pod {
+    pub fn to_pod(&self, key: &PodKey) -> Pod {
+        let (namespace, name) = key;
         Pod {
             namespace: namespace.to_string(),
             name: name.to_string(),

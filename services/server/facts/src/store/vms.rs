@@ -90,7 +90,8 @@ impl Facts {
     /// prefixes, such as [`VM`].
     pub fn object(
         &self,
-        (cluster, namespace): (&ClusterName, &Namespace),
+        cluster: &ClusterName,
+        namespace: &Namespace,
         kind: &str,
         name: &str,
     ) -> Object {
@@ -120,7 +121,7 @@ impl Facts {
 
     /// Returns true if a migration of the virtual machine `vm` has been requested and has not
     /// finished.
-    pub fn is_migrating(&self, (cluster, namespace): (&ClusterName, &Namespace), vm: &str) -> bool {
+    pub fn is_migrating(&self, cluster: &ClusterName, namespace: &Namespace, vm: &str) -> bool {
         let now_ms = self.now_ms();
         let state = self.state();
         let Some(Ok(Some(list))) = state
@@ -148,7 +149,8 @@ impl Facts {
     /// and an instance can be created without a VirtualMachine.
     pub fn owner_deleted_version(&self, name: &ClaimName) -> Option<FactsVersion> {
         let gone = |kind, object: &PodName| match self.object(
-            (&name.cluster, &name.namespace),
+            &name.cluster,
+            &name.namespace,
             kind,
             object.as_str(),
         ) {
@@ -189,8 +191,7 @@ impl Facts {
             return None;
         };
         let name = fact.ipam_claims.get(key.interface.as_str())?;
-        let Object::Known(object, _) =
-            self.object((&key.cluster, &pod.namespace), IPAM_CLAIM, name)
+        let Object::Known(object, _) = self.object(&key.cluster, &pod.namespace, IPAM_CLAIM, name)
         else {
             return None;
         };

@@ -36,7 +36,7 @@ impl Facts {
         let now_ms = self.now_ms();
         self.state()
             .observed
-            .record_pod_failure(cluster, pod, (failure, now_ms));
+            .record_pod_failure(cluster, pod, failure, now_ms);
     }
 
     /// Records that a pod's ADD was refused, unless the failure is a transient one that the caller

@@ -29,7 +29,12 @@ const REMEDIES_MAX: usize = 4;
 
 /// The key of a cached network definition. It includes the namespace, because networks in two
 /// namespaces can have the same name.
-pub type DefinitionKey = (ClusterName, NetworkName, Namespace);
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DefinitionKey {
+    pub cluster: ClusterName,
+    pub network: NetworkName,
+    pub namespace: Namespace,
+}
 
 /// Maps each network to the IPAM settings (subnets and ranges) sent with its last successful ADD.
 #[derive(Debug, Default)]
@@ -45,15 +50,17 @@ enum Remedy {
 
 fn definition_key(request: &Allocate) -> DefinitionKey {
     let key = &request.key;
-    (
-        key.cluster.clone(),
-        key.network.clone(),
-        request.pod.namespace.clone(),
-    )
+    DefinitionKey {
+        cluster: key.cluster.clone(),
+        network: key.network.clone(),
+        namespace: request.pod.namespace.clone(),
+    }
 }
 
-fn is_in(row: &Allocation, (cluster, network, namespace): &DefinitionKey) -> bool {
-    row.key.network == *network && row.pod.namespace == *namespace && row.key.cluster == *cluster
+fn is_in(row: &Allocation, key: &DefinitionKey) -> bool {
+    row.key.network == key.network
+        && row.pod.namespace == key.namespace
+        && row.key.cluster == key.cluster
 }
 
 // === impl Definitions ===
@@ -111,7 +118,7 @@ impl AdmissionGate {
                 }
                 Err(failure) => failure,
             };
-            match self.remedy(&request, definition, (&failure, end)).await? {
+            match self.remedy(&request, definition, &failure, end).await? {
                 Remedy::None => return Err(failure),
                 Remedy::TryAgain => {}
                 Remedy::DropLimits => {
@@ -128,7 +135,8 @@ impl AdmissionGate {
         &self,
         request: &Allocate,
         definition: &Arc<Definition>,
-        (failure, end): (&Failure, Instant),
+        failure: &Failure,
+        end: Instant,
     ) -> Result<Remedy, Failure> {
         let cause = match failure {
             Failure::Interface { why, .. } => why,
@@ -188,7 +196,7 @@ impl AdmissionGate {
             .known()
             .contains_key(&definition_key(request));
         let is_conflicting = |(place, other): &(&DefinitionKey, &Arc<Definition>)| {
-            (is_new || place.1 != request.key.network)
+            (is_new || place.network != request.key.network)
                 && other.network_name != definition.network_name
                 && other.overlaps(definition)
         };
@@ -254,13 +262,10 @@ impl AdmissionGate {
 /// Returns true if the network has pods whose dynamic addresses lie outside its configured ranges.
 /// Only addresses assigned by an older Berth version count, because that version ignored the
 /// ranges.
-fn has_pods_outside_ranges(
-    ledger: &Ledger,
-    (cluster, network, _): &DefinitionKey,
-    definition: &Definition,
-) -> bool {
+fn has_pods_outside_ranges(ledger: &Ledger, key: &DefinitionKey, definition: &Definition) -> bool {
     let is_outside = |row: &Arc<Allocation>| {
-        (&row.key.cluster, &row.key.network) == (cluster, network)
+        row.key.cluster == key.cluster
+            && row.key.network == key.network
             && row.claim.is_none()
             && row.provenance() == Provenance::Legacy
             && !row.addresses.iter().all(|at| definition.allows(*at))

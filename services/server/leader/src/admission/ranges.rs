@@ -55,12 +55,13 @@ impl AdmissionGate {
         let allocated = self.allocate_defined(request, definition).await;
         let name = match &allocated {
             Ok(done) if changed_ranges(request, definition, &done.vswitch).is_some() => {
-                &done.vswitch.name
+                done.vswitch.name.clone()
             }
-            Err(Failure::RangeFull { vswitch, .. } | Failure::Cooling { vswitch, .. }) => vswitch,
+            Err(Failure::RangeFull { vswitch, .. } | Failure::Cooling { vswitch, .. }) => {
+                vswitch.clone()
+            }
             _ => return allocated,
         };
-        let name = name.clone();
         let stored = async {
             let row = self.reads.read_stale(move |ledger, _| {
                 let row = ledger.vswitch_named(&name);

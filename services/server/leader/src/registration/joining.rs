@@ -270,12 +270,12 @@ pub(super) fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, Re
             )
         }));
     }
-    let zones: BTreeSet<&str> = rows.iter().map(|row| row.zone.as_str()).collect();
-    let zones = zones.into_iter().collect::<Vec<_>>().join(", ");
-    let zones = if zones.is_empty() {
+    let zone_names: BTreeSet<&str> = rows.iter().map(|row| row.zone.as_str()).collect();
+    let zone_list = zone_names.into_iter().collect::<Vec<_>>().join(", ");
+    let zones = if zone_list.is_empty() {
         "there are no vSwitches yet".to_owned()
     } else {
-        format!("zones with vSwitches: {zones}")
+        format!("zones with vSwitches: {zone_list}")
     };
     let Some(zone) = zone else {
         return Err(Box::new(move |node| {

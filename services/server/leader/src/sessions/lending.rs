@@ -124,7 +124,8 @@ impl NodeSessions {
     /// agent returns them again with its next renewal.
     pub(super) async fn take_returned(
         &self,
-        (node, session): (NodeName, SessionEpoch),
+        node: NodeName,
+        session: SessionEpoch,
         addresses: Vec<IpAddr>,
         seen: Revision,
     ) -> Result<(), Failure> {

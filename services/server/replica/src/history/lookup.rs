@@ -71,7 +71,7 @@ pub(super) fn find(
     subject: &Subject,
     bounds: &history::Query,
 ) -> Result<(Vec<Record>, bool), Failure> {
-    let page = match (posting::subject_key(subject), subject) {
+    let result = match (posting::subject_key(subject), subject) {
         (_, Subject::Address(at @ IpAddr::V4(_))) => {
             return find_by_keys(store, address_keys(*at), bounds);
         }
@@ -89,7 +89,7 @@ pub(super) fn find(
         }
         (None, _) => store.range(bounds),
     };
-    let page = page.map_err(unreadable)?;
+    let page = result.map_err(unreadable)?;
     Ok((page.records, page.next.is_some()))
 }
 
@@ -117,7 +117,8 @@ pub(super) fn node_ids(
         ..history::Query::default()
     };
     let called = |name: &NodeName| store.by_key(&posting::node_name(name), &everything);
-    let (mut name, mut named) = (name.clone(), called(name).map_err(unreadable)?);
+    let mut name = name.clone();
+    let mut named = called(&name).map_err(unreadable)?;
     if named.records.is_empty() {
         name = name.to_lowercase();
         named = called(&name).map_err(unreadable)?;

@@ -49,7 +49,8 @@ impl Reader {
     /// Returns `Refused` if that time is before the retained history.
     pub async fn address_state_at(
         &self,
-        (address, at_wall_ms): (IpAddr, u64),
+        address: IpAddr,
+        at_wall_ms: u64,
         at_least: Revision,
         now: CurrentState,
     ) -> Result<(Option<Arc<VSwitch>>, WhoHas), Failure> {

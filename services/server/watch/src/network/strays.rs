@@ -58,8 +58,11 @@ pub(crate) fn subnets(ledger: &Ledger) -> BTreeMap<IpNet, BTreeSet<NetworkName>>
 /// contains the address and overlaps no `known` subnet.
 fn lost_subnet(address: IpAddr, stray: &Stray, known: &[IpNet]) -> IpNet {
     let host = IpNet::from(address);
-    let mut reported = stray.bind().into_iter().flat_map(|bind| &bind.subnets);
-    let reported = reported.find(|subnet| subnet.cidr.contains(&address));
+    let reported = stray
+        .bind()
+        .into_iter()
+        .flat_map(|bind| &bind.subnets)
+        .find(|subnet| subnet.cidr.contains(&address));
     let shortest = reported
         .map_or(host, |subnet| subnet.cidr)
         .prefix_len()

@@ -271,7 +271,7 @@ async fn unmasqueraded(
         }
         _ => row.kind != NetworkKind::Vpc,
     };
-    let then = rewind(service, rows.clone(), (wall_ms, revision)).await?;
+    let then = rewind(service, rows.clone(), wall_ms, revision).await?;
     let is_masqueraded = |now: &VSwitch| {
         let then = then.get(&now.id).map_or(now, Arc::as_ref);
         [then, now]

@@ -80,7 +80,9 @@ fn changes(
                     Ok(Vec::new())
                 }
             });
-        let parts = parts.inspect_err(|why| trial.refuse(row.row, why));
+        if let Err(why) = &parts {
+            trial.refuse(row.row, why);
+        }
         for part in parts.unwrap_or_default() {
             let place = taken.partition_point(|earlier| earlier.range < part.reservation.range);
             taken.insert(place, part.reservation.clone());

@@ -34,7 +34,8 @@ pub(crate) fn session_of(ledger: &Ledger, name: &ClaimName) -> Option<SessionEpo
 
 pub(crate) fn claims(
     ledger: &Ledger,
-    (namespace, ending_within_ms): (Option<&Namespace>, u64),
+    namespace: Option<&Namespace>,
+    ending_within_ms: u64,
     after: u64,
     size: usize,
 ) -> Page<v1::Claim> {

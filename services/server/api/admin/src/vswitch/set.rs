@@ -108,7 +108,7 @@ fn family(
         (false, Some(None)) if row.kind == NetworkKind::Routed => super::NO_GATEWAY.to_owned(),
         (false, Some(None)) => String::new(),
     };
-    subnet(family, (&cidr, &gateway), row.kind)
+    subnet(family, &cidr, &gateway, row.kind)
 }
 
 /// Returns the exclusions that an administrator has set, clipped to the new subnets in `after`.
@@ -159,7 +159,7 @@ mod tests {
 
     /// 10.0.0.0/24 by its gateway .1, with .10 to .20 excluded.
     fn row() -> VSwitch {
-        let subnet = subnet(Family::V4, ("10.0.0.0/24", "10.0.0.1"), NetworkKind::Routed);
+        let subnet = subnet(Family::V4, "10.0.0.0/24", "10.0.0.1", NetworkKind::Routed);
         let mut row = VSwitch {
             notes: None,
             id: VSwitchId(1),

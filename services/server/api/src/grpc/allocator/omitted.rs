@@ -97,10 +97,14 @@ pub(super) fn explain_add(failure: Failure, request: &Allocate) -> Failure {
         failure => failure,
     };
     let is_outdated = matches!(refusal, Failure::Refused(Refusal::Tombstone { .. }));
-    match is_outdated && request.session.is_none() {
-        true if request.invoked_at_ms == 0 => needs_time().into(),
-        true if request.boot.as_bytes().is_empty() => needs_boot().into(),
-        _ => failure,
+    if !is_outdated || request.session.is_some() {
+        failure
+    } else if request.invoked_at_ms == 0 {
+        needs_time().into()
+    } else if request.boot.as_bytes().is_empty() {
+        needs_boot().into()
+    } else {
+        failure
     }
 }
 

@@ -18,12 +18,12 @@ pub(super) async fn hash_at(
         requested => Revision(requested),
     };
     let member_id = backend.reads.read_stale(|_, status| status.member).await?;
-    let chain = match revision {
+    let found = match revision {
         // Revision 0 is a cluster without any changes yet, which has the default hash.
         Revision(0) => Some(Default::default()),
         revision => history.chain_at(revision).await?,
     };
-    let chain = chain.ok_or_else(|| Refusal::NotFound {
+    let chain = found.ok_or_else(|| Refusal::NotFound {
         what: "revision",
         name: format!("{revision} in this replica's history"),
     })?;

@@ -26,11 +26,9 @@ pub(super) async fn placement(
 ) -> Result<v1::GetPodPlacementResponse, Failure> {
     let network = network(request.network)?;
     let pod = request.pod.unwrap_or_default();
-    let names = (
-        name("pod.namespace", &pod.namespace, Namespace::new)?,
-        name("pod.name", &pod.name, PodName::new)?,
-    );
-    scheduling::placement(backend, network, names, pod).await
+    let namespace = name("pod.namespace", &pod.namespace, Namespace::new)?;
+    let pod_name = name("pod.name", &pod.name, PodName::new)?;
+    scheduling::placement(backend, network, namespace, pod_name, pod).await
 }
 
 fn network(network: Option<v1::PodNetwork>) -> Result<PodNetwork, Failure> {

@@ -40,9 +40,8 @@ pub(super) async fn save(
             violations,
             ..SaveSnapshotResponse::default()
         })
-    });
-    let warnings =
-        warnings.try_filter(|message| std::future::ready(!message.violations.is_empty()));
+    })
+    .try_filter(|message| std::future::ready(!message.violations.is_empty()));
     let responses = warnings.chain(
         ReceiverStream::new(frames).map(|frames| frames.map(response).map_err(Status::from)),
     );

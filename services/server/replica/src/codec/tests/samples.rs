@@ -142,8 +142,8 @@ pub fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
         (vswitches, more, any::<bool>()).prop_map(
             |((name, zone, ipv4, ipv6), (exclusions, cooling_ms, kind, cloud), is_new)| {
-                match is_new {
-                    true => Command::CreateVSwitch(CreateVSwitch {
+                if is_new {
+                    Command::CreateVSwitch(CreateVSwitch {
                         name,
                         zone,
                         ipv4,
@@ -155,8 +155,9 @@ pub fn command() -> impl Strategy<Value = Command> {
                         lease: cooling_ms % 2 == 0,
                         overlay_fencing: cooling_ms % 3 == 0,
                         outside: outside::settings(cooling_ms),
-                    }),
-                    false => Command::SetVSwitch(SetVSwitch {
+                    })
+                } else {
+                    Command::SetVSwitch(SetVSwitch {
                         name,
                         ipv4,
                         ipv6,
@@ -165,7 +166,7 @@ pub fn command() -> impl Strategy<Value = Command> {
                         lease: cooling_ms % 2 == 0,
                         overlay_fencing: cooling_ms % 3 == 0,
                         outside: (cooling_ms % 7 > 1).then(|| outside::settings(cooling_ms)),
-                    }),
+                    })
                 }
             }
         ),

@@ -98,7 +98,7 @@ impl Past {
         };
         let answer =
             self.reader
-                .address_state_at((address, then.wall_time_ms()), ledger.revision(), now);
+                .address_state_at(address, then.wall_time_ms(), ledger.revision(), now);
         let (vswitch, who) = answer.await.expect("read");
         // A reservation drops the rows of free and cooling addresses without an event.
         if let Some(state) = then.address_state(address)

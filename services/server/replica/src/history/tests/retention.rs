@@ -44,8 +44,7 @@ fn what_is_kept_has_its_answers() {
         let since_ms = reader.kept_since().await.expect("read").expect("shortened");
         assert!(since_ms > 0);
         let at = |address: &str, at_ms| {
-            let place = (ip(address), at_ms);
-            reader.address_state_at(place, revision, now(&ledger, address))
+            reader.address_state_at(ip(address), at_ms, revision, now(&ledger, address))
         };
         let refused = at("10.0.0.1", since_ms - 1).await.expect_err("too early");
         assert!(

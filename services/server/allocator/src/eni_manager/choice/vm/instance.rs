@@ -95,7 +95,7 @@ impl Case<'_> {
             _ => self
                 .world
                 .facts
-                .is_migrating((&self.add.key.cluster, &pod.namespace), vm),
+                .is_migrating(&self.add.key.cluster, &pod.namespace, vm),
         }
     }
 
