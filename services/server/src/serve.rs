@@ -318,7 +318,8 @@ impl BoundListeners {
     fn advertised(&self, config: &Config) -> Advertised {
         let made = |address: SocketAddr, secure: bool| {
             let scheme = if secure { "https" } else { "http" };
-            Endpoint::new(&format!("{scheme}://{address}")).expect("short") // a socket address is short and graphic
+            // A socket address is short and printable, so it always makes a valid endpoint.
+            Endpoint::new(&format!("{scheme}://{address}")).expect("short")
         };
         let listeners = &config.listeners;
         let client = || made(self.client.address, config.client_tls.is_some());

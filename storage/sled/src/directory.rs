@@ -320,7 +320,8 @@ impl Directory {
     /// # Errors
     /// Returns `InUse` if another process has locked the directory, or an IO error.
     pub fn set_aside(path: &Path) -> Result<PathBuf, Error> {
-        let _lock = Lock::take(path)?; // held until the move is done
+        // Hold the lock until the move is complete.
+        let _lock = Lock::take(path)?;
         let aside = first_free(|number| {
             let mut name = path.as_os_str().to_owned();
             name.push(format!(".{SET_ASIDE}-{number}"));

@@ -381,7 +381,8 @@ impl Auditor {
     }
 
     async fn propose(&self, command: Command) -> Result<(), Failure> {
-        let principal = Principal::new("berthd/audit").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/audit").expect("plain");
         self.dispatcher
             .propose(
                 proposal(&principal, None, None, command),

@@ -256,7 +256,8 @@ impl Reads {
 }
 
 fn typed<R: 'static>(result: Result<Erased, Failure>) -> Result<R, Failure> {
-    Ok(*result?.downcast().expect("the query's own type")) // each caller names the type that it has boxed
+    // The downcast cannot fail, because each caller asks for the type that its own query boxed.
+    Ok(*result?.downcast().expect("the query's own type"))
 }
 
 impl std::fmt::Debug for Reads {

@@ -525,7 +525,8 @@ fn block_orders(ledger: &Ledger, node: NodeId) -> Vec<BlockOrder> {
 /// Returns those generations in `open` that no longer belong to an allocation on the node.
 fn ended(ledger: &Ledger, node: NodeId, open: &[Generation]) -> Vec<Generation> {
     if open.is_empty() {
-        return Vec::new(); // most nodes fence nothing
+        // Most nodes have no open generations, so skip collecting their allocations.
+        return Vec::new();
     }
     let bound = ledger.node_allocations(node).map(|row| row.generation);
     let strays = ledger.node_strays(node).map(|row| row.generation());

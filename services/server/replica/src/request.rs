@@ -219,9 +219,11 @@ pub fn proposal(
 ) -> Proposal {
     Proposal {
         principal: principal.clone(),
-        request_id: RequestId::new("").expect("allowed"), // the empty text is one of those allowed
+        // An empty request ID is always valid.
+        request_id: RequestId::new("").expect("allowed"),
         trace_id,
-        reason: Reason::new("").expect("allowed"), // the empty text is one of those allowed
+        // An empty reason is always valid.
+        reason: Reason::new("").expect("allowed"),
         facts,
         command,
     }

@@ -75,7 +75,8 @@ pub fn commit(parent: &Span) -> Span {
 pub(crate) fn record_batch(commit: &Span, batch: u64, commands: usize) {
     if !commit.is_disabled() {
         commit.record("batch", signed(batch));
-        commit.record("commands", signed(commands as u64)); // a length
+        // The cast is lossless, because a `usize` always fits in a `u64`.
+        commit.record("commands", signed(commands as u64));
     }
 }
 

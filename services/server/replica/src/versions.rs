@@ -229,7 +229,8 @@ impl Versions {
     /// empty if there is nothing to wait for.
     pub fn wait_reason(&self) -> String {
         if self.current() >= supported_versions().highest {
-            return String::new(); // the reason is as old as the last look
+            // Ignore the stored reason, which may date from before the version was raised.
+            return String::new();
         }
         let waits = self.shared.waits_for.lock();
         waits.unwrap_or_else(PoisonError::into_inner).clone()
@@ -357,9 +358,11 @@ pub fn raise(to: ClusterVersion, reason: &str) -> Proposal {
 
 /// Builds a proposal whose author is the server itself (`berthd`).
 pub fn server_proposal(reason: &str, command: Command) -> Proposal {
-    let principal = Principal::new("berthd").expect("allowed"); // a plain word is one of those allowed
+    // The name is a short constant, so it is always valid.
+    let principal = Principal::new("berthd").expect("allowed");
     Proposal {
-        reason: Reason::new(reason).expect("allowed"), // a short plain sentence
+        // Callers pass a short, printable sentence or an empty string, and both are valid reasons.
+        reason: Reason::new(reason).expect("allowed"),
         ..proposal(&principal, None, None, command)
     }
 }

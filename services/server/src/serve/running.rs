@@ -254,7 +254,8 @@ impl Running {
                     let note = note.clone();
                     let text = registry.to_saved_json(&local_member.cluster_id);
                     let noted = tokio::task::spawn_blocking(move || save_members(&note, text));
-                    noted.await.unwrap_or_default(); // it says itself what went wrong
+                    // `save_members` logs its own errors, so there is nothing to handle here.
+                    noted.await.unwrap_or_default();
                 }
                 tokio::select! {
                     changed = members.changed() => if changed.is_err() {
@@ -484,7 +485,8 @@ fn peer_handlers(
     vitals_table: &VitalsTable,
     disagreed: &Arc<Notify>,
 ) -> (Arc<Membership>, Arc<dyn Replica>) {
-    let cluster = ClusterId::new(&local_member.cluster_id).expect("checked"); // the engine has started with it
+    // The engine validated this cluster ID when it started, so this cannot fail.
+    let cluster = ClusterId::new(&local_member.cluster_id).expect("checked");
     let backend = engine.backend();
     let handle = engine.handle();
     let membership = Membership::new(

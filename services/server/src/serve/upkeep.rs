@@ -63,7 +63,8 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
             saved = summary.clone();
             saved_at = Instant::now();
             let disk = disk.clone();
-            drop(spawn_blocking(move || disk.save(&summary)).await); // it logs its own failure
+            // `save` logs its own errors, so there is nothing to handle here.
+            drop(spawn_blocking(move || disk.save(&summary)).await);
         }
     }
 }

@@ -156,7 +156,9 @@ impl Caller {
         Self {
             role,
             name: name.into(),
-            principal: Principal::new(&text).expect("checked"), // role words are graphic; a name was checked before
+            // This cannot fail, because every role is a valid principal, and `from_name` has
+            // already validated any name that comes from outside.
+            principal: Principal::new(&text).expect("checked"),
             trace_id: None,
             certificate: None,
             is_ahead: false,

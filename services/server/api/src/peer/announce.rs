@@ -90,7 +90,8 @@ impl Announcement {
         let request = self.request();
         match timeout(join::REQUEST_TIMEOUT, membership.join(request.clone())).await {
             Ok(Ok(response)) if response.accepted => return Ok(None),
-            Ok(Ok(_)) => {} // another replica may lead
+            // This replica did not accept the request, but another replica may be the leader.
+            Ok(Ok(_)) => {}
             Ok(Err(status)) if join::is_final(&status) => {
                 return Err(Refused(status.message().into()));
             }

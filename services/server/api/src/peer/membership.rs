@@ -307,7 +307,8 @@ fn denied(failure: Failure) -> Answer {
 }
 
 fn principal() -> Principal {
-    Principal::new("berthd").expect("allowed") // a plain word is one of those allowed
+    // The name is a short constant, so it is always valid.
+    Principal::new("berthd").expect("allowed")
 }
 
 fn read(request: &JoinRequest, cluster: &ClusterId) -> Result<RegisterMember, Refusal> {

@@ -241,7 +241,10 @@ impl List {
             return;
         }
         if self.ended_pods.len() >= FACTS_MAX {
-            self.ended_pods.clear(); // their addresses went long ago, or wait for another proof
+            // Forget the recorded pods to limit memory use. Their addresses have usually been
+            // released long ago. Any that remain must wait for other proof that their pod has
+            // ended.
+            self.ended_pods.clear();
         }
         self.ended_pods.insert(uid.to_owned());
     }

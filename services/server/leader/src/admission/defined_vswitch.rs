@@ -189,7 +189,8 @@ fn new_vswitch(
     };
     Ok(Some(CreateVSwitch {
         name,
-        zone: Zone::new("").expect("allowed"), // the empty text is one of those allowed
+        // An empty zone is always valid.
+        zone: Zone::new("").expect("allowed"),
         ipv4: subnet_of_family(Family::V4),
         ipv6: subnet_of_family(Family::V6),
         exclusions: Vec::new(),

@@ -176,12 +176,14 @@ impl Registration {
             .node_registration_details(node)
             .and_then(|place| place.boot);
         Opening {
-            principal: Principal::new("berthd/housekeeping").expect("plain"), // fixed text within the limit
+            // The name is a short constant, so it is always valid.
+            principal: Principal::new("berthd/housekeeping").expect("plain"),
             trace_id: None,
             certificate: None,
             node: node.clone(),
             identity: None,
-            boot: boot.unwrap_or_else(|| BootId::new("").expect("allowed")), // a shim need not send one
+            // A node without an agent may have no known boot ID. An empty boot ID is always valid.
+            boot: boot.unwrap_or_else(|| BootId::new("").expect("allowed")),
             fences: false,
             fenced: Revision(0),
             machine: None,

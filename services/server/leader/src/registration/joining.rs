@@ -76,7 +76,8 @@ impl Registration {
         let zone = match checked {
             // A node that serves only secondary networks needs no vSwitch in its zone, because
             // those networks define their own subnets.
-            Err(_) if opening.secondary_only => Zone::new(DEFAULT_ZONE).expect("a name"), // fixed text within the limit
+            // The default zone's name is a short constant, so it is always valid.
+            Err(_) if opening.secondary_only => Zone::new(DEFAULT_ZONE).expect("a name"),
             checked => checked.map_err(|why| unregistered(name, why(name)))?,
         };
         // Don't pre-allocate addresses for a node that serves only secondary networks. An agent
@@ -93,7 +94,8 @@ impl Registration {
             name: name.clone(),
             identity: identity.map_or(by_name, Ok)?,
             zone,
-            instance_type: InstanceType::new("").expect("allowed"), // the empty text is one of those allowed
+            // An empty instance type is always valid.
+            instance_type: InstanceType::new("").expect("allowed"),
             eni_slots: 0,
             addresses_per_eni: 0,
             warm_target,
@@ -202,7 +204,8 @@ impl Registration {
         why: &str,
     ) -> Result<(), Failure> {
         let answer = self.admission.propose(Proposal {
-            reason: Reason::new(why).expect("plain"), // fixed texts within the limit
+            // Callers pass a short constant as the reason, so it is always valid.
+            reason: Reason::new(why).expect("plain"),
             ..proposal(&opening.principal, opening.trace_id, None, command)
         });
         answer.await?.result?;
@@ -248,7 +251,8 @@ pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 
         .filter(|node| node.zone == *zone && node.name != *name)
         .count() as u128
         + 1;
-    (size / WARM_DIVISOR / nodes).min(WARM_MAX) as u32 // small
+    // The cast is lossless, because the value is at most `WARM_MAX`.
+    (size / WARM_DIVISOR / nodes).min(WARM_MAX) as u32
 }
 
 /// Builds the message that explains why a node cannot be registered, given the node's name.

@@ -79,7 +79,8 @@ impl Burst {
             return 0;
         }
         let counts = Vec::from_iter(2..limit);
-        1 + counts.partition_point(|pods| fits(*pods)) as u32 // below the limit
+        // The cast is lossless, because the index is less than `limit`.
+        1 + counts.partition_point(|pods| fits(*pods)) as u32
     }
 
     /// Returns a model of the node in which the order's nearly exhausted (`nearly_full`) vSwitches

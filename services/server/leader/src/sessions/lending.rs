@@ -142,7 +142,8 @@ impl NodeSessions {
             addresses,
             returned: Some(seen),
         };
-        let principal = Principal::new("berthd/node").expect("plain"); // fixed text within the limit
+        // The name is a short constant, so it is always valid.
+        let principal = Principal::new("berthd/node").expect("plain");
         let answer = self
             .admission
             .propose(proposal(&principal, None, "", Command::Lend(lend)));

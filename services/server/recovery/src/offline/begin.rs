@@ -86,7 +86,8 @@ pub fn recover_ledger(
     };
     let Recovered { mut ledger, groups } =
         apply_recovery(copy.ledger.clone().with_pods_of(&source), kind, order)?;
-    let recovery = groups.last().expect("a recovery"); // it was not refused, so it has changed a row
+    // A recovery that was not refused always changes a row, so there is at least one event group.
+    let recovery = groups.last().expect("a recovery");
     let groups = ledger.rebase(&source, recovery);
     Ok(Recovered { ledger, groups })
 }
@@ -120,7 +121,8 @@ impl RecoveryRequest {
     fn proposal(&self, command: Command) -> Proposal {
         Proposal {
             principal: self.principal.clone(),
-            request_id: RequestId::new("").expect("allowed"), // the empty text is one of those allowed
+            // An empty request ID is always valid.
+            request_id: RequestId::new("").expect("allowed"),
             trace_id: None,
             reason: self.reason.clone(),
             facts: None,
@@ -134,7 +136,8 @@ fn apply_recovery(
     kind: RecoveryKind,
     order: &RecoveryRequest,
 ) -> Result<Recovered, Error> {
-    let random = || ClusterId::new(&Uuid::new_v4().to_string()).expect("short and plain"); // a uuid is 36 letters, digits and '-'
+    // A UUID consists of 36 letters, digits and hyphens, so it is always a valid cluster ID.
+    let random = || ClusterId::new(&Uuid::new_v4().to_string()).expect("short and plain");
     let recover = Recover {
         cluster: order.cluster.clone().unwrap_or_else(random),
         kind,

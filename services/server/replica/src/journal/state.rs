@@ -191,7 +191,8 @@ impl JournalState {
         {
             // Record the clock jump as the entry's first command. Events before that command's
             // revision were then dated by the old clock, and later events by the new one.
-            let principal = Principal::new("berthd/clock").expect("plain"); // fixed text within the limit
+            // The name is a short constant, so it is always valid.
+            let principal = Principal::new("berthd/clock").expect("plain");
             self.queue.push_front(Propose {
                 proposal: proposal(&principal, None, None, Command::NoteClockStep(step)),
                 span: Span::none(),

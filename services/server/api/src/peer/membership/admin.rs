@@ -165,7 +165,8 @@ impl Membership {
             None => self.record_in_ledger(vote, &audit).await,
             Some(old) => {
                 let unnamed = Audit {
-                    request_id: RequestId::new("").expect("allowed"), // the empty text is one of those allowed
+                    // An empty request ID is always valid.
+                    request_id: RequestId::new("").expect("allowed"),
                     ..audit.clone()
                 };
                 self.record_in_ledger(vote, &unnamed).await?;

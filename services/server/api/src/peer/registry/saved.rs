@@ -63,7 +63,8 @@ impl Registry {
             revision: known.revision.0,
             members: listed.chain(registered).collect(),
         };
-        serde_json::to_string_pretty(&text).unwrap_or_default() // names and numbers always fit
+        // Serialization cannot fail, because the value contains only strings and numbers.
+        serde_json::to_string_pretty(&text).unwrap_or_default()
     }
 }
 
