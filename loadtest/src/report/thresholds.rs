@@ -21,8 +21,9 @@ pub struct Verdict {
     /// The threshold's key in the scenario.
     pub name: String,
     pub limit: f64,
-    /// The value in the worst round. `None` if there was nothing to measure, which counts as
-    /// missing the threshold.
+    /// The worst value. For latencies and failures, that is the worst round's. For a subnet's
+    /// usage, it is the measured or forecast peak. `None` if there was nothing to measure, which
+    /// counts as missing the threshold.
     pub measured: Option<f64>,
     pub met: bool,
 }

@@ -1,5 +1,5 @@
-//! The agent's command line. The options can also be set through environment variables, for example
-//! in a systemd unit.
+//! The agent's command line. Most options can also be set through environment variables, for
+//! example in a systemd unit.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;

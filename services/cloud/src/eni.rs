@@ -82,8 +82,7 @@ pub enum EniStatus {
     Detaching,
     /// The ENI is being deleted.
     Deleting,
-    /// A state that Berth does not recognize. The ENI's addresses count as taken, and Berth never
-    /// changes it.
+    /// A state that Berth does not recognize. The ENI's addresses count as taken.
     Other,
 }
 

@@ -1,5 +1,5 @@
-//! Generates `web/openapi.json` from the .proto files. After changing them, run `BERTH_REGENERATE=1
-//! cargo test -p berth-console`.
+//! Generates `web/openapi.json` from the .proto files. After changing them, run
+//! `cargo xtask regenerate`.
 
 use crate::schema::{POOL, is_read_only, methods, path};
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor};

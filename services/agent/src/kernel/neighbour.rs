@@ -310,8 +310,8 @@ impl Link {
             if probe.ignores_proxies && packet::is_from_proxy(&frame) {
                 continue;
             }
-            // Never ignore an answer from a neighbour discovery proxy, even if its MAC is listed as
-            // stale. The answer means that the proxy's node still has a pod with this address.
+            // The list of stale MACs does not apply to an answer from a neighbour discovery proxy.
+            // Such an answer means that the proxy's node still has a pod with this address.
             let is_stale = |mac| probe.stale.contains(&mac) && !packet::is_from_proxy(&frame);
             open.retain(|address| match packet::claimant(&frame, *address) {
                 Some(mac) if mac != self.own && !is_stale(mac) => {

@@ -1,5 +1,5 @@
-//! The table of all problems that Berth can report. After changing it, run `BERTH_REGENERATE=1
-//! cargo test -p berth-conventions` to regenerate the manual and the alerts.
+//! The table of all problems that Berth can report. After changing it, run `cargo xtask regenerate`
+//! to update the manual and the alerts.
 
 use super::{Definition, Severity};
 

@@ -15,8 +15,9 @@ use crate::row::{Change, PodNetworking, VSwitch};
 use crate::version::V11;
 use std::sync::Arc;
 
-/// Appends changes that turn off auto-assignment for each vSwitch that this command dedicates to
-/// particular pods.
+/// Appends changes that turn off auto-assignment for a routed vSwitch that this command dedicates
+/// to particular pods. This happens only if the vSwitch has no explicit setting, and its nodes have
+/// another vSwitch that looks more like the main pod network.
 ///
 /// Before cluster version 11, the setting was inferred instead of stored. So the upgrade to that
 /// version also stores the inferred values.

@@ -70,8 +70,8 @@ impl Authority {
         self_signed(name, &KeyPair::generate()?, since_1970())
     }
 
-    /// Reissues a CA certificate with new validity dates. Returns `None` unless [`Authority::make`]
-    /// created `old` with this name.
+    /// Reissues a CA certificate with new validity dates. Returns `None` unless both the subject
+    /// and the issuer of `old` are `CN={name}`, as in a certificate from [`Authority::make`].
     ///
     /// The key and name stay the same, so everything that the CA has signed stays valid. The new
     /// certificate can therefore be used before it has been distributed.

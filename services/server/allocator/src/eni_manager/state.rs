@@ -141,8 +141,8 @@ pub enum Effect {
         proposal: Proposal,
         /// The tracing span of the request that caused the proposal.
         span: Span,
-        /// The monotonic time after which the caller no longer waits, so that the proposal may be
-        /// dropped. `None` if no caller is waiting for it.
+        /// The monotonic time, shortly before the caller's deadline, after which the proposal may
+        /// be dropped. `None` if no caller is waiting for it.
         until_ms: Option<u64>,
         /// Identifies the proposal when its result is passed back.
         tag: Tag,

@@ -52,8 +52,8 @@ pub enum Rejection {
         "server {0} is not a member of this cluster; start it with --rejoin to join as a new member"
     )]
     NoMember(MemberId),
-    /// The sender uses a member's ID with a different data directory, which was wiped, copied or
-    /// restored from a backup.
+    /// The sender uses a member's ID, but its data directory has a different UUID than the
+    /// registered one, because it was wiped or replaced.
     #[error(
         "member {0} has a different data directory than it was registered with (wiped or replaced), so it cannot keep its id; start it \
          with --rejoin to join as a new member"

@@ -45,8 +45,9 @@ impl CloudState {
         tags
     }
 
-    /// Returns true if the ENI's cluster tag matches this cluster. The tag matches if it contains a
-    /// current or former cluster ID, contains the ledger's unique ID, or comes from an earlier
+    /// Returns true if the ENI's cluster tag matches this cluster. The tag matches if it is a
+    /// current or former cluster ID, alone or followed by a dot and a suffix. It also matches if it
+    /// ends with a dot and the ledger's unique ID, or if it is known to come from an earlier
     /// installation. For an ENI that is in the ledger, this is sufficient proof of ownership.
     pub(super) fn has_our_tag(&self, eni: &Eni) -> bool {
         let Some(tag) = eni.tags.get(TAG_CLUSTER) else {
