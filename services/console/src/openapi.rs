@@ -138,8 +138,5 @@ fn the_committed_document_is_current() {
         std::fs::write(file, document()).expect("writable");
     }
     let committed = std::fs::read_to_string(file).expect("readable");
-    assert!(
-        committed == document(),
-        "run cargo xtask regenerate"
-    );
+    assert!(committed == document(), "run cargo xtask regenerate");
 }
