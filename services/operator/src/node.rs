@@ -11,9 +11,9 @@ mod pod_lookup;
 use std::path::{Path, PathBuf};
 
 use berth_operator_node::folders::Folders;
-use berth_operator_node::install::{Installation, PLUGIN};
+use berth_operator_node::install::Installation;
 use berth_operator_node::installer::Installer;
-use berth_operator_node::{Node, runtime};
+use berth_operator_node::{Node, PLUGIN, runtime};
 use k8s_openapi::api::core::v1::ObjectReference;
 
 use crate::Error;

@@ -6,6 +6,9 @@ use std::path::Path;
 use berth_conventions::beside::{Beside, Serve};
 use serde_json::Value;
 
+/// The name of Berth's CNI plugin, both as a file and as the `type` in a configuration.
+pub const PLUGIN: &str = "berth-cni";
+
 /// The CNI reference plugins that users commonly chain after Berth's plugin.
 ///
 /// Berth keeps a copy of the configuration that it installed, to tell its own entries from those

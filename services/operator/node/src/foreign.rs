@@ -8,8 +8,7 @@ use berth_conventions::beside::{Beside, Serve};
 use berth_conventions::conf_dir::configurations;
 use serde_json::Value;
 
-use super::conflist;
-use super::install::PLUGIN;
+use super::conflist::{self, PLUGIN};
 use crate::files::read_json;
 
 const CILIUM_ADVICE: &str = "set Cilium's Helm value cni.exclusive=false, and let Berth's network.file sort before Cilium's file";

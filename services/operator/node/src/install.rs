@@ -12,12 +12,12 @@ use berth_proto::v1::{Displacement, StatusRequest, StatusResponse};
 use serde_json::Value;
 use tracing::info;
 
+use super::Node;
+use super::conflist::{self, PLUGIN};
 use super::folders::Folders;
 use super::foreign::{check_order, displaced};
-use super::{Node, conflist};
 use crate::files::{read_json, replace};
 
-pub const PLUGIN: &str = "berth-cni";
 /// The name of a file next to berth-cni that holds the cluster's name. berth-cni reads it if its
 /// network configuration does not name a cluster.
 const CLUSTER_FILE: &str = "berth-cni.cluster";

@@ -8,9 +8,10 @@ use berth_proto::v1::StatusRequest;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use super::conflist::PLUGIN;
 use super::folders::{self, Folders};
 use super::foreign;
-use super::install::{Installation, Obstacle, PLUGIN};
+use super::install::{Installation, Obstacle};
 use super::runtime::{self, Runtime};
 use berth_client::chain;
 

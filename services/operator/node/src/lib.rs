@@ -20,4 +20,5 @@ mod conflist;
 mod foreign;
 mod options;
 
+pub use conflist::PLUGIN;
 pub use options::Node;

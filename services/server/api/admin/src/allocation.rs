@@ -4,7 +4,7 @@ mod release;
 
 pub(super) use release::release;
 
-use super::view::cursor;
+use super::view::{Filter, cursor};
 use super::{AdminService, view};
 use berth_domain::id::{Generation, Namespace, NodeName, PodName, VSwitchName};
 use berth_proto::v1;
@@ -13,14 +13,6 @@ use berthd_api::grpc::principal::Caller;
 use berthd_diagnostics::mismatches::{self, Mismatch};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
-
-/// The filter for a list of allocations. An allocation must match every field that is set.
-pub(super) struct Filter {
-    pub node: Option<NodeName>,
-    pub vswitch: Option<VSwitchName>,
-    pub namespace: Option<Namespace>,
-    pub pod: Option<PodName>,
-}
 
 /// The maximum number of ledger queries used to fill one page of results. With a narrow filter over
 /// many rows, the page may not be full after that. It is then returned as it is, and the caller

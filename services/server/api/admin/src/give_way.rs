@@ -1,7 +1,7 @@
 //! Deletes claims that are in the way when a user creates or deletes an IPClaim or IPClaimTemplate
 //! object in Kubernetes. The pods of those claims keep their addresses until their sandboxes end.
 
-use super::{AdminService, claim, pool};
+use super::{AdminService, pool};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::apply::in_use_error;
@@ -95,7 +95,10 @@ pub(super) async fn delete_if_unused(
             .filter(|row| row.name == wanted_name)
             .cloned()
     });
-    let claim = claim.await?.ok_or_else(|| claim::missing(name))?;
+    let claim = claim.await?.ok_or_else(|| Refusal::NotFound {
+        what: "claim",
+        name: name.to_string(),
+    })?;
     if name.template().is_none() && matches!(claim.state, ClaimState::Bound { .. }) {
         let wanted_name = name.clone();
         let mut claims = claims_of_terminating_pods(service, move |_| vec![wanted_name]).await?;

@@ -1,16 +1,16 @@
-//! Handles the admin calls that read the history: listing events page by page, finding who had an
-//! address, and watching new events.
+//! Handles the admin calls that read the history: listing events page by page, finding an address's
+//! past state, and watching new events.
 
 use super::history_filter::{Conditions, Selection, is_bookkeeping};
 use super::history_holders::Holders;
-use super::{AdminService, flows, history_imports, holdings, view};
+use super::{AdminService, history_imports, holdings, names, view};
 use crate::event;
 use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
 use berth_domain::id::*;
 use berth_domain::row::AddressState;
+use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject as Asked;
-use berth_proto::v1::{self, is_egress_claim};
 use berthd_api::grpc::decode::{self, Decoded, name};
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::wall_clock::now_wall_ms;
@@ -207,31 +207,6 @@ fn query(request: &v1::ListHistoryRequest) -> Decoded<Query> {
     })
 }
 
-pub(super) async fn who_has(
-    service: &AdminService,
-    caller: &Caller,
-    request: v1::WhoHasRequest,
-) -> Result<v1::WhoHasResponse, Failure> {
-    let mut answer = state(service, &request).await?;
-    holdings::add_possible_holders(service, &request, &mut answer).await?;
-    // The address may be a source address that many pods share, because it belongs to a node or an
-    // egress claim. If so, list those pods. A node's address is either outside all subnets, or has
-    // the state excluded or foreign.
-    let others = [
-        v1::AddressState::Unspecified,
-        v1::AddressState::Excluded,
-        v1::AddressState::Foreign,
-    ];
-    if others.contains(&answer.state()) || is_egress_claim(&answer.claim) {
-        answer.callers = flows::callers::at(service, caller, &request).await?;
-    }
-    if answer.vswitch.is_empty() && answer.callers.is_none() {
-        answer.other_network =
-            super::other_network::at(service, &answer.address, request.at_wall_ms).await?;
-    }
-    Ok(answer)
-}
-
 /// Returns the state of an address in its vSwitch at the requested time, including the pod or claim
 /// that had it.
 pub(super) async fn state(
@@ -358,28 +333,6 @@ pub(super) async fn watch(
     Ok(groups.try_flatten().boxed())
 }
 
-/// Looks up the names of these nodes and vSwitches in the ledger. The names of deleted ones come
-/// from the history.
-pub(super) async fn names(
-    service: &AdminService,
-    nodes: BTreeSet<NodeId>,
-    vswitches: BTreeSet<VSwitchId>,
-) -> Result<event::Names, Failure> {
-    let read = move |ledger: &Ledger| (view::names(ledger, &nodes), nodes, ledger.revision());
-    let (mut names, mut gone, revision) = service.read_ledger(true, read).await?;
-    let history = service.backend.reads.history();
-    gone.retain(|id| !names.nodes.contains_key(id));
-    for (id, name) in history.node_names(gone).await? {
-        names.nodes.insert(id, name.to_string());
-    }
-    if vswitches.iter().any(|id| !names.vswitches.contains_key(id)) {
-        for (id, name) in history.deleted_vswitches(revision).await? {
-            names.vswitches.insert(id, name.to_string());
-        }
-    }
-    Ok(names)
-}
-
 async fn format_events(
     service: &AdminService,
     groups: Vec<EventGroup>,
@@ -389,7 +342,7 @@ async fn format_events(
     let nodes = groups.iter().flat_map(event::Names::nodes_in).collect();
     let changes = groups.iter().flat_map(|group| &group.changes);
     let vswitches = changes.filter_map(vswitch_of).collect();
-    let names = names(service, nodes, vswitches).await?;
+    let names = names::look_up(service, nodes, vswitches).await?;
     // Format the events on a blocking thread. A page takes milliseconds, and the current thread
     // serves all queries.
     blocking(move || {

@@ -1,7 +1,7 @@
 //! Lists holdings from the history. A holding is a period during which a pod, claim or node had an
 //! address.
 
-use super::{AdminService, history};
+use super::{AdminService, names};
 use crate::event::{Names, facts};
 use berth_domain::Ledger;
 use berth_domain::address::parse;
@@ -173,7 +173,7 @@ async fn names(service: &AdminService, holdings: &[Holding]) -> Result<Names, Fa
         .iter()
         .filter_map(|row| row.holder.vswitch())
         .collect();
-    history::names(service, nodes, vswitches).await
+    names::look_up(service, nodes, vswitches).await
 }
 
 fn holding(holding: &Holding, names: &Names) -> v1::Holding {

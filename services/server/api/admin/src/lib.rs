@@ -38,6 +38,7 @@ mod import;
 mod job;
 mod mask;
 mod member;
+mod names;
 mod node;
 mod notes;
 mod other_network;
@@ -53,6 +54,7 @@ mod usage;
 mod version;
 mod view;
 mod vswitch;
+mod who_has;
 
 use berth_domain::Ledger;
 use berth_domain::command::Command;
@@ -376,7 +378,7 @@ impl Admin for AdminService {
         answered!(self, request, history::list)
     }
     async fn who_has(&self, request: Request<WhoHasRequest>) -> Answered<WhoHasResponse> {
-        answered!(self, request, history::who_has)
+        answered!(self, request, who_has::answer)
     }
     type WatchHistoryStream = BoxStream<'static, Result<EventGroup, Status>>;
     async fn watch_history(

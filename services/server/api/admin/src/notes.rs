@@ -1,7 +1,7 @@
 //! Handles the admin calls that change a vSwitch's reservations, tags, allowed namespaces and
 //! per-network address ranges.
 
-use super::{AdminService, quota, vswitch};
+use super::{AdminService, vswitch};
 use berth_domain::address::{AddressRange, merge};
 use berth_domain::command::{Command, Note, NoteVSwitch};
 use berth_domain::id::{ClusterName, NetworkName, Reason, TagKey, TagValue, VSwitchName};
@@ -101,15 +101,8 @@ pub(super) async fn set_namespaces(
     request: v1::SetNamespacesRequest,
 ) -> Result<v1::VSwitch, Failure> {
     let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
-    let limit = namespaces(&request.namespaces)?;
+    let limit = vswitch::namespace_limit(&request.namespaces)?;
     note(service, caller, request.change, vswitch, limit).await
-}
-
-pub(super) fn namespaces(texts: &[String]) -> Decoded<Note> {
-    let names = texts
-        .iter()
-        .map(|text| quota::namespace_name("namespaces", text.trim()));
-    Ok(Note::Namespaces(names.collect::<Decoded<_>>()?))
 }
 
 pub(super) async fn set_network_ranges(

@@ -11,7 +11,7 @@ mod pod_networking;
 mod pool;
 mod vswitch;
 
-pub(super) use allocation::{allocation, allocations, cursor};
+pub(super) use allocation::{Filter, allocation, allocations, cursor};
 pub(super) use claim::{claim_id, claim_named, claim_of, claims, session_of};
 pub(super) use claim_template::claim_template;
 pub(super) use cluster::{cluster, members};

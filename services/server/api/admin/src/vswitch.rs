@@ -6,7 +6,7 @@ pub(super) mod overlaps;
 mod router;
 mod set;
 
-use super::{AdminService, notes, view};
+use super::{AdminService, quota, view};
 use berth_domain::Ledger;
 use berth_domain::address::{Family, NetworkKind, Subnet};
 use berth_domain::command::{
@@ -38,7 +38,7 @@ pub(super) async fn create(
     let names_gateway = overlaps::names_gateway(&request);
     let mut limits = Vec::from_iter(request.auto_assign.map(Note::AutoAssign));
     if !request.namespaces.is_empty() {
-        limits.push(notes::namespaces(&request.namespaces)?);
+        limits.push(namespace_limit(&request.namespaces)?);
     }
     let command = cloud::complete_from_cloud(service, request).await?;
     let ledger = service.backend.reads.read(Ledger::clone).await?;
@@ -249,6 +249,14 @@ fn filter_gateway_conflicts(service: &AdminService, row: &mut v1::VSwitch) {
         taken.is_certain = has_bridge == Some(true);
         has_bridge != Some(false)
     });
+}
+
+/// Parses the list of namespaces whose pods may use a vSwitch.
+pub(super) fn namespace_limit(texts: &[String]) -> Decoded<Note> {
+    let names = texts
+        .iter()
+        .map(|text| quota::namespace_name("namespaces", text.trim()));
+    Ok(Note::Namespaces(names.collect::<Decoded<_>>()?))
 }
 
 pub(super) fn missing(name: &VSwitchName) -> Refusal {

@@ -1,7 +1,7 @@
 //! Reads from the history which node had which block of an egress claim's source ports, and when.
 
 use super::AdminService;
-use crate::history;
+use crate::names;
 use berth_domain::id::{ClaimName, NodeId, Revision};
 use berth_domain::row::{Change, Claim, PortRange};
 use berth_proto::v1;
@@ -68,7 +68,7 @@ impl PortBlocks {
                 let name = decode::claim_name("claim", &claim.claim)?;
                 let tenures = tenures(service, name, address, period).await?;
                 let nodes = tenures.iter().map(|tenure| tenure.node).collect();
-                let names = history::names(service, nodes, Default::default()).await?;
+                let names = names::look_up(service, nodes, Default::default()).await?;
                 let blocks = tenures.into_iter().map(|tenure| HeldBlock {
                     holding: v1::Holding {
                         node: names

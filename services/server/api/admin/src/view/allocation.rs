@@ -1,14 +1,21 @@
 //! Converts allocations to API messages, and encodes the page tokens for their list.
 
-use crate::allocation::Filter;
 use berth_domain::Ledger;
-use berth_domain::id::Generation;
+use berth_domain::id::{Generation, Namespace, NodeName, PodName, VSwitchName};
 use berth_domain::ledger::{Cursor, Page, Selection};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Allocation;
 use berth_proto::v1;
 use berthd_api::grpc::decode::{Decoded, invalid};
 use berthd_api::grpc::encode;
+
+/// The filter for a list of allocations. An allocation must match every field that is set.
+pub struct Filter {
+    pub node: Option<NodeName>,
+    pub vswitch: Option<VSwitchName>,
+    pub namespace: Option<Namespace>,
+    pub pod: Option<PodName>,
+}
 
 /// Returns one page of the allocations that match the filter, and the cursor for the next page. A
 /// page can be short even if more follow. Fails if the filter names an unknown node or vSwitch.
