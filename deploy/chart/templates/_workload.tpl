@@ -13,12 +13,11 @@ labels:
   {{- end }}
   {{ quote $key }}: {{ include "berth.string" $value }}
   {{- end }}
-{{- with index . 2 }}
 annotations:
-  {{- range $key, $value := . }}
+  {{- include "berth.versionAnnotation" . | nindent 2 }}
+  {{- range $key, $value := index . 2 }}
   {{ quote $key }}: {{ include "berth.string" $value }}
   {{- end }}
-{{- end }}
 {{- end }}
 
 {{/* Takes a component's values, and its default priority class. */}}

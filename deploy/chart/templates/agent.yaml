@@ -10,6 +10,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-agent
+  annotations:
+    {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
   - apiGroups: [certificates.k8s.io]
     resources: [certificatesigningrequests]
@@ -43,6 +45,8 @@ kind: Role
 metadata:
   name: berth-agent
   namespace: {{ .Release.Namespace }}
+  annotations:
+    {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
   - apiGroups: [""]
     resources: [configmaps]
@@ -89,6 +93,7 @@ spec:
       terminationGracePeriodSeconds: 10
       tolerations:
         - {operator: Exists}
+        {{- include "berth.versionToleration" . | nindent 8 }}
       affinity:
         {{- include "berth.affinity" .Values.agent.affinity | nindent 8 }}
       securityContext:

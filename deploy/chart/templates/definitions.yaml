@@ -8,6 +8,7 @@ metadata:
   name: {{ $kind.names.plural }}.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    {{- include "berth.versionAnnotation" $ | nindent 4 }}
 spec:
   group: berth.io
   scope: {{ $kind.scope }}

@@ -25,6 +25,8 @@ kind: ConfigMap
 metadata:
   name: berth-network
   namespace: {{ .Release.Namespace }}
+  annotations:
+    {{- include "berth.versionAnnotation" . | nindent 4 }}
 data:
   subnets.json: |
     {{- toPrettyJson $subnets | nindent 4 }}

@@ -9,6 +9,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-operator
+  annotations:
+    {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
@@ -151,6 +153,8 @@ kind: Role
 metadata:
   name: berth-operator
   namespace: {{ .Release.Namespace }}
+  annotations:
+    {{- include "berth.versionAnnotation" . | nindent 4 }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -174,6 +178,8 @@ rules:
       {{- end }}
     verbs: [get, update]
   - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy, berth-disks], verbs: [get, update]}
+  # The cluster version, for the policy that refuses a late rollback.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-version], verbs: [get, update]}
   # A rebuild's lock, the nodes' objections to it, and their folders.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-rebuild], verbs: [get, update, delete]}
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [get, list]}
@@ -301,6 +307,7 @@ spec:
         {{- include "berth.items" .Values.operator.tolerations | trim | nindent 8 }}
         # Failovers wait for an operator, so it must not stay on a dead node for the usual five minutes.
         - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
+        {{- include "berth.versionToleration" . | nindent 8 }}
       affinity:
         {{- include "berth.affinityApart" (list "operator" .Values.operator.affinity) | nindent 8 }}
       securityContext:
@@ -327,6 +334,8 @@ spec:
             - name: BERTH_SERVERS
               value: app.kubernetes.io/name=berth,app.kubernetes.io/component=server
             {{- include "berth.apiServerEnv" . | nindent 12 }}
+            - name: BERTH_PUBLISH_VERSION
+              value: "true"
             - name: BERTH_AUTO_REBUILD
               value: {{ ne (toString .Values.server.autoRebuild) "false" | quote }}
             - name: BERTH_AUTHORITY_FOR

@@ -78,6 +78,8 @@ kind: ConfigMap
 metadata:
   name: berth-server
   namespace: {{ .Release.Namespace }}
+  annotations:
+    {{- include "berth.versionAnnotation" . | nindent 4 }}
 data:
   BERTH_INITIAL_CLUSTER_STATE: new
   {{- range $key, $value := include "berth.serverConfig" . | fromJson }}
@@ -129,6 +131,7 @@ spec:
         {{- include "berth.items" .Values.server.tolerations | trim | nindent 8 }}
         # Its data are on its node: nothing is won by leaving it.
         - {key: node.kubernetes.io/unreachable, operator: Exists}
+        {{- include "berth.versionToleration" . | nindent 8 }}
       affinity:
         {{- include "berth.affinityApart" (list "server" (include "berth.lastingNodes" .Values.server.affinity | fromYaml)) | nindent 8 }}
       topologySpreadConstraints:

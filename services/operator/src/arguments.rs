@@ -244,6 +244,10 @@ pub struct Chart {
     /// deleted
     #[arg(long, env = "BERTH_AUTO_REBUILD", requires = "servers")]
     pub auto_rebuild: bool,
+    /// Publish the cluster version in the ConfigMap berth-version. The chart's admission policy
+    /// reads it, and refuses a rollback to a release that cannot read the data
+    #[arg(long, env = "BERTH_PUBLISH_VERSION")]
+    pub publish_version: bool,
     /// Publish the cluster IP of this Service together with the servers' addresses, so that traces
     /// reach their collector without the cluster's DNS
     #[arg(

@@ -49,3 +49,4 @@ mod runner;
 mod scheduling;
 mod servers;
 mod subnets;
+mod version_guard;

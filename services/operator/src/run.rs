@@ -20,6 +20,7 @@ use crate::runner::Runner;
 use crate::scheduling::Scheduling;
 use crate::{
     Error, blocking_webhooks, cluster, remaining_enis, resources, servers, subnets, uninstall,
+    version_guard,
 };
 
 /// The name that identifies this operator to the servers as the source of its reports about
@@ -117,6 +118,7 @@ async fn wait_and_lead(
             never = optional(certificates.as_ref().map(|all| all.run(runner))) => match never {},
             never = scheduling.publish_resources(berth, objects) => match never {},
             never = clear_addresses(kubernetes, &arguments.cluster, berth, runner) => match never {},
+            never = Box::pin(version_guard::publish(kubernetes, namespace, berth, runner)), if arguments.chart.publish_version => match never {},
             cut_off = Box::pin(servers::manage(arguments, kubernetes, berth, runner, restores)) => Err(cut_off),
             never = Box::pin(configure(arguments, kubernetes, berth, runner, synced)) => match never {},
         }

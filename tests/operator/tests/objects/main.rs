@@ -14,6 +14,7 @@ mod policies;
 mod queue;
 mod races;
 mod reset;
+mod rollback;
 mod rollout;
 mod scheduling;
 mod services;

@@ -11,6 +11,7 @@ use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, MemberId};
 use berth_domain::row::{Allocation, VSwitch};
+use berth_domain::version::{ClusterVersion, VersionRange};
 use berth_proto::v1;
 use berth_raft::status::Status;
 use berthd_facts::{Facts, Lookup};
@@ -18,6 +19,7 @@ use berthd_leader::Backend;
 use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
+use berthd_replica::versions::Versions;
 use std::time::Duration;
 
 /// How long before a server certificate expires, or a reservation ends, a warning is shown.
@@ -55,7 +57,7 @@ pub async fn list(
     blocking(move || {
         let name = member_name(&ledger, status.member);
         let mut all = findings_of_this_server(&backend, &certificates, &name);
-        all.extend(members(&ledger, &status));
+        all.extend(members(&ledger, &status, backend.reads.versions()));
         all.extend(stale_backups(&backend, &ledger, &status));
         all.extend(clock_step(&ledger));
         all.extend(
@@ -242,7 +244,7 @@ fn full_disk(leader: &str, free_bytes: u64) -> Finding {
     Finding::new(Reason::DiskLow, Subject::named("Member", leader), message)
 }
 
-fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Finding> {
+fn members(ledger: &Ledger, status: &Status, versions: &Versions) -> impl Iterator<Item = Finding> {
     status
         .members
         .iter()
@@ -251,8 +253,7 @@ fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Finding> {
             let (reason, message) = match status.commit.saturating_sub(progress.matched) {
                 _ if !progress.recent_active => (
                     Reason::MemberSilent,
-                    "this server is not responding to the leader; start it, or see `berthctl member replace --help` if it is lost for good"
-                        .into(),
+                    describe_silence(ledger.version(), versions.supported_by(MemberId(progress.member))),
                 ),
                 behind @ BEHIND_ENTRIES.. => (
                     Reason::MemberBehind,
@@ -264,6 +265,26 @@ fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Finding> {
                 message,
             ))
         })
+}
+
+/// Explains what to do about a server that does not respond. `supported` is the range of cluster
+/// versions that the server last reported.
+///
+/// A server of an older release may exit before it reports its range. So the general advice names
+/// that cause too.
+fn describe_silence(current: ClusterVersion, supported: Option<VersionRange>) -> String {
+    let release = env!("CARGO_PKG_VERSION");
+    match supported.filter(|range| !range.contains(current)) {
+        Some(range) => format!(
+            "this server cannot read the data, because its release supports cluster version {range} and the cluster is at {current}; \
+             keep its data, and run release {release} on it. After a rollback, apply the newer release again"
+        ),
+        None => format!(
+            "this server is not responding to the leader; start it, and read its log if it stops again. If it was rolled back to a \
+             release that cannot read cluster version {current}, keep its data and run release {release} on it. Only if its machine \
+             or disk is lost for good, see `berthctl member replace --help`"
+        ),
+    }
 }
 
 fn subnets(ledger: &Ledger) -> Vec<Finding> {
@@ -391,4 +412,26 @@ fn leak(row: &Allocation) -> Finding {
          `berthctl allocation release {address}`"
     );
     Finding::new(Reason::AddressLeaked, Subject::holder(row), message).with_detail(address)
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_domain::version::{V10, V11};
+    use berthd_replica::versions::range;
+
+    use super::describe_silence;
+
+    /// Promise: a server that cannot read the data gets the advice to upgrade, not to be replaced.
+    /// Control: replacing is still named for a server that can read them.
+    #[test]
+    fn a_server_of_an_older_release_is_not_replaced() {
+        let too_old = describe_silence(V11, Some(range(1, 10)));
+        assert!(too_old.contains("cannot read the data"), "{too_old}");
+        assert!(!too_old.contains("replace"), "{too_old}");
+        for supported in [Some(range(1, 10)), None] {
+            let silent = describe_silence(V10, supported);
+            assert!(silent.contains("rolled back"), "{silent}");
+            assert!(silent.contains("member replace"), "{silent}");
+        }
+    }
 }

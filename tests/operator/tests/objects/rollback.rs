@@ -1,0 +1,137 @@
+//! The admission policy that refuses a rollback to a release that cannot read the data.
+
+use std::fs;
+
+use berth_proto::v1::ClusterStatusRequest;
+use berth_testkit::polling::eventually;
+use serde_json::{Value, json};
+
+use crate::world::{Api, DEPLOY, World, items, repeated_releases};
+
+const RECORD: &str = "/api/v1/namespaces/berth/configmaps/berth-version";
+const SERVERS: &str = "/apis/apps/v1/namespaces/berth/statefulsets/berth";
+const ALLOW_ROLLBACK: &str = "berth.io/allow-rollback";
+const REFUSAL: &str = "cannot read the data";
+
+/// Returns the folder of a copy of the chart that lacks the policy and its marks, as 0.8.0 does.
+fn copy_older_chart(api: &Api) -> String {
+    let chart = format!("{}/older", api.folder.path().display());
+    api.run("cp", &["-r", &format!("{DEPLOY}/chart"), &chart], "")
+        .expect("copied");
+    fs::remove_file(format!("{chart}/templates/version.yaml")).expect("removed");
+    let empty = r#"{{ define "berth.versionAnnotation" }}{{ end }}{{ define "berth.versionToleration" }}{{ end }}"#;
+    fs::write(format!("{chart}/templates/_version.tpl"), empty).expect("written");
+    chart
+}
+
+fn run(api: &Api, command: &str, input: &str) -> Result<String, String> {
+    let words = Vec::from_iter(command.split(' ').chain(["--namespace=berth"]));
+    api.run(words[0], &words[1..], input)
+}
+
+/// Promise: a release that cannot read the data changes no workload, however it is applied.
+/// Controls: it is accepted without the record, at a version that it supports, and with the override.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_rollback_is_refused() {
+    for release in repeated_releases() {
+        let api = Api::start_with(&release, &[]).await;
+        let older = format!(
+            "berth {} --set=subnets[0].cidr=10.88.0.0/16,image.tag=own",
+            copy_older_chart(&api)
+        );
+        let upgrade = format!("helm upgrade {older} --disable-openapi-validation");
+        run(&api, &upgrade, "").expect("there is no record");
+        api.helm(&[]).expect("upgraded");
+        let manifest = run(&api, &format!("helm template {older}"), "").expect("it renders");
+        // Act as Helm's field manager, so that the fields which the manifest lacks are removed.
+        let apply = |manifest: &str| {
+            let command =
+                "kubectl apply --server-side --field-manager=helm --dry-run=server --filename=-";
+            run(&api, command, manifest)
+        };
+        let set_image = |tag: &str| {
+            let command =
+                "kubectl set image statefulset/berth --dry-run=server berthd=registry:5000/berth";
+            run(&api, &format!("{command}:{tag}"), "")
+        };
+
+        api.kubectl(
+            "--namespace=berth create configmap berth-version --from-literal=clusterVersion=11",
+        );
+        let refusal = eventually("0.7.0 is refused", async || set_image("0.7.0").err()).await;
+        assert!(refusal.contains(ALLOW_ROLLBACK), "{refusal}");
+        set_image("0.8.0").expect("it supports version 11");
+        set_image("own").expect("its release is unknown");
+        apply(&manifest).expect("0.8.0 supports version 11");
+        let refusal = apply(&manifest.replace("name: berth-volumes,", "name: other,"))
+            .expect_err("0.7.0 has no such volume");
+        assert!(refusal.contains(REFUSAL), "{refusal}");
+
+        let newer = json!({"data": {"clusterVersion": "12"}});
+        api.kubernetes.patch(RECORD, &newer).await;
+        eventually("0.8.0 is refused", async || set_image("v0.8.1-quick").err()).await;
+        let before = api.kubernetes.get(SERVERS).await;
+        let refusal = run(&api, "helm rollback berth 2", "").expect_err("it is too late");
+        for kind in [
+            "statefulsets.apps",
+            "daemonsets.apps",
+            "deployments.apps",
+            "configmaps",
+            "clusterroles.rbac",
+            " roles.rbac",
+            "customresourcedefinitions",
+        ] {
+            assert!(refusal.contains(kind), "{kind}: {refusal}");
+        }
+        assert_eq!(api.kubernetes.get(SERVERS).await, before);
+        // Helm 3 sends a patch like this one when it repeats the rollback.
+        let repeated = r#"kubectl patch statefulset/berth --field-manager=helm --patch={"spec":{"template":{"spec":{"tolerations":[]}}}}"#;
+        let refusal = run(&api, repeated, "").expect_err("it is still too late");
+        assert!(refusal.contains(REFUSAL), "{refusal}");
+        run(&api, "helm rollback berth 3", "").expect("the refusal's advice works");
+        run(&api, "kubectl rollout restart statefulset/berth", "").expect("it is no rollback");
+
+        api.kubectl(&format!(
+            "--namespace=berth annotate configmap berth-version {ALLOW_ROLLBACK}=true"
+        ));
+        eventually("the override works", async || apply(&manifest).ok()).await;
+    }
+}
+
+/// Promise: the operator publishes the cluster's version, also a lower one after a restore, and that ends an override.
+/// The chart states the same highest version as the servers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_operator_publishes_the_cluster_version() {
+    let world = World::start().await;
+    let kubernetes = &world.api.kubernetes;
+    let status = world.berth.cluster_status(ClusterStatusRequest {}).await;
+    let status = status.expect("a status");
+    let servers = kubernetes.get(SERVERS).await.expect("installed");
+    assert_eq!(
+        servers["metadata"]["annotations"]["berth.io/max-cluster-version"],
+        status.highest_version.to_string(),
+        "change berth.maxClusterVersion in the chart's _version.tpl"
+    );
+
+    let operator = world.operator(&["--publish-version"]);
+    let data = json!({"clusterId": status.cluster_id, "clusterVersion": status.cluster_version.to_string()});
+    let published = async || {
+        let record = kubernetes.get(RECORD).await;
+        record.filter(|record| record["data"] == data)
+    };
+    let record = eventually("the version is published", published).await;
+    let owners = items(&record["metadata"]["ownerReferences"]);
+    assert_eq!(owners[0]["uid"], servers["metadata"]["uid"]);
+
+    let before_restore = json!({
+        "metadata": {"annotations": {ALLOW_ROLLBACK: "true"}},
+        "data": {"clusterId": "replaced", "clusterVersion": "99"},
+    });
+    kubernetes.patch(RECORD, &before_restore).await;
+    let record = eventually("the lower version is published", published).await;
+    assert_eq!(
+        record["metadata"]["annotations"][ALLOW_ROLLBACK],
+        Value::Null
+    );
+    operator.stop().await;
+}
