@@ -8,6 +8,7 @@ mod claim_template;
 mod condition;
 mod controller;
 mod declared;
+mod deletion;
 mod ipam_claim;
 mod node_pool;
 mod outside;
@@ -30,7 +31,7 @@ use berth_client::Client;
 use tokio::sync::mpsc;
 
 use crate::arguments::Arguments;
-use crate::failure::Failure;
+use crate::failure::{Failure, NOT_FOUND};
 use crate::feed::Feed;
 use crate::follower::FollowerUpdate;
 use crate::runner::Runner;
@@ -116,8 +117,11 @@ pub async fn remove_finalizers(arguments: &Arguments) -> Result<(), Error> {
         let resources = Resources::new(&kubernetes, kind);
         let list = resources.list().await.map_err(failed)?;
         for mut object in list.into_iter().flatten() {
-            let removed = resources.set_finalizer(&mut object, false).await;
-            removed.map_err(failed)?;
+            match resources.set_finalizer(&mut object, false).await {
+                // The object is gone, or its namespace is. In both cases it blocks no namespace.
+                Err(failure) if failure.has_status(NOT_FOUND) => {}
+                removed => removed.map_err(failed)?,
+            }
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Reads and writes the custom resources of one kind through the Kubernetes API.
 
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::core::v1::{Namespace, ObjectReference};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind, ObjectMeta};
@@ -9,9 +9,11 @@ use kube::runtime::watcher::Config;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::{Value, json};
 
+use super::condition::Ready;
 use crate::cache::{Cache, ChangeQueue, Reflector};
+use crate::chain;
 use crate::events::{warn_once, warning};
-use crate::failure::{Failure, NOT_FOUND, with_timeout};
+use crate::failure::{CONFLICT, Failure, NOT_FOUND, with_timeout};
 use crate::runner::Runner;
 
 /// The API version of Berth's custom resources, and also of Terway's PodNetworking.
@@ -61,6 +63,24 @@ pub fn created_wall_ms(object: &DynamicObject) -> u64 {
     created.map_or(0, |time| time.0.as_millisecond().unsigned_abs())
 }
 
+/// Explains a failed write of an object. Returns `None` if the object was only changed or deleted
+/// meanwhile, because the cache will then deliver its new state.
+pub fn explain_failed_write(failure: &Failure) -> Option<String> {
+    if let Failure::Refused(status) = failure
+        && let Some(details) = &status.details
+        && status.code == NOT_FOUND
+        && details.kind == "namespaces"
+    {
+        let name = &details.name;
+        return Some(format!(
+            "namespace {name} was removed before its objects, and Kubernetes allows no change to them without it; \
+             run `kubectl create namespace {name}`, which frees no address, and delete it again if nobody needs it"
+        ));
+    }
+    let is_outdated = failure.has_status(CONFLICT) || failure.has_status(NOT_FOUND);
+    (!is_outdated).then(|| chain(failure))
+}
+
 // === impl Kind ===
 
 impl Kind {
@@ -96,6 +116,11 @@ impl Kind {
         Self::QUOTA,
         Self::BGP_PEER,
     ];
+
+    /// Returns true if objects of this kind reserve static addresses.
+    pub(super) fn holds_addresses(self) -> bool {
+        [Self::CLAIM.name, Self::CLAIM_TEMPLATE.name].contains(&self.name)
+    }
 
     const fn ours(name: &'static str, plural: &'static str) -> Self {
         let group = "berth.io";
@@ -181,17 +206,29 @@ impl Resources {
         format!("{}.{}", self.resource.plural, self.resource.group)
     }
 
-    /// Returns the uid of this kind's CRD, or `None` if the CRD is missing or being deleted.
-    ///
-    /// Kubernetes marks a CRD as deleted before it deletes the CRD's objects. So callers can use
-    /// this to tell whether an object is only being deleted along with its CRD.
-    pub async fn definition_uid(&self) -> Result<Option<String>, Failure> {
+    /// Fetches the metadata of this kind's CRD, or returns `None` if the CRD is missing.
+    pub async fn read_definition(&self) -> Result<Option<ObjectMeta>, Failure> {
         let definition = ApiResource::erase::<CustomResourceDefinition>(&());
         let api = Api::<DynamicObject>::all_with(self.kubernetes.clone(), &definition);
         let found = with_timeout(api.get_opt(&self.definition())).await?;
+        Ok(found.map(|found| found.metadata))
+    }
+
+    /// Returns the uid of this kind's CRD, or `None` if the CRD is missing or being deleted.
+    pub async fn definition_uid(&self) -> Result<Option<String>, Failure> {
+        let found = self.read_definition().await?;
         Ok(found
-            .filter(|found| found.metadata.deletion_timestamp.is_none())
-            .and_then(|found| found.uid()))
+            .filter(|found| found.deletion_timestamp.is_none())
+            .and_then(|found| found.uid))
+    }
+
+    /// Fetches a namespace's metadata, or returns `None` if the namespace is missing. It uses a
+    /// list request, because the operator's role does not allow `get`.
+    pub async fn read_namespace(&self, name: &str) -> Result<Option<ObjectMeta>, Failure> {
+        let named = ListParams::default().fields(&format!("metadata.name={name}"));
+        let api = Api::<Namespace>::all(self.kubernetes.clone());
+        let found = with_timeout(api.list(&named)).await?;
+        Ok(found.into_iter().next().map(|found| found.metadata))
     }
 
     /// Fetches a cluster-scoped object, or returns `None` if it does not exist.
@@ -284,6 +321,16 @@ impl Resources {
     pub async fn warn(&self, object: &DynamicObject, reason: &str, note: &str) {
         let regarding = object.object_ref(&self.resource);
         warn_once(&self.kubernetes, warning(regarding, "Apply", reason, note)).await;
+    }
+
+    /// Warns of the problem in `ready`, unless the object's status already has its reason.
+    pub(super) async fn warn_if_new(&self, object: &DynamicObject, ready: &Ready) {
+        let shown = &object.data["status"]["conditions"][0]["reason"];
+        if let Some(problem) = ready.problem()
+            && !(is_observed(object) && *shown == problem.reason)
+        {
+            self.warn(object, &problem.reason, &problem.message).await;
+        }
     }
 
     /// Logs a warning, and records it as an event on this kind's CRD. The CRD does not have to

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::api::{Resources, created_wall_ms, has_finalizer, is_observed};
 use super::condition::Ready;
+use super::deletion::{Cause, find_cause};
 use super::spec::{INPUTS, NO_NODE_CAN_SERVE, Problem, Row, Spec, Target, hash};
 use super::tenants::hide_holder;
 use super::{Context, Kind};
@@ -287,7 +288,8 @@ impl<'a, S: Spec> Controller<'a, S> {
     }
 
     /// Handles a deleted object: deletes its row from the ledger, and then removes the finalizer.
-    /// If the row still cannot be deleted after the finalizer's time limit, the row is left behind.
+    /// The row stays if the object is paused or goes with its CRD. Addresses also stay if their
+    /// object goes with its namespace.
     async fn finalize(
         &mut self,
         object: &mut DynamicObject,
@@ -296,26 +298,39 @@ impl<'a, S: Spec> Controller<'a, S> {
         if !has_finalizer(object) || !self.resources.is_current(object).await? {
             return Ok(());
         }
-        // Keep the row if the object is paused or its CRD is being deleted. Deleting a CRD deletes
-        // all its objects, and that must not free their addresses.
-        let is_deliberate = !is_paused(object) && self.resources.definition_uid().await?.is_some();
-        if is_deliberate && let Err(problem) = self.delete(object).await {
-            let since = memory.deleted_at.get_or_insert_with(Instant::now);
-            if since.elapsed() < self.context.finalizer_limit {
-                return self.report(object, &problem.into(), None).await;
+        if is_paused(object) {
+            return self.resources.set_finalizer(object, false).await;
+        }
+        match find_cause(&self.resources, object).await? {
+            Cause::Definition => {}
+            Cause::Namespace if S::KIND.holds_addresses() => {
+                let why =
+                    "Addresses outlive their namespace, so that a restored object gets them back";
+                self.report_orphan(object, why).await;
             }
-            let name = self.row_name(object);
-            let noun = S::NOUN;
-            let why = problem.message;
-            let note = format!(
-                "a Kubernetes object was deleted, but what it declared remains in Berth until you run `berthctl {noun} delete {name}`. \
-                 The operator could not delete it: {why}"
-            );
-            // Put the event on the CRD instead of the object, because a namespace that is being
-            // deleted accepts no events.
-            self.resources.warn_of_definition("Orphaned", &note).await;
+            Cause::Namespace | Cause::Object => {
+                if let Err(problem) = self.delete(object).await {
+                    let since = memory.deleted_at.get_or_insert_with(Instant::now);
+                    if since.elapsed() < self.context.finalizer_limit {
+                        return self.report(object, &problem.into(), None).await;
+                    }
+                    let why = format!("The operator could not delete it: {}", problem.message);
+                    self.report_orphan(object, &why).await;
+                }
+            }
         }
         self.resources.set_finalizer(object, false).await
+    }
+
+    /// Warns that the object's row stays in the ledger. The event is put on the CRD instead of the
+    /// object, because a namespace that is being deleted accepts no events.
+    async fn report_orphan(&self, object: &DynamicObject, why: &str) {
+        let name = self.row_name(object);
+        let noun = S::NOUN;
+        let note = format!(
+            "a Kubernetes object was deleted, but what it declared remains in Berth until you run `berthctl {noun} delete {name}`. {why}"
+        );
+        self.resources.warn_of_definition("Orphaned", &note).await;
     }
 
     async fn delete(&mut self, object: &DynamicObject) -> Result<(), Problem> {
@@ -345,12 +360,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         ready: &Ready,
         row: Option<Row>,
     ) -> Result<(), Failure> {
+        self.resources.warn_if_new(object, ready).await;
         let before = &object.data["status"];
-        if let Some(Problem { reason, message }) = ready.problem()
-            && !(is_observed(object) && before["conditions"][0]["reason"] == *reason)
-        {
-            self.resources.warn(object, reason, message).await;
-        }
         let generation = object.metadata.generation.unwrap_or_default();
         let digest = digest(row.as_ref());
         let fields = row.map(|row| row.status);
@@ -368,8 +379,7 @@ impl<'a, S: Spec> Controller<'a, S> {
 /// - The servers were unavailable.
 /// - A claim's address is in use. The claim must take the address soon after the pod releases it.
 fn should_delay_retry(kind: Kind, until: Instant, problem: &Problem) -> bool {
-    let is_in_use = problem.reason.ends_with("InUse")
-        && [Kind::CLAIM.name, Kind::CLAIM_TEMPLATE.name].contains(&kind.name);
+    let is_in_use = problem.reason.ends_with("InUse") && kind.holds_addresses();
     let passes_soon = problem.is_not_found() || problem.is_unavailable() || is_in_use;
     !passes_soon && Instant::now() < until
 }

@@ -21,7 +21,7 @@ pub(super) struct Declared<S> {
     metadata: Metadata,
     /// The report about the object for the servers. The servers make pods wait for reported objects
     /// that are not applied yet. Objects that the operator generated are never applied, so their
-    /// report is `None`.
+    /// report is `None` unless they are terminating.
     fact: Option<DeclaredFact>,
     spec: PhantomData<S>,
 }
@@ -64,6 +64,10 @@ impl<S: Spec> From<DynamicObject> for Declared<S> {
         // If the spec cannot be parsed, report that it affects no pods. The controller will refuse
         // it.
         let spec = S::deserialize(&object.data["spec"]).ok();
+        // A generated object affects no pods either. It is reported only so that the servers show a
+        // deletion that keeps waiting.
+        let is_generated = S::is_generated(&object);
+        let spec = spec.filter(|_| !is_generated);
         let pods = spec.and_then(|spec| spec.affected_pods(&metadata.name).ok());
         let message = object.data["status"]["conditions"][0]["message"].as_str();
         let problem = message.filter(|_| is_observed(&object) && !was_applied(&object));
@@ -74,9 +78,10 @@ impl<S: Spec> From<DynamicObject> for Declared<S> {
             is_edited: object.metadata.generation > Some(1),
             ..pods.unwrap_or_default()
         };
+        let is_reported = !is_generated || fact.state() == DeclaredState::Terminating;
         Self {
             metadata,
-            fact: (!S::is_generated(&object)).then_some(fact),
+            fact: is_reported.then_some(fact),
             spec: PhantomData,
         }
     }

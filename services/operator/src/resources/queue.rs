@@ -15,13 +15,13 @@ use kube::runtime::scheduler::{ScheduleRequest, scheduler};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::api::{Key, has_finalizer};
+use super::api::{Key, explain_failed_write, has_finalizer};
 use super::controller::{Controller, ObjectState, Round, is_deleted};
 use super::outside::is_announced;
 use super::spec::{Spec, Versions};
 use super::{Context, DEBOUNCE, Kind};
 use crate::chain;
-use crate::failure::{CONFLICT, Failure, NOT_FOUND};
+use crate::failure::{Failure, NOT_FOUND};
 
 /// The work queue of one kind's controller. It is keyed by the name of the ledger row, because
 /// objects that declare the same row must be reconciled together.
@@ -232,11 +232,11 @@ impl<'a, S: Spec> Queue<'a, S> {
                 object.metadata.managed_fields = None;
                 entry.object = Arc::new(object);
             }
-            // The object was changed or deleted meanwhile. The cache will deliver its new state.
-            Err(failure) if failure.has_status(CONFLICT) || failure.has_status(NOT_FOUND) => {}
             Err(failure) => {
-                let cause = format!("{row}: {}", chain(&failure));
-                self.failures.insert(row.to_owned(), cause);
+                if let Some(cause) = explain_failed_write(&failure) {
+                    self.failures
+                        .insert(row.to_owned(), format!("{row}: {cause}"));
+                }
             }
         }
         if entry.memory.settled.is_none() {

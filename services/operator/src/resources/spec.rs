@@ -246,6 +246,13 @@ impl Problem {
         Self::new("Invalid", format!("{field}: {why}"))
     }
 
+    /// Creates the problem for a request that Berth's servers did not answer.
+    pub fn unavailable(why: impl std::fmt::Display) -> Self {
+        let message =
+            format!("{why}. The operator will retry; check that Berth's servers are running");
+        Self::new(UNAVAILABLE, message)
+    }
+
     /// Creates the problem for a failure to read the Kubernetes object that `field` refers to.
     pub fn unresolved(field: &str, failure: &Failure) -> Self {
         let (reason, next) = if failure.has_status(BAD_REQUEST) {
@@ -289,10 +296,7 @@ impl From<Error> for Problem {
             Some(refusal) if !transient.contains(&refusal.code()) => {
                 Self::new(&format!("{:?}", refusal.code()), &refusal.message)
             }
-            _ => Self::new(
-                UNAVAILABLE,
-                format!("{error}. The operator will retry; check that Berth's servers are running"),
-            ),
+            _ => Self::unavailable(error),
         }
     }
 }

@@ -38,6 +38,12 @@ async fn an_egress_claim_follows_its_object() {
     assert_eq!(changed.pod_selector, "");
     assert_eq!(changed.destinations, ["192.0.2.10/32"]);
 
+    // The servers answer a moment after the ledger has changed, and the finalizer comes only then.
+    eventually("the object owns its claim", async || {
+        let object = api.kubernetes.get(&path(CLAIM)).await?;
+        object["metadata"]["finalizers"].is_array().then_some(())
+    })
+    .await;
     api.kubernetes.delete(&path(CLAIM)).await;
     api.gone(CLAIM).await;
     assert_eq!(spec().await, None);

@@ -1,8 +1,9 @@
 //! Generates an IPClaim object for each claim (static address) in the ledger that has no
 //! user-written IPClaim. If a user deletes the generated object, the claim is freed.
 //!
-//! The ledger is the source of truth, so a generated object never creates or extends a claim. The
-//! object's name contains the claim's id, and deleting the object can free only that claim.
+//! The ledger is the source of truth, so a generated object declares nothing. The object's name
+//! contains the claim's id, and deleting the object can free only that claim. Creating the object
+//! again soon afterwards, as `kubectl replace --force` does, undoes that deletion.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -10,14 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_conventions::generated_claim;
-use berth_proto::v1::{Change, Claim, DeleteClaimRequest, ListClaimsRequest, is_egress_claim};
-use k8s_openapi::api::core::v1::Namespace;
+use berth_proto::v1::{
+    Change, Claim, CreateClaimRequest, DeleteClaimRequest, ListClaimsRequest, RefusalCode,
+    is_egress_claim,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::ListParams;
+use kube::ResourceExt;
 use kube::core::{DynamicObject, ObjectMeta};
 use kube::runtime::reflector::Store;
-use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -25,11 +27,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{IpClaim, changes};
 use crate::chain;
-use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND, with_timeout};
-use crate::resources::api::{Key, Resources, has_finalizer, is_observed};
+use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND};
+use crate::resources::api::{
+    Key, Resources, created_wall_ms, explain_failed_write, has_finalizer, is_observed,
+};
 use crate::resources::condition::Ready;
 use crate::resources::controller::{is_deleted, is_paused};
+use crate::resources::deletion::{Cause, find_cause};
 use crate::resources::spec::{Problem, Row, Spec, Versions};
+use crate::resources::tenants::hide_holder;
 use crate::resources::{Context, DEBOUNCE, Kind};
 
 /// The lowest cluster version at which IPClaim objects are generated. A cluster with a lower
@@ -43,6 +49,9 @@ const RETRY_DELETE_EVERY: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a namespace that refused a new object. Claims outlive their
 /// namespaces, so the namespace may be gone for good.
 const RETRY_NAMESPACE_AFTER: Duration = Duration::from_secs(60);
+/// How long after a claim was freed its deletion can be undone. `kubectl replace --force` deletes
+/// all its objects, and waits at most this long before it creates them again.
+const UNDO_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Keeps the generated IPClaim objects in line with the ledger's claims. Work is queued per object,
 /// so the cost of a change does not grow with the number of claims.
@@ -64,8 +73,17 @@ struct Generator<'a> {
     due: HashSet<Key>,
     /// The keys of the generated objects to retry at the next resync.
     failed: HashSet<Key>,
-    /// Maps each namespace that refused a new object to the time of that refusal.
-    refusing_namespaces: HashMap<String, Instant>,
+    /// The namespaces that have recently refused a new object.
+    refusing_namespaces: HashMap<String, Refusal>,
+    /// The claims that were freed within `UNDO_WITHIN`, and when, by the key of the deleted object.
+    freed: HashMap<Key, (Instant, Claim)>,
+}
+
+/// A namespace's refusal of a new object.
+struct Refusal {
+    at: Instant,
+    /// The message for administrators, or `None` if the namespace is gone or being deleted.
+    message: Option<String>,
 }
 
 /// A claim, together with the key of the IPClaim object that would be generated for it.
@@ -81,6 +99,9 @@ enum Trouble {
     Kubernetes(#[from] Failure),
     #[error("the request to Berth's servers failed")]
     Berth(#[from] berth_client::Error),
+    /// Kubernetes refused to create an object. The message includes the remedy.
+    #[error("{0}")]
+    Refused(String),
 }
 
 pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
@@ -95,6 +116,7 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
         due: HashSet::new(),
         failed: HashSet::new(),
         refusing_namespaces: HashMap::new(),
+        freed: HashMap::new(),
     };
     let (sender, mut changes) = mpsc::unbounded_channel();
     let cache = generator.resources.cache(context.runner, Some(sender));
@@ -117,8 +139,14 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
                 .drain(..)
                 .for_each(|key| generator.note_change(key, store));
             let outcome = Box::pin(generator.reconcile_due(store)).await;
+            if is_resync && let Err(message) = &outcome {
+                let resources = &generator.resources;
+                resources
+                    .warn_of_definition("GeneratedObjectFailed", message)
+                    .await;
+            }
             if is_resync || outcome.is_err() {
-                task.record(outcome.map_err(|failure| chain(&failure)));
+                task.record(outcome);
             }
         }
         tokio::select! {
@@ -137,7 +165,8 @@ impl Generator<'_> {
         self.due.extend(self.failed.drain());
         self.changed.clear();
         self.refusing_namespaces
-            .retain(|_, since| since.elapsed() < RETRY_NAMESPACE_AFTER);
+            .retain(|_, refusal| refusal.at.elapsed() < RETRY_NAMESPACE_AFTER);
+        self.freed.retain(|_, (at, _)| at.elapsed() < UNDO_WITHIN);
         let last = std::mem::take(&mut self.claims);
         let quiet_revision = last.revision.filter(|_| last.volatile.is_empty());
         if self.is_allowed().await {
@@ -229,23 +258,22 @@ impl Generator<'_> {
     }
 
     /// Reconciles all queued objects, continuing after a failure. Errors from Berth's servers are
-    /// not returned, because other tasks report an outage.
-    async fn reconcile_due(&mut self, store: &Store<DynamicObject>) -> Result<(), Failure> {
-        let mut outcome = Ok(());
+    /// not returned, because other tasks report an outage. Of several errors it returns the first
+    /// in alphabetical order, so that the message stays the same from round to round.
+    async fn reconcile_due(&mut self, store: &Store<DynamicObject>) -> Result<(), String> {
+        let mut messages = Vec::new();
         for key in std::mem::take(&mut self.due) {
             let Err(trouble) = self.reconcile(&key, store).await else {
                 continue;
             };
             self.failed.insert(key);
-            // A conflict or a missing object is not an error, because the cache will deliver the
-            // object's new state.
-            if let Trouble::Kubernetes(failure) = trouble
-                && !(failure.has_status(CONFLICT) || failure.has_status(NOT_FOUND))
-            {
-                outcome = Err(failure);
-            }
+            messages.extend(match trouble {
+                Trouble::Kubernetes(failure) => explain_failed_write(&failure),
+                Trouble::Refused(message) => Some(message),
+                Trouble::Berth(_) => None,
+            });
         }
-        outcome
+        messages.into_iter().min().map_or(Ok(()), Err)
     }
 
     async fn reconcile(&mut self, key: &Key, store: &Store<DynamicObject>) -> Result<(), Trouble> {
@@ -266,15 +294,11 @@ impl Generator<'_> {
                 self.finalize(key, Arc::unwrap_or_clone(object), claim, is_outage)
                     .await
             }
-            _ if is_outage
-                || key
-                    .namespace
-                    .iter()
-                    .any(|name| self.refusing_namespaces.contains_key(name)) =>
-            {
+            _ if is_outage => {
                 self.failed.insert(key.clone());
                 Ok(())
             }
+            (Some(object), _) if self.freed.contains_key(key) => self.undo(key, &object).await,
             (Some(object), claim) => self.update(&object, claim).await,
             // Generate an object only after all user-written IPClaims for this claim have been
             // processed. One of them may have just created the claim and be about to become its
@@ -301,6 +325,12 @@ impl Generator<'_> {
     }
 
     async fn create(&mut self, key: &Key, claim: Claim) -> Result<(), Trouble> {
+        // Repeat a recent refusal without asking again. The task must keep failing between two
+        // attempts, or it would never become a finding.
+        if let Some(refusal) = self.refusing_namespaces.get(&claim.namespace) {
+            self.failed.insert(key.clone());
+            return refusal.to_outcome();
+        }
         if self.has_just_ended(key, &claim).await? {
             return Ok(());
         }
@@ -318,20 +348,58 @@ impl Generator<'_> {
             ),
             ..ObjectMeta::default()
         };
-        match self.resources.create(metadata, spec(&claim)).await {
-            Ok(object) => self.report(&object, &Ready::True(None), claim).await,
-            Err(failure) if failure.has_status(NOT_FOUND) || failure.has_status(FORBIDDEN) => {
-                self.refusing_namespaces
-                    .insert(claim.namespace.clone(), Instant::now());
-                self.failed.insert(key.clone());
-                if self.is_namespace_active(&claim.namespace).await? {
-                    Err(failure.into())
-                } else {
-                    Ok(())
-                }
-            }
-            Err(failure) => Err(failure.into()),
+        let failure = match self.resources.create(metadata, spec(&claim)).await {
+            Ok(object) => return self.report(&object, &Ready::True(None), Some(claim)).await,
+            Err(failure @ Failure::Refused(_)) if !failure.has_status(CONFLICT) => failure,
+            Err(failure) => return Err(failure.into()),
+        };
+        self.failed.insert(key.clone());
+        let namespace = self.resources.read_namespace(&claim.namespace).await?;
+        let is_active = namespace.is_some_and(|found| found.deletion_timestamp.is_none());
+        // A 404 means that the namespace or the CRD was missing, which no exemption would change.
+        let message = (is_active && !failure.has_status(NOT_FOUND)).then(|| {
+            format!(
+                "namespace {} refuses generated IPClaims, so its users cannot see or free their static addresses; \
+                 if an admission policy is the cause, exempt objects with the label {} from it ({})",
+                claim.namespace,
+                generated_claim::LABEL,
+                chain(&failure)
+            )
+        });
+        let refusal = Refusal {
+            at: Instant::now(),
+            message,
+        };
+        let outcome = refusal.to_outcome();
+        if failure.has_status(NOT_FOUND) || failure.has_status(FORBIDDEN) {
+            self.refusing_namespaces.insert(claim.namespace, refusal);
         }
+        outcome
+    }
+
+    /// Handles an object that was created again after its deletion had freed its claim. It creates
+    /// the claim again with the same addresses, which no other claim can take while they cool.
+    ///
+    /// The new claim has another id, so the object is then replaced by one with another name.
+    async fn undo(&mut self, key: &Key, object: &DynamicObject) -> Result<(), Trouble> {
+        let request = self
+            .freed
+            .get(key)
+            .and_then(|(_, claim)| recreation(claim, object));
+        if let Some(request) = request {
+            let created = self.context.berth.create_claim(request).await;
+            if let Err(error) = created
+                && error.code() != RefusalCode::AlreadyExists
+            {
+                let mut problem = Problem::from(error);
+                let namespace = object.namespace().unwrap_or_default();
+                problem.message = hide_holder(&problem.message, self.context.cluster, &namespace);
+                self.due.insert(key.clone());
+                return self.report(object, &problem.into(), None).await;
+            }
+        }
+        self.freed.remove(key);
+        self.update(object, None).await
     }
 
     /// Updates a generated object's status and finalizer. If its claim is gone, or its spec no
@@ -340,7 +408,7 @@ impl Generator<'_> {
     async fn update(&self, object: &DynamicObject, claim: Option<Claim>) -> Result<(), Trouble> {
         match claim.filter(|claim| object.data["spec"] == spec(claim)) {
             Some(claim) if has_finalizer(object) => {
-                self.report(object, &Ready::True(None), claim).await
+                self.report(object, &Ready::True(None), Some(claim)).await
             }
             Some(_) => Ok(self
                 .resources
@@ -366,10 +434,14 @@ impl Generator<'_> {
         if !has_finalizer(&object) {
             return Ok(());
         }
-        if (claim.is_some() || is_outage) && self.is_deliberate_deletion(&object).await? {
+        if (claim.is_some() || is_outage)
+            && !is_paused(&object)
+            && find_cause(&self.resources, &object).await? == Cause::Object
+        {
             let Some(claim) = claim else {
                 self.due.insert(key.clone());
-                return Ok(());
+                let problem = Problem::unavailable("the claim cannot be read");
+                return self.report(&object, &problem.into(), None).await;
             };
             match self.delete(&object, &claim).await {
                 Err(problem) if problem.reason == "Invalid" => {
@@ -379,34 +451,14 @@ impl Generator<'_> {
                 }
                 Err(problem) if !problem.is_not_found() => {
                     self.due.insert(key.clone());
-                    return self.report(&object, &problem.into(), claim).await;
+                    return self.report(&object, &problem.into(), Some(claim)).await;
                 }
-                _ => {}
+                _ => {
+                    self.freed.insert(key.clone(), (Instant::now(), claim));
+                }
             }
         }
         Ok(self.resources.set_finalizer(&mut object, false).await?)
-    }
-
-    /// Returns true if the object's deletion should free its claim. That is not the case if the
-    /// object is paused, or is only being deleted along with its namespace or CRD.
-    async fn is_deliberate_deletion(&self, object: &DynamicObject) -> Result<bool, Failure> {
-        Ok(!is_paused(object)
-            && self
-                .is_namespace_active(&object.namespace().unwrap_or_default())
-                .await?
-            && self.resources.definition_uid().await?.is_some())
-    }
-
-    /// Returns true if the namespace exists and is not being deleted. It uses a list request,
-    /// because the operator's role does not allow `get`.
-    async fn is_namespace_active(&self, namespace: &str) -> Result<bool, Failure> {
-        let named = ListParams::default().fields(&format!("metadata.name={namespace}"));
-        let found =
-            with_timeout(Api::<Namespace>::all(self.context.kubernetes.clone()).list(&named))
-                .await?;
-        Ok(found
-            .iter()
-            .any(|listed| listed.metadata.deletion_timestamp.is_none()))
     }
 
     async fn delete(&self, object: &DynamicObject, claim: &Claim) -> Result<(), Problem> {
@@ -418,14 +470,7 @@ impl Generator<'_> {
             ));
         }
         let request = DeleteClaimRequest {
-            change: Some(Change {
-                reason: format!(
-                    "Kubernetes object IPClaim {}/{} was deleted",
-                    claim.namespace,
-                    object.name_any()
-                ),
-                ..Change::default()
-            }),
+            change: Some(describe_change(object, "was deleted")),
             name: claim.name.clone(),
             claim_id: claim.id,
             override_holder: false,
@@ -434,26 +479,68 @@ impl Generator<'_> {
         Ok(())
     }
 
+    /// Writes the object's status, and creates a warning event if it has a new problem. Without a
+    /// `claim`, only the condition changes.
     async fn report(
         &self,
         object: &DynamicObject,
         ready: &Ready,
-        claim: Claim,
+        claim: Option<Claim>,
     ) -> Result<(), Trouble> {
+        let before = &object.data["status"];
         let generation = object.metadata.generation.unwrap_or_default();
-        let fields = Some(Row::from(claim).status);
-        let status = ready.status(
-            &object.data["status"],
-            fields,
-            generation,
-            Time(Timestamp::now()),
-        );
-        if status != object.data["status"] {
+        let fields = claim.map(|claim| Row::from(claim).status);
+        let status = ready.status(before, fields, generation, Time(Timestamp::now()));
+        if status != *before {
+            self.resources.warn_if_new(object, ready).await;
             self.resources
                 .set_status(&mut object.clone(), status)
                 .await?;
         }
         Ok(())
+    }
+}
+
+impl Refusal {
+    fn to_outcome(&self) -> Result<(), Trouble> {
+        self.message
+            .clone()
+            .map(Trouble::Refused)
+            .map_or(Ok(()), Err)
+    }
+}
+
+/// Builds the request that creates a freed claim again. Returns `None` for a virtual machine's
+/// claim, which only the servers can create.
+fn recreation(claim: &Claim, object: &DynamicObject) -> Option<CreateClaimRequest> {
+    let (pod, key) = match identity(claim).split_once('=') {
+        None => (identity(claim), ""),
+        Some(("key", key)) => ("", key),
+        Some(_) => return None,
+    };
+    Some(CreateClaimRequest {
+        change: Some(describe_change(object, "was created again")),
+        cluster: claim.cluster.clone(),
+        namespace: claim.namespace.clone(),
+        pod: pod.to_owned(),
+        key: key.to_owned(),
+        vswitch: claim.vswitch.clone(),
+        other_vswitches: Vec::new(),
+        addresses: claim.addresses.clone(),
+        policy: claim.policy.clone(),
+        security_groups: claim.security_groups.clone(),
+        // This replaces a claim that the pod has made in the meantime.
+        declared_wall_ms: created_wall_ms(object),
+    })
+}
+
+/// Returns the reason that the ledger's history shows for a change that `object` has caused.
+fn describe_change(object: &DynamicObject, what: &str) -> Change {
+    let namespace = object.namespace().unwrap_or_default();
+    let name = object.name_any();
+    Change {
+        reason: format!("Kubernetes object IPClaim {namespace}/{name} {what}"),
+        ..Change::default()
     }
 }
 
