@@ -4,7 +4,7 @@
 # "destroy" also releases the instance, so its ENIs are deleted or detached. "on" launches it again.
 #
 # The node X is the instance i-X, with 7 ENIs of 30 addresses in each family for pods. They can use vsw-i (10.1.0.0/20 and
-# 2408:4005:300:1::/64) and sg-built-in. The router drops a packet whose source is not its ENI's, or that the security groups
+# 2408:4005:300:1::/64) and sg-built-in. The router drops a packet that fails its ENI's SourceDestCheck, or that the security groups
 # refuse. For some pods there are also vsw-j (10.2.0.0/20) and sg-pay, and the host in the network namespace $NAME-i-host admits only that group.
 # The key is sim-key with sim-secret, and $STATE/cloud-values.yaml points the chart's servers at the simulator.
 set -euo pipefail

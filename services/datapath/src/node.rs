@@ -12,6 +12,7 @@ mod filters;
 mod foreign_rules;
 mod lookup;
 mod old_marks;
+mod pod_sources;
 mod routes;
 mod shaping;
 mod steering;
@@ -46,6 +47,7 @@ use crate::pods::{links, netfilter, survey};
 use crate::{Error, Host, Outside, OwnSources, Settings, Uplink};
 use connections::{delete_conntrack_entries, delete_host_port_udp_entries, delete_transit_entries};
 use filters::Filters;
+use pod_sources::SandboxSources;
 
 /// How long to wait for an exclusive ENI to return to the node after its pod has ended. An ENI that
 /// takes longer is assumed to have been detached in the cloud.
@@ -98,6 +100,8 @@ pub struct Node {
     has_unrecorded: bool,
     table: ManagedTable,
     source_table: ManagedTable,
+    /// The source checks inside pods whose packets bypass the node, keyed by container ID.
+    pod_sources: BTreeMap<String, SandboxSources>,
     steering: steering::State,
     foreign_rules: foreign_rules::State,
     limits: Limits,
@@ -144,6 +148,7 @@ impl Node {
             has_unrecorded: false,
             table: ManagedTable::default(),
             source_table: ManagedTable::default(),
+            pod_sources: BTreeMap::new(),
             limits: Limits::default(),
             filters: Filters::default(),
             fast_path: fast_path::State::default(),
@@ -320,8 +325,15 @@ impl Node {
             }
             Ok(()) => {}
         }
-        // Install the NetworkPolicy rules before the pod has an address or a route.
-        self.filter_new_pod(attachment, pod)?;
+        if request.mode.direct_mac().is_some() {
+            // Give the pod's interface its final name first, because most kernels can attach a
+            // `netdev` chain only to an interface that already exists.
+            pod.run_with_kernel(|pod| links::name_interface(pod, attachment))?;
+        }
+        // Install the source checks and NetworkPolicy rules before the pod has an address or a
+        // route.
+        self.check_sources_of_new_pod(attachment);
+        self.filter_new_pod(attachment)?;
         self.prepare_detours(attachment)?;
         // Ignore errors. After a failure, all packets use ordinary kernel routing, and the node
         // reports the cause.
@@ -433,6 +445,7 @@ impl Node {
         } else {
             self.save_attachment(attachment.clone())?;
         }
+        self.update_pod_sources();
         // Only log an error here. The runtime would repeat a failed DEL until it succeeds, and
         // leftover rules that match nothing are harmless.
         if let Err(reason) = self.write_table().and(self.write_filters()) {

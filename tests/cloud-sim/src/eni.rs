@@ -46,6 +46,8 @@ pub struct Eni {
     pub resource_group: String,
     /// Whether it ends with its instance.
     pub delete_on_release: bool,
+    /// True if the VPC drops the ENI's packets unless their source is one of its addresses.
+    pub source_dest_check: bool,
     /// When it was made, ms since 1970.
     pub created_ms: u64,
 }
@@ -128,7 +130,7 @@ impl Eni {
         shown.insert("CreationTime".into(), json!(date::text(self.created_ms)));
         shown.insert("PrivateIpAddress".into(), json!(self.primary));
         shown.insert("DeleteOnRelease".into(), json!(self.delete_on_release));
-        shown.insert("SourceDestCheck".into(), json!(false));
+        shown.insert("SourceDestCheck".into(), json!(self.source_dest_check));
         shown.insert("ServiceManaged".into(), json!(false));
         shown.insert("ServiceID".into(), json!(0));
         shown.insert("QueueNumber".into(), json!(1));

@@ -30,6 +30,9 @@ pub struct Setup {
     /// Whether the cloud picks a vSwitch's lowest free addresses, as Berth does. Otherwise it starts at a random one.
     #[serde(default)]
     pub addresses_in_order: bool,
+    /// True if every new ENI gets `SourceDestCheck`, as if an administrator turned it on at once.
+    #[serde(default)]
+    pub new_enis_check_sources: bool,
     /// vSwitches, each with its VPC and zone.
     pub vswitches: Vec<VSwitch>,
     pub security_groups: Vec<SecurityGroup>,
@@ -255,6 +258,7 @@ impl Setup {
             metadata_needs_token: false,
             members_need_type: false,
             addresses_in_order: false,
+            new_enis_check_sources: false,
             advanced_groups: BTreeSet::new(),
             reservations: Vec::new(),
             inbound_rules: Vec::new(),

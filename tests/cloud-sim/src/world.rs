@@ -105,6 +105,7 @@ impl World {
             description: String::new(),
             resource_group: String::new(),
             delete_on_release: false,
+            source_dest_check: true,
             created_ms: self.now_ms,
         }
     }

@@ -107,6 +107,8 @@ impl World {
             region.times.detach_ms,
             region.times.delete_ms,
         ) = (200, 200, 0);
+        // Have the VPC drop every packet that leaves by the wrong ENI, so that the tests notice.
+        region.new_enis_check_sources = true;
         region.security_groups.push(SecurityGroup {
             id: "sg-db".into(),
             vpc: "vpc-built-in".into(),

@@ -14,10 +14,10 @@ use tracing::warn;
 use super::Node;
 use crate::features::policy::denials::Denials;
 use crate::features::policy::{self, Link, Place, Policies};
+use crate::kernel::Kernel;
 use crate::kernel::nftables::{Nftables, Table};
-use crate::kernel::{Kernel, Namespace};
 use crate::model::attachment::{Attachment, MAIN_PREFIX, Owner, Request, SIDE_PREFIX};
-use crate::pods::{detour, links};
+use crate::pods::detour;
 use crate::{Error, PolicyMode};
 use filter::Filter;
 use sandbox::SandboxFilter;
@@ -44,6 +44,7 @@ impl Node {
     pub fn set_policies(&mut self, state: NodeState) -> Result<(), Error> {
         let running = self.requests().filter_map(Request::policy_pod).collect();
         self.filters.policies.set(state, running);
+        self.update_pod_sources();
         self.write_filters().and(self.forget_closed_starts())
     }
 
@@ -168,19 +169,10 @@ impl Node {
 
     /// Installs the NetworkPolicy rules for a pod during its ADD. Returns an error if the pod would
     /// otherwise start without its policies being enforced.
-    pub(super) fn filter_new_pod(
-        &mut self,
-        new: &Attachment,
-        pod: &Namespace,
-    ) -> Result<(), Error> {
+    pub(super) fn filter_new_pod(&mut self, new: &Attachment) -> Result<(), Error> {
         let Some(mode) = self.settings.policy else {
             return Ok(());
         };
-        if new.request.mode.direct_mac().is_some() {
-            // Give the pod's interface its final name first, because most kernels can attach a
-            // `netdev` chain only to an interface that already exists.
-            pod.run_with_kernel(|pod| links::name_interface(pod, new))?;
-        }
         let written = if self.knows_the_kernels_rules() {
             self.write_all(mode, Some(&new.request.owner.container_id))
         } else {

@@ -104,7 +104,7 @@ impl Node {
                 log_repair(kernel.remove(item), "removed", item);
             }
         }
-        written
+        written.and(self.repair_pod_sources())
     }
 
     /// Returns the outdated kernel objects that an earlier release created for pods that are still

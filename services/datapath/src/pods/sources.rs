@@ -2,6 +2,8 @@
 //! another pod's address. `rp_filter` is not enough, because it is loose on many hosts and does not
 //! exist for IPv6. This module does no I/O.
 
+pub mod in_pod;
+
 use std::net::IpAddr;
 
 use crate::PodRanges;
@@ -65,7 +67,7 @@ impl SourceCheck<'_> {
                 .chains
                 .push(Chain::regular(NO_PATH, self.without_path()));
         }
-        if self.has_other_network || self.has_other_modes() && !self.has_policies {
+        if self.has_other_network || self.has_other_modes() && !self.forbids_routers() {
             table
                 .chains
                 .push(Chain::regular(OURS, self.drop_pod_sources()));
@@ -80,6 +82,16 @@ impl SourceCheck<'_> {
                 .requests
                 .iter()
                 .any(|request| request.mode != Mode::Overlay)
+    }
+
+    /// Returns true if Berth's pods may use only their own addresses.
+    ///
+    /// That is always so for pods on ENIs. Their node does not know the VPC's other vSwitches, so
+    /// it cannot tell which addresses belong to pods.
+    fn forbids_routers(&self) -> bool {
+        let is_on_eni =
+            |request: &&Request| request.mode.eni().is_some() && request.veth().is_some();
+        self.has_policies || self.requests.iter().any(is_on_eni)
     }
 
     fn rules_by_link(&self) -> Vec<Rule> {
@@ -114,8 +126,8 @@ impl SourceCheck<'_> {
     /// Builds the rules for packets that fail the reverse-path check. That can happen legitimately,
     /// so the rules first accept a pod's own addresses in those cases.
     ///
-    /// If NetworkPolicies are enforced, all other packets are dropped. Otherwise, only those with a
-    /// source in Berth's pod ranges are dropped.
+    /// If pods may be routers, other packets are dropped only if their source is in Berth's pod
+    /// ranges. Otherwise, all other packets are dropped.
     fn without_path(&self) -> Vec<Rule> {
         let mut requests = self.requests.to_vec();
         requests.sort_by_key(|request| &request.owner);
@@ -140,7 +152,7 @@ impl SourceCheck<'_> {
                 }
             }
         }
-        rules.push(if self.has_policies {
+        rules.push(if self.forbids_routers() {
             Rule::from([Step::Count, Step::Drop])
         } else {
             Rule::from([Step::Goto(OURS.into())])

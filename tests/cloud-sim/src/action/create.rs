@@ -49,6 +49,9 @@ pub(super) fn create(world: &mut World, request: &Request) -> Result<Value, Refu
     eni.resource_group = request.text("ResourceGroupId").unwrap_or("").to_owned();
     eni.delete_on_release =
         request.text("DeleteOnRelease").is_none() || request.flag("DeleteOnRelease");
+    if request.text("SourceDestCheck").is_some() && !world.setup.new_enis_check_sources {
+        eni.source_dest_check = request.flag("SourceDestCheck");
+    }
     if world.setup.times.create_ms > 0 {
         eni.status = EniStatus::Creating;
         eni.due_ms = world.now_ms + world.setup.times.create_ms;

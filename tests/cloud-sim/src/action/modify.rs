@@ -26,6 +26,9 @@ pub(super) fn attributes(world: &mut World, request: &Request) -> Result<Value, 
         if request.text("DeleteOnRelease").is_some() {
             eni.delete_on_release = request.flag("DeleteOnRelease");
         }
+        if request.text("SourceDestCheck").is_some() {
+            eni.source_dest_check = request.flag("SourceDestCheck");
+        }
         if let Some(description) = request.text("Description") {
             eni.description = description.to_owned();
         }

@@ -218,6 +218,7 @@ fn port(eni: &Eni, simulator: &Simulator) -> Option<Port> {
         addresses,
         gateways,
         security_groups: eni.security_groups.clone(),
+        checks_sources: eni.source_dest_check,
     })
 }
 
@@ -239,5 +240,6 @@ fn outside(setup: &Setup) -> Port {
             .take(1)
             .map(|group| group.id.clone())
             .collect(),
+        checks_sources: true,
     }
 }

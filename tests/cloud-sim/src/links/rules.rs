@@ -19,6 +19,8 @@ pub struct Port {
     pub addresses: Vec<IpAddr>,
     pub gateways: Vec<IpAddr>,
     pub security_groups: Vec<String>,
+    /// True if the ENI has `SourceDestCheck`.
+    pub checks_sources: bool,
 }
 
 /// The ENI that carries a member's frames.
@@ -30,7 +32,8 @@ pub struct Trunk {
     pub vlan: u16,
 }
 
-/// A packet passes if its source belongs to the ENI that sent it, and if a security group of the receiving ENI admits it.
+/// A packet passes if a security group of the receiving ENI admits it. If the sending ENI checks
+/// sources, the packet's source address must also belong to that ENI.
 pub fn filter(ports: &[Port], rules: &[InboundRule], advanced: &BTreeSet<String>) -> String {
     let mut script = "flush ruleset\nadd table inet vpc\nadd chain inet vpc groups\nadd chain inet vpc sources { type filter hook forward priority 0; policy drop; }\n".to_owned();
     // One lookup for all ports, so that measurements favour none of them.
@@ -51,6 +54,17 @@ pub fn filter(ports: &[Port], rules: &[InboundRule], advanced: &BTreeSet<String>
         script += &format!(
             "add rule inet vpc sources iifname . ether saddr . {ip} saddr {{ {} }} jump groups\n",
             own.join(", ")
+        );
+    }
+    let unchecked = ports.iter().filter(|port| !port.checks_sources);
+    let unchecked = Vec::from_iter(unchecked.flat_map(|port| {
+        let source = move |mac| format!("{} . {mac}", port.name);
+        port.source_macs().map(source)
+    }));
+    if !unchecked.is_empty() {
+        script += &format!(
+            "add rule inet vpc sources iifname . ether saddr {{ {} }} jump groups\n",
+            unchecked.join(", ")
         );
     }
     script + &uplinks(ports) + &security_groups(ports, rules, advanced)
@@ -206,6 +220,7 @@ mod tests {
             addresses: vec![[10, 1, 0, 7].into()],
             gateways: Vec::new(),
             security_groups: Vec::new(),
+            checks_sources: true,
         };
         let member = Port {
             trunk: Some(Trunk {

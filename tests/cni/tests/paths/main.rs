@@ -32,6 +32,7 @@ mod restore;
 mod rollback;
 mod services;
 mod small_links;
+mod sources;
 mod stacked;
 mod terway;
 mod with_v2;

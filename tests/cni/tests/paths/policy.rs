@@ -38,7 +38,7 @@ fn reaches(from: &Namespace, to: &Running) {
 }
 
 /// Whether a datagram arrives at `PORT` of the pod.
-fn is_delivered(to: &Running, send: impl FnOnce()) -> bool {
+pub fn is_delivered(to: &Running, send: impl FnOnce()) -> bool {
     let mut receiver = None;
     // A process that another thread is just starting may still hold the last socket.
     until("the port is free", || {
@@ -245,7 +245,8 @@ fn a_packet_socket_does_not_pass_the_pods_filter() {
         kubernetes.run(&world, 1, "db", "db"),
     );
     reaches(&raw, &db);
-    let frame_arrives = || is_delivered(&db, || send_frame(&raw, db.addresses[0]));
+    let send = || send_frame(&raw, raw.addresses[0], db.addresses[0]);
+    let frame_arrives = || is_delivered(&db, send);
     assert!(frame_arrives());
     let closed = policy("raw", "raw", None, only([]));
     kubernetes.report([closed.clone()]);
@@ -260,7 +261,7 @@ fn a_packet_socket_does_not_pass_the_pods_filter() {
 }
 
 /// One empty datagram to `PORT`, built by hand.
-fn send_frame(from: &Running, to: IpAddr) {
+pub fn send_frame(from: &Running, source: IpAddr, to: IpAddr) {
     let octets = |address: IpAddr| {
         address
             .to_string()
@@ -278,7 +279,7 @@ fn send_frame(from: &Running, to: IpAddr) {
     let gateway = neighbours.split_whitespace().nth(2).expect("it has talked");
     let mut header = [
         &[0x45, 0, 0, 28, 0, 0, 0, 0, 64, 17, 0, 0][..],
-        &octets(from.addresses[0]),
+        &octets(source),
         &octets(to),
     ]
     .concat();

@@ -41,5 +41,6 @@ repeat! {
     shared in crate::reach,
     static_pods_move in crate::reach,
     dual_stack_on_a_small_uplink in crate::small_links,
+    pods_on_enis_send_only_from_their_own_addresses in crate::sources,
     shared_pods_are_adopted_while_they_run in crate::terway,
 }

@@ -14,7 +14,10 @@ pub(super) const CONNECTION_MARK: u32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Field {
     Family,
+    /// The frame's type as the kernel has recorded it.
     EtherType,
+    /// The frame's type as its Ethernet header shows it.
+    EtherTypeInHeader,
     Protocol,
     Mark,
     /// The `SO_PRIORITY` value of the socket that sent the packet.
@@ -154,6 +157,7 @@ impl Field {
         match self {
             Self::Family => meta(15),
             Self::EtherType => meta(1),
+            Self::EtherTypeInHeader => payload(0, 12, 2),
             Self::Protocol => meta(16),
             Self::Mark => meta(META_MARK),
             Self::Priority => meta(2),

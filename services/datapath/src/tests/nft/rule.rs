@@ -56,6 +56,7 @@ fn load(kind: &str, data: &[u8]) -> Option<(String, u32)> {
 fn payload(header: u32, offset: u32, length: u32) -> &'static str {
     match (header, offset, length) {
         (0, 6, 6) => "ether saddr",
+        (0, 12, 2) => "ether type",
         (1, 7, 1) => "ip6 hoplimit",
         (1, 8, 16) => "ip6 saddr",
         (1, 12, 4) => "ip saddr",
