@@ -96,7 +96,7 @@ pub struct EniUsage {
     pub parked: u32,
     pub primary: Primary,
     /// A reduced limit on the ENI's addresses. It is set while the cloud accepts fewer than the
-    /// instance type allows.
+    /// instance type allows, or while withheld addresses take up room.
     pub limit: Option<u32>,
 }
 

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | The node's agent has blocked the sandbox. It is asked to once Kubernetes has given up on the pod. | at once |
 //! | The node's runtime makes calls only with a different boot ID. | 10 s |
-//! | A ready kubelet reports a different boot ID. | 60 s |
+//! | A ready kubelet reports a different boot ID. Another machine's kubelet counts only at the old IP address, or if the Node and the pod were deleted. | 60 s |
 //! | The node is out of service, or both the node and the pod are deleted. | 30 s, unless a pod is waiting |
 //! | The pod had terminated before it was deleted, and its kubelet is ready. | 90 s |
 //! | Only if a pod is waiting: the cloud reports the instance as off, a lease has expired, or [the overlay](overlay) drops the pod's packets. | at once |
@@ -392,8 +392,8 @@ impl<'a> Judge<'a> {
 
     /// Handles a ready kubelet whose boot ID differs from the one recorded in the allocation. This
     /// normally proves that the pod is gone, and the function returns a description of that proof.
-    /// It returns `None` if the kubelet is on another machine, and the pod's own machine still
-    /// makes CNI calls.
+    /// It returns `None` if the kubelet is on another machine, and the pod's own machine may still
+    /// be running.
     fn by_other_boot(&self, case: Case<'_>) -> Option<String> {
         let Case { row, node, .. } = case;
         let name = &node.name;
@@ -406,7 +406,26 @@ impl<'a> Judge<'a> {
         }
         let last_call_ms_ago = self.sessions.boot_heard_ms_ago(node.id, &row.boot);
         let is_silent = last_call_ms_ago.is_none_or(|ms_ago| ms_ago >= REBOOTED_FOR_MS);
-        is_silent.then(|| format!("another machine has become node {name}"))
+        (is_silent && self.is_replaced(row, node))
+            .then(|| format!("another machine has become node {name}"))
+    }
+
+    /// Returns true if the machine that the Node now shows has replaced the allocation's machine,
+    /// and does not merely have the same name. The rule is the same as for a re-imaged machine
+    /// whose agent registers:
+    /// - If the Node object is still the same, it must list an IP address of the old machine.
+    /// - If the Node was deleted and created again, the pod must [have left](has_left).
+    fn is_replaced(&self, row: &Allocation, node: &Node) -> bool {
+        let name = node.name.to_lowercase();
+        let old = self.sessions.home(node.id);
+        let Some((old, new)) = old.zip(self.facts.node_registration_details(&name)) else {
+            return false;
+        };
+        if old.uid.zip(new.uid).is_some_and(|(old, new)| old != new) {
+            return has_left(self.facts, row);
+        }
+        let addresses = self.facts.node_addresses(&name);
+        old.addresses.iter().any(|at| addresses.contains(at))
     }
 
     /// Returns true if the address may be unassigned from the old pod's ENI. The pod must be gone
@@ -546,6 +565,25 @@ impl<'a> Judge<'a> {
     /// Returns true if the Kubernetes node with this name is registered in the ledger.
     pub(crate) fn is_ours(&self, name: &str) -> bool {
         NodeName::parse_lenient(name).is_ok_and(|name| self.rows.has_node(&name))
+    }
+}
+
+/// Returns true if this allocation does not keep a new machine from taking over the name of a
+/// deleted Node. That is the case if its pod is deleted or has finished, or is a DaemonSet pod with
+/// a dynamic address.
+///
+/// Waiting for a DaemonSet pod could take forever. A drain does not evict it, and Kubernetes keeps
+/// it if the Node is re-created within a minute.
+pub fn has_left(facts: &Facts, row: &Allocation) -> bool {
+    let pod = &row.pod;
+    let is_pod = !pod.name.as_str().is_empty() && !pod.uid.as_str().is_empty();
+    match facts.pod(&row.key.cluster, &pod.namespace, &pod.name) {
+        Lookup::Gone(_) => is_pod,
+        Lookup::Known(fact, _) => {
+            is_pod && (fact.uid != pod.uid.as_str() || fact.no_address)
+                || fact.owner.starts_with("DaemonSet/") && row.claim.is_none()
+        }
+        Lookup::NoSource | Lookup::Missing(_) => false,
     }
 }
 

@@ -16,6 +16,8 @@ use std::net::IpAddr;
 pub(super) struct Forgotten {
     /// The jobs of the ENIs that there were, or were about to be, when servers were lost without their copy.
     jobs: BTreeSet<String>,
+    /// The ENIs that there were then. Berth may replace their job tags.
+    enis: BTreeSet<String>,
     /// The lost claims' addresses on detached ENIs, each with its ENI.
     addresses: BTreeMap<IpAddr, String>,
     /// The addresses on our ENIs that no vSwitch could hand out at the last check.
@@ -36,6 +38,8 @@ impl Cloud {
             .enis()
             .filter_map(|eni| eni.tags.get(TAG_JOB).cloned());
         self.forgotten.jobs.extend(jobs);
+        let ids = self.simulator.enis().map(|eni| eni.id.clone());
+        self.forgotten.enis.extend(ids);
         self.forgotten
             .jobs
             .extend(lost.jobs().map(|job| job.id.to_string()));
@@ -95,16 +99,14 @@ impl Cloud {
         before.iter().any(|at| !is_outside(ledger, *at))
     }
 
-    /// Whether this address waits for a person: it is on a detached ENI from before a loss, and Berth gives it to nobody.
+    /// Whether this address waits for a person: it is on an ENI from before a loss, and Berth gives it to nobody.
     pub(super) fn is_undecided(&self, ledger: &Ledger, eni: &Eni, address: IpAddr) -> bool {
         let is_withheld = ledger.address_state(address) == Some(AddressState::Foreign)
             || is_outside(ledger, address);
+        let job = eni.tags.get(TAG_JOB);
         is_withheld
-            && eni.status == EniStatus::Available
-            && eni
-                .tags
-                .get(TAG_JOB)
-                .is_some_and(|job| self.forgotten.jobs.contains(job))
+            && (self.forgotten.enis.contains(&eni.id)
+                || job.is_some_and(|job| self.forgotten.jobs.contains(job)))
     }
 
     /// All such addresses in the ledger's vSwitches, each with its ENI.

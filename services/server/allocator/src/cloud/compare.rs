@@ -10,6 +10,7 @@ mod inventory;
 mod judge;
 mod kind;
 
+use adoption::unknown_on;
 pub use adoption::{Adoptions, adoption, unknown_addresses};
 pub use inventory::Inventory;
 pub(super) use inventory::STOPPED;
@@ -24,6 +25,10 @@ use berth_domain::id::{EniNumber, SecurityGroup};
 use berth_domain::row::{AddressState, Claim, Eni, EniState, Job, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Describes an address that is kept from pods because it is unknown after a recovery.
+const WITHHELD: &str = "withheld, because the recovery may have lost a claim";
 
 /// The result of an audit, which is the periodic listing of all of this cluster's ENIs in the
 /// cloud.
@@ -231,6 +236,10 @@ fn describe_unknown_eni(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> Strin
     for claim in claims {
         what += &format!(", has the address of claim {}", claim.name);
     }
+    let withheld = Vec::from_iter(unknown_on(ledger, None, eni).iter().map(IpAddr::to_string));
+    if !withheld.is_empty() {
+        what += &format!("; {WITHHELD}: {}", withheld.join(", "));
+    }
     if let Some(why) = audit.refused.get(eni.id.as_str()) {
         what += &format!("; Berth cannot adopt it: {why}");
     }
@@ -319,7 +328,7 @@ fn attachment_differences(ledger: &Ledger, eni: &Eni, there: &CloudEni) -> Vec<D
 fn address_differences(
     ledger: &Ledger,
     audit: &Audit,
-    eni: &Eni,
+    eni: &Arc<Eni>,
     there: &CloudEni,
 ) -> Vec<Difference> {
     let id = there.id.to_string();
@@ -332,7 +341,9 @@ fn address_differences(
         address: Some(*address),
         what,
     };
+    let withheld = unknown_on(ledger, Some(eni), there);
     let state = |at: &IpAddr| match ledger.address_state(*at) {
+        _ if withheld.contains(at) => WITHHELD.to_owned(),
         Some(AddressState::Bound { .. }) => "held by a pod".to_owned(),
         Some(_) => "not held by a pod".to_owned(),
         None => "not assigned by Berth".to_owned(),

@@ -70,6 +70,11 @@ pub(crate) fn named_groups(
 fn usage(ledger: &Ledger, row: &Eni, spec: &NodeSpec, limits: &CloudLimits) -> EniUsage {
     let mut eni = EniUsage::new(row.kind, Class::of(row));
     eni.number = Some(row.number);
+    let withheld = row
+        .id
+        .as_ref()
+        .and_then(|id| limits.withheld.get(id.as_str()));
+    eni.limit = withheld.map(|sets| spec.addresses_per_eni.saturating_sub(*sets));
     if limits.left_alone.contains(&row.number) {
         eni.status = Status::Stuck;
     } else if row.state == EniState::Leaving

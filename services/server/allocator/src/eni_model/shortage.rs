@@ -29,7 +29,8 @@ impl fmt::Display for Shortage {
             Self::Full => "its ENIs are full; run the pod on another node",
             Self::Slots => {
                 "no ENI slot is free, and no ENI with the pod's vSwitch and security groups can get another address; run the pod on \
-                 another node, or move all pods and static addresses off one ENI (see `berthctl eni list`)"
+                 another node, or move all pods and static addresses off one ENI (see `berthctl eni list`). After a restore, \
+                 free the withheld addresses that `berthctl check --cloud` lists"
             }
             Self::Members => "all member ENIs of its trunk are in use; run the pod on another node",
             Self::Trunk => "it has no trunk ENI, and lacks a free slot or an address of its pool for one; run the pod on another node",

@@ -45,6 +45,9 @@ impl Handler<GetCloudLimits> for Router {
         reply.answer(CloudLimits {
             closed: flawed.keys().chain(outdated).copied().collect(),
             left_alone: moved.chain(&errors.left_alone).copied().collect(),
+            withheld: (errors.drift.unknown.keys())
+                .map(|id| (id.clone(), errors.drift.withheld_sets(id)))
+                .collect(),
             outage: errors.outage().map(str::to_owned),
             broken: vswitches
                 .clone()

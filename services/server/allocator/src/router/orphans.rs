@@ -163,6 +163,11 @@ impl Evidence {
                 let notes = held.iter().filter_map(|row| late_note(row, &self.facts));
                 seen.late_owners.extend(notes.take(room));
             }
+            if ledger.open_session(node.id).is_none()
+                && let Some(newest) = held.iter().max_by_key(|row| row.generation)
+            {
+                self.sessions.record_home(node, &newest.boot, &self.facts);
+            }
             let first = seen.suspects.len();
             self.suspects(ledger, node, &held, &mut seen.suspects);
             // A missing Node object means nothing if the machine never was a Kubernetes node. So

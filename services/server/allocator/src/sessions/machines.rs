@@ -57,7 +57,8 @@ impl Sessions {
         let why = format!(
             "node {name}: two machines use this name. Machine {machine} is refused while the pods of machine {other} have addresses; \
              give it its own node name. If the other machine is permanently gone, run `berthctl node remove {name} --confirmed-dead`, \
-             and register the node again. On Kubernetes, a node that never had an agent is freed once the new kubelet has been Ready for a minute"
+             and register the node again. On Kubernetes, you can instead run `kubectl delete node {name}`, delete its pods, and \
+             restart the new machine's kubelet. After a reimage at the old IP address, just wait until the kubelet has been Ready for a minute"
         );
         self.report_namesake(node.id, why.clone(), REFUSED_SHOWN_MS);
         Err(Failure::AnotherMachine { why })

@@ -73,6 +73,7 @@ pub struct SessionsState {
     living: BTreeMap<SessionEpoch, (BTreeSet<Generation>, Revision)>,
     pub(super) boots: Boots,
     pub(super) namesakes: BTreeMap<NodeId, Namesake>,
+    pub(super) homes: BTreeMap<NodeId, super::Home>,
     pub(super) runtime_heard_at_ms: BTreeMap<NodeId, u64>,
     /// For each session, the time at which the leader began to wait for its agent to come back. The
     /// time is on the `Served` clock. See [`super::Sessions::await_agent`].

@@ -25,6 +25,9 @@ pub struct CloudLimits {
     pub closed: BTreeSet<EniNumber>,
     /// The ENIs that get no new pods, and that keep their slot even when they are empty.
     pub left_alone: BTreeSet<EniNumber>,
+    /// For each ENI with withheld addresses, the number of pods whose room they take. The key is
+    /// the ENI's cloud ID.
+    pub withheld: BTreeMap<String, u32>,
     /// The security groups that a PodNetworking rule or claim requires but that cannot be used,
     /// each with the reason.
     pub groups: BTreeMap<SecurityGroup, String>,

@@ -66,6 +66,14 @@ impl Drift {
             .is_some_and(|id| self.unknown.contains_key(id.as_str()))
     }
 
+    /// Returns how many pods fewer fit on the ENI with this cloud ID because of its unknown
+    /// addresses. An IPv4 address and an IPv6 address take the room of one pod together.
+    pub fn withheld_sets(&self, eni: &str) -> u32 {
+        let unknown = self.unknown.get(eni).map_or(&[][..], Vec::as_slice);
+        let ipv4 = unknown.iter().filter(|at| at.is_ipv4()).count();
+        ipv4.max(unknown.len() - ipv4) as u32
+    }
+
     /// Returns true if someone outside Berth has deleted or detached the ENI, or changed its
     /// security groups. Berth deletes such an ENI as soon as no pod uses it.
     pub fn is_broken(&self, eni: EniNumber) -> bool {

@@ -78,6 +78,7 @@ pub struct LedgerView {
     migrating: BTreeSet<ClaimId>,
     places: Places,
     uses: Uses,
+    may_have_lost_claims: bool,
     /// The recovery that is in progress, if any.
     recovery: Option<Arc<Recovery>>,
     cloud_gate: CloudGate,
@@ -142,6 +143,7 @@ impl LedgerView {
         view.places = Places::of(ledger);
         view.cloud_gate = CloudGate::of(ledger);
         view.recovery = ledger.recovery().filter(|row| row.is_open()).cloned();
+        view.may_have_lost_claims = ledger.last_loss().is_some();
         let formers = ledger
             .recovery()
             .into_iter()
@@ -385,6 +387,11 @@ impl LedgerView {
         })
     }
 
+    /// Returns true if any recovery of this ledger may have lost claims.
+    pub(crate) fn may_have_lost_claims(&self) -> bool {
+        self.may_have_lost_claims
+    }
+
     /// Returns the error with which new allocations are rejected during a recovery, or `None` if no
     /// recovery is in progress.
     pub(crate) fn recovering(&self) -> Option<Refusal> {
@@ -423,6 +430,7 @@ impl LedgerView {
             }
             Change::Recovery { after, .. } => {
                 self.recovery = after.clone().filter(|row| row.is_open());
+                self.may_have_lost_claims = after.iter().any(|row| row.last_loss().is_some());
             }
             Change::OwedReport { node, after, .. } => {
                 if let Some(row) = self.recovery.as_mut().map(Arc::make_mut) {

@@ -13,6 +13,7 @@ use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::apply::{SETTLE_MS, settled_at_ms};
 use berth_domain::command::{Command, Header, NoteForeign, Proposal, Reclaim};
+use berth_domain::id::NodeIdentity;
 use berth_domain::outcome::Answer;
 use berth_domain::row::{AddressState, NO_NODE, Phase};
 use berthd_allocator::cloud::LastAudit;
@@ -141,9 +142,10 @@ impl AdmissionGate {
 
     /// Returns the commands that unblock addresses whose claim was lost with the servers' data.
     ///
-    /// After such a loss, an address can still be assigned to a detached ENI although the ledger
-    /// has no claim for it. Berth blocks these addresses. If one of them is in `addresses`, the
-    /// caller is re-creating the lost claim and may have the address.
+    /// After such a loss, an address can still be assigned to an ENI although the ledger has no
+    /// claim for it. Berth blocks these addresses. If one of them is in `addresses`, the caller is
+    /// re-creating the lost claim and may have the address. If the ENI is attached, its node must
+    /// have reported, because a pod there might otherwise be using the address.
     async fn unblock_commands(&self, ledger: &Ledger, addresses: &[IpAddr]) -> Vec<NoteForeign> {
         if !addresses
             .iter()
@@ -156,8 +158,16 @@ impl AdmissionGate {
         };
         audit.unowned.clear();
         let unknown = unknown_addresses(ledger, &audit);
+        let has_reported = |instance: &str| {
+            let node = NodeIdentity::new(instance).ok();
+            let node = node.and_then(|identity| ledger.node_identified(&identity));
+            node.is_some_and(|node| ledger.has_reported(node.id))
+        };
         let free = |at: &IpAddr| {
-            unknown.get(at).filter(|eni| eni.attachment.is_none())?;
+            let on = unknown.get(at)?.attachment.as_ref();
+            if on.is_some_and(|on| !has_reported(on.instance.as_str())) {
+                return None;
+            }
             Some(NoteForeign {
                 vswitch: ledger.vswitch_containing(*at)?.id,
                 come: Vec::new(),

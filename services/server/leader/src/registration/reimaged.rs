@@ -11,6 +11,8 @@
 //!
 //! A re-imaged machine may also keep its Node object, and with it its pods. Instead of conditions 1
 //! and 3, it must then have the old machine's IP address. Its start is treated as a reboot.
+//!
+//! [`berthd_allocator::holder`] applies the same rule to a machine without an agent.
 
 use super::{KnownNode, Opening, Registration, advice, name_conflict_error};
 use berth_domain::Ledger;
@@ -19,9 +21,9 @@ use berth_domain::id::{BootId, NodeId, NodeName, NodeUid};
 use berth_domain::row::{Allocation, Node, UNKNOWN_NODES};
 use berth_domain::version::V6;
 use berthd_allocator::hand_over::has_leases;
-use berthd_allocator::holder::Judge;
+use berthd_allocator::holder::{Judge, has_left};
 use berthd_allocator::sessions::{Contested, Former};
-use berthd_facts::{Lookup, NodeRegistrationDetails};
+use berthd_facts::NodeRegistrationDetails;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -147,7 +149,10 @@ impl Registration {
                 || ledger.strays().any(|row| row.node == id),
             allocations: ledger.node_allocations(id).cloned().collect(),
         });
-        match remains.await?.obstacle(|row| self.has_left(row)) {
+        match remains
+            .await?
+            .obstacle(|row| has_left(self.reads.facts(), row))
+        {
             None => Ok(true),
             Some(until) => Err(Failure::AnotherMachine {
                 why: format!(
@@ -156,20 +161,6 @@ impl Registration {
                 ),
             }),
         }
-    }
-
-    /// Returns true if this allocation on the old machine does not hold up the new machine. That is
-    /// the case if its pod is deleted, or is a DaemonSet pod with a dynamic address.
-    ///
-    /// Waiting for a DaemonSet pod could take forever. A drain does not evict it, and Kubernetes
-    /// keeps it if the Node is re-created within a minute.
-    fn has_left(&self, row: &Allocation) -> bool {
-        let fact = self
-            .reads
-            .pod_facts(&row.key.cluster, &row.pod.namespace, &row.pod.name);
-        let is_daemon =
-            matches!(fact, Lookup::Known(fact, _) if fact.owner.starts_with("DaemonSet/"));
-        self.reads.pod_deleted_at(row).is_some() || is_daemon && row.claim.is_none()
     }
 }
 

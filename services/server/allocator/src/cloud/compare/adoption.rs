@@ -5,14 +5,21 @@
 //! backup has the same tag as the original. Either of these counts as proof:
 //! - The agent on the ENI's instance reports to this cluster.
 //! - This cluster has taken over all ENIs after its recovery.
+//!
+//! A recovery may lose claims. Their addresses then stay on their ENIs, attached or detached, and
+//! look like unused ones. So such [unknown addresses](unknown_addresses) are never adopted
+//! automatically. They are withheld from pods until an administrator claims or adopts them.
 
 use super::{Audit, has_groups, is_worked_on};
 use crate::cloud::foreign_addresses;
 use berth_cloud::conductor::{TAG_CLUSTER, TAG_JOB};
-use berth_cloud::eni::{Eni as CloudEni, EniKind as CloudKind, EniStatus};
+use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind as CloudKind, EniStatus};
+use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
 use berth_domain::command::{AdoptEni, Command, Header, NoteForeign, Reclaim};
-use berth_domain::id::{EniId, JobId, MacAddress, NodeIdentity, Revision, SecurityGroup};
+use berth_domain::id::{
+    EniId, EniNumber, JobId, MacAddress, NodeIdentity, Revision, SecurityGroup,
+};
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node};
 use berth_domain::version::V9;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +33,9 @@ pub struct Adoptions {
     pub commands: Vec<Command>,
     /// The reason why each ENI cannot be adopted, keyed by the ENI's cloud ID.
     pub refused: BTreeMap<String, String>,
+    /// The ENIs that cannot be adopted, because their primary address is withheld. No pod uses
+    /// them, so they are detached to free their slots on the node.
+    pub to_detach: Vec<(CloudEniId, EniAttachment)>,
     /// True if another audit should run soon, because it may be able to adopt more.
     pub is_pending: bool,
 }
@@ -141,6 +151,19 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         if !is_kept && !node_of(ledger, eni).is_some_and(|node| ledger.has_reported(node.id)) {
             continue;
         }
+        let withheld = unknown_on(ledger, rows.get(eni.id.as_str()).copied(), eni);
+        let has_pod = |at| ledger.holder(at).is_some() || ledger.strays_at(at).next().is_some();
+        if let Some(on) = &eni.attachment
+            && !rows.contains_key(eni.id.as_str())
+            && is_dedicated(ledger, eni)
+            && withheld.contains(&eni.primary.into())
+            && !eni.addresses().any(has_pod)
+        {
+            // The ledger cannot record an ENI without its primary address.
+            found.to_detach.push((eni.id.clone(), on.clone()));
+            found.is_pending = true;
+            continue;
+        }
         let mut eni = eni.clone();
         if is_kept {
             // Adopt the ENI as a detached one. If it is still attached to a stopped instance, the
@@ -155,18 +178,17 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         };
         found.is_pending |= eni.addresses().any(is_in_a_job);
         let tried = adoption(ledger, &eni).and_then(|mut command| {
-            // For a detached ENI, adopt only the primary address and the addresses of known claims.
-            // The other addresses may belong to claims that were lost in a recovery. If this
-            // cluster is a test restore, they may also belong to the original cluster.
-            if is_kept && (may_hold_lost_claims(ledger, &eni) || !ledger.has_taken_over()) {
-                command
-                    .addresses
-                    .retain(|at| *at == eni.primary || ledger.claim_with(*at).is_some());
-            }
-            // Skip addresses that a cloud job has chosen, because that job's outcome may stay
+            // If this cluster is a test restore, the original cluster may still be putting
+            // addresses on its detached ENIs.
+            let may_be_originals = is_kept && !ledger.has_taken_over();
+            // Also skip addresses that a cloud job has chosen, because that job's outcome may stay
             // unknown for 15 minutes. A later audit adds them.
+            let is_skipped =
+                |at: &IpAddr| may_be_originals || withheld.contains(at) || is_in_a_job(*at);
+            // The primary address is safe to adopt here. No claim can have the primary address of
+            // a shared ENI.
             command.addresses.retain(|at| {
-                *at == eni.primary || !is_in_a_job(*at) || ledger.claim_with(*at).is_some()
+                *at == eni.primary || ledger.claim_with(*at).is_some() || !is_skipped(at)
             });
             found.try_out(&mut trial, Command::RecoverEni(command))
         });
@@ -182,7 +204,15 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     found
 }
 
-/// Returns true if the ENI was created before a recovery that may have lost claims.
+/// Returns true if the ENI is on a node and serves a single pod there. That pod uses the ENI's
+/// primary address, which may therefore be a static one.
+fn is_dedicated(ledger: &Ledger, eni: &CloudEni) -> bool {
+    node_of(ledger, eni)
+        .is_some_and(|node| eni.kind == CloudKind::Member || node.addresses_per_eni == 1)
+}
+
+/// Returns true if the ENI's job tag is older than a recovery that may have lost claims. See
+/// [`accounted_enis`] for how an ENI stops counting as such.
 fn may_hold_lost_claims(ledger: &Ledger, eni: &CloudEni) -> bool {
     ledger
         .last_loss()
@@ -241,14 +271,51 @@ fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
 pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAddr, &'a CloudEni> {
     let rows = rows_by_id(ledger);
     let mut unknown = BTreeMap::new();
-    let enis = audit.enis.iter().chain(&audit.unowned);
-    for eni in enis.filter(|eni| may_hold_lost_claims(ledger, eni)) {
-        let row = rows.get(eni.id.as_str());
-        let known = row.map_or_else(Vec::new, |row| ledger.addresses_on(row));
-        let is_unknown = |at: &IpAddr| !known.contains(at) && ledger.claim_with(*at).is_none();
-        unknown.extend(eni.addresses().filter(is_unknown).map(|at| (at, eni)));
+    for eni in audit.enis.iter().chain(&audit.unowned) {
+        let on_it = unknown_on(ledger, rows.get(eni.id.as_str()).copied(), eni);
+        unknown.extend(on_it.into_iter().map(|at| (at, eni)));
     }
     unknown
+}
+
+/// Returns the addresses on one ENI that may belong to claims which were lost in a recovery. These
+/// are the addresses that no claim has, no pod has reported, and the ledger does not record there.
+pub(super) fn unknown_on(ledger: &Ledger, row: Option<&Arc<Eni>>, eni: &CloudEni) -> Vec<IpAddr> {
+    if !may_hold_lost_claims(ledger, eni) {
+        return Vec::new();
+    }
+    let recorded = row.map_or_else(Vec::new, |row| ledger.addresses_on(row));
+    let is_known = |at: IpAddr| {
+        // A node's report can put addresses on an ENI that has no row yet.
+        let state = ledger.address_state(at);
+        let reported_on = state.as_ref().and_then(AddressState::on_eni);
+        recorded.contains(&at)
+            || reported_on.is_some_and(|(_, id)| id.as_str() == eni.id.as_str())
+            || ledger.claim_with(at).is_some()
+            || eni.attachment.is_some() && ledger.holder(at).is_some()
+    };
+    eni.addresses().filter(|at| !is_known(*at)).collect()
+}
+
+/// Finds the ENIs that are older than a loss of claims, but have no unknown address left. Each
+/// comes with a new value for its job tag, which makes the ENI count as created after that loss.
+///
+/// The result must be stored in the cloud. A later rebuild from the operator's copy starts without
+/// ENI rows, so it would otherwise withhold these ENIs' unused addresses again.
+pub(super) fn accounted_enis(ledger: &Ledger, audit: &Audit) -> Vec<(EniNumber, JobId)> {
+    let Some(loss) = ledger.last_loss().filter(|_| !ledger.is_recovering()) else {
+        return Vec::new();
+    };
+    let rows = rows_by_id(ledger);
+    let accounted = |eni: &CloudEni| {
+        let row = *rows.get(eni.id.as_str())?;
+        let is_accounted = may_hold_lost_claims(ledger, eni)
+            && ledger.may_change(row.node, Some(row.number))
+            && !is_worked_on(ledger, audit, row)
+            && unknown_on(ledger, Some(row), eni).is_empty();
+        is_accounted.then_some((row.number, JobId::of(loss, 0)))
+    };
+    audit.enis.iter().filter_map(accounted).collect()
 }
 
 /// Protects addresses that may belong to claims which were lost in a recovery. If the ledger lists

@@ -1,7 +1,9 @@
 //! Decides what Berth does about the differences between the cloud and the ledger. This code does
 //! no I/O.
 
-use super::adoption::{Adoptions, adoptions, is_of_this_history, unknown_addresses};
+use super::adoption::{
+    Adoptions, accounted_enis, adoptions, is_of_this_history, unknown_addresses,
+};
 use super::{Audit, Difference, Kind, compare, has_groups, inventory, is_worked_on, wanted_groups};
 use crate::eni_model::named_groups;
 use crate::term::{Drift, Flaw};
@@ -9,7 +11,7 @@ use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
-use berth_domain::id::{EniNumber, SecurityGroup, VSwitchId};
+use berth_domain::id::{EniNumber, JobId, SecurityGroup, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Eni, EniState, NO_NODE, Node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -33,9 +35,11 @@ pub struct AuditOutcome {
     /// The ENIs that a delayed API call has attached to an instance by mistake. Each of them should
     /// stay detached until a pod uses its static address.
     pub astray: Vec<EniNumber>,
-    /// The ENIs that have static addresses, but that the cloud would delete together with their
-    /// instance.
+    /// The ENIs that have static or withheld addresses, but that the cloud would delete together
+    /// with their instance.
     pub to_retain: Vec<EniNumber>,
+    /// The ENIs that turned out to have no address of a lost claim, each with its new job tag.
+    pub accounted: Vec<(EniNumber, JobId)>,
     /// The addresses that pods are using, but that are missing from their ENIs in the cloud.
     pub needed: Vec<IpAddr>,
     /// The ENIs that already have the desired security groups in the cloud, while the ledger still
@@ -83,6 +87,10 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> AuditOutcome {
         judged.own_groups.push(id);
     }
     judged.detached_groups = detached_groups(ledger, &judged.drift);
+    for (address, eni) in unknown_addresses(ledger, audit) {
+        let on_it = judged.drift.unknown.entry(eni.id.to_string());
+        on_it.or_default().push(address);
+    }
     for eni in ledger
         .enis()
         .filter(|eni| !is_worked_on(ledger, audit, eni))
@@ -102,7 +110,8 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> AuditOutcome {
         }
         let is_mortal = |there: &CloudEni| {
             there.delete_on_release == Some(true)
-                && there.addresses().any(|at| ledger.claim_with(at).is_some())
+                && (judged.drift.has_unknown(eni)
+                    || there.addresses().any(|at| ledger.claim_with(at).is_some()))
         };
         if eni.state == EniState::InUse && there.is_some_and(is_mortal) {
             judged.to_retain.push(eni.number);
@@ -116,14 +125,7 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> AuditOutcome {
         }
     }
     judged.adoptions = adoptions(ledger, audit);
-    for (address, eni) in unknown_addresses(ledger, audit) {
-        judged
-            .drift
-            .unknown
-            .entry(eni.id.to_string())
-            .or_default()
-            .push(address);
-    }
+    judged.accounted = accounted_enis(ledger, audit);
     judged.unused = unused(ledger, audit);
     judged.unused.retain(|(id, _)| {
         let adopts_it = |command: &Command| matches!(command, Command::RecoverEni(eni) if eni.id.as_str() == id.as_str());

@@ -67,8 +67,9 @@ impl Kind {
             Self::Orphan => {
                 "on a node, Berth adopts this ENI once the node's agent has reported. An unused one that this ledger created is deleted after ten \
                  minutes (berthd --orphan-after-s). After a take-over, Berth adopts a detached one if it has a claim's address, or if no \
-                 claims were lost since it was made. Any other stays, and may hold lost claims' addresses: unless this is a drill and \
-                 the original still runs, use `berthctl eni adopt ENI` or `berthctl eni delete ENI`"
+                 claims were lost since it was made. Any other stays, and so does an unused one for a single pod, which Berth detaches. \
+                 They may hold lost claims' addresses: create those claims again with `berthctl claim create --address`. Then, unless \
+                 this is a drill and the original still runs, use `berthctl eni adopt ENI` or `berthctl eni delete ENI`"
             }
             Self::Vanished => {
                 "delete the pods on this ENI, which have no network; their replacements get other ENIs, and Berth forgets this one when \
@@ -88,9 +89,10 @@ impl Kind {
                  resource has taken it: unassign it there, or delete the pod that uses it"
             }
             Self::Extra => {
-                "unassign the address from the ENI in the cloud console, or take it over with `berthctl eni adopt ENI`; until then, Berth does \
-                 not give it to pods there. After a restore, it may be a lost claim's, and keeps a detached ENI from being deleted: create \
-                 that claim again with `berthctl claim create --address`"
+                "if the address is withheld and was a static one, create its claim again with `berthctl claim create --address` (under \
+                 dual stack, name an IPv4 and an IPv6 address of this ENI). Then free \
+                 the ENI's other addresses for pods with `berthctl eni adopt ENI`, or unassign them in the cloud console. Until then, no \
+                 pod gets them, they take room on the ENI, and withheld ones keep it from being deleted"
             }
             Self::Groups => {
                 "set the ENI's security groups in the cloud console, or, if it follows its pool, the pool's with `berthctl pool set --security-group`, or delete \

@@ -49,6 +49,9 @@ impl CloudState {
             CloudRequest::Repair(eni, _) => {
                 self.gate.may_change(self.enis.get(eni)?.node, Some(*eni))
             }
+            CloudRequest::Remove(call) if let Call::DetachNetworkInterface(on) = &**call => {
+                !self.gate.is_closed() || self.reported_instances().contains(&on.instance)
+            }
             other => !self.gate.is_closed() || other.call().action().is_read_only(),
         };
         (!is_allowed).then_some(CloudGate::CLOSED)

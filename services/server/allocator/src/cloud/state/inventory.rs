@@ -314,6 +314,25 @@ impl CloudState {
         }
     }
 
+    /// Stops counting the ENIs that the last audit found detached as unmanaged ENIs of a node, so
+    /// that pods can use their slots before the next round.
+    pub(super) fn uncount_detached(&mut self, out: &mut Vec<Effect>) {
+        let listed = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
+        let detached: BTreeSet<&str> = listed
+            .chain(&self.audits.unowned)
+            .filter(|eni| eni.status == EniStatus::Available)
+            .map(|eni| eni.id.as_str())
+            .collect();
+        for node in self.nodes.values() {
+            if let Some(others) = self.inventories.others.get_mut(node.identity.as_str())
+                && others.iter().any(|id| detached.contains(id.as_str()))
+            {
+                others.retain(|id| !detached.contains(id.as_str()));
+                self.update_node_capacity(node, out);
+            }
+        }
+    }
+
     pub(super) fn forget_node(&mut self, id: NodeId) {
         if let Some(node) = self.nodes.remove(&id) {
             self.inventories.others.remove(node.identity.as_str());

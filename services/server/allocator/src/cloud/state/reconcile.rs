@@ -9,6 +9,8 @@ use berth_cloud::Call;
 use berth_cloud::budget::Lane;
 use berth_cloud::call::Attachment;
 use berth_cloud::conductor::SETTLE_MS;
+use berth_cloud::eni::EniAttachment;
+use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::command::{BeginJob, Command, NoteCloud, Plan};
 use berth_domain::id::JobId;
 use berth_domain::row::{Change, Job, NO_NODE, NodePool};
@@ -22,6 +24,14 @@ const RELEASING_EVERY_MS: u64 = 5_000;
 fn begin(plan: Plan) -> Effect {
     let node = NO_NODE;
     Effect::propose(Command::BeginJob(BeginJob { node, plan }), JobId(0))
+}
+
+fn detach_call(eni: &CloudEniId, on: &EniAttachment) -> Call {
+    Call::DetachNetworkInterface(Attachment {
+        eni: eni.clone(),
+        instance: on.instance.clone(),
+        trunk: on.trunk.clone(),
+    })
 }
 
 // === impl CloudState ===
@@ -171,6 +181,9 @@ impl CloudState {
         for eni in &judged.to_retain {
             self.repairs.schedule(*eni, Repair::Retain);
         }
+        for (eni, job) in &judged.accounted {
+            self.repairs.schedule(*eni, Repair::JobTag(*job));
+        }
         if drift != troubles.drift {
             if drift != Drift::default() {
                 tracing::warn!(
@@ -178,7 +191,7 @@ impl CloudState {
                     addresses = drift.missing.len() + drift.unknown.values().flatten().count(),
                     vswitches = drift.vswitches.len(),
                     security_groups = drift.groups.len(),
-                    "some resources were changed in the cloud, so new pods do not get them; see `berthctl check --cloud`"
+                    "some resources were changed in the cloud, or are unknown after a recovery, so new pods do not get them; see `berthctl check --cloud`"
                 );
             }
             out.push(Effect::Replan(self.pool_of.keys().copied().collect()));
@@ -200,6 +213,7 @@ impl CloudState {
         self.identify(out);
         self.watch_groups(&judged.own_groups);
         self.adopt(judged, now_ms, out);
+        self.uncount_detached(out);
         self.note_audited(now_ms, troubles, out);
         self.check_unreported_instances(out);
         self.remove_orphans(judged, now_ms);
@@ -240,6 +254,14 @@ impl CloudState {
             }
             out.push(Effect::propose(command, JobId(0)));
         }
+        // Queue a detach only if it can be sent now, as `remove_orphans` does.
+        if self.budget.level().serves(Lane::Reclaim) {
+            for (eni, on) in &adoptions.to_detach {
+                tracing::info!(%eni, "detaching an unused ENI whose address is withheld; see `berthctl check --cloud`");
+                let call = Box::new(detach_call(eni, on));
+                self.enqueue(CloudRequest::Remove(call), Lane::Reclaim, NO_OWNER);
+            }
+        }
         if adoptions.is_pending {
             self.audits.schedule_by(now_ms + SETTLE_MS);
         }
@@ -261,12 +283,8 @@ impl CloudState {
             if goes_at_ms.is_none_or(|goes_at_ms| now_ms < goes_at_ms) {
                 continue;
             }
-            let call = match on.clone() {
-                Some(on) => Call::DetachNetworkInterface(Attachment {
-                    eni: eni.clone(),
-                    instance: on.instance,
-                    trunk: on.trunk,
-                }),
+            let call = match on {
+                Some(on) => detach_call(eni, on),
                 None => Call::DeleteNetworkInterface { eni: eni.clone() },
             };
             tracing::warn!(%eni, call = call.action().name(), "removing an ENI that is not in the ledger and that no pod uses; \

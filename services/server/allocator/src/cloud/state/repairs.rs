@@ -8,12 +8,13 @@ use super::{CloudRequest, CloudState, Effect, NO_OWNER};
 use crate::term::{CloudErrors, Flaw};
 use berth_cloud::Call;
 use berth_cloud::budget::Lane;
-use berth_cloud::conductor::SETTLE_MS;
+use berth_cloud::conductor::{SETTLE_MS, TAG_JOB};
+use berth_cloud::eni::Tags;
 use berth_cloud::error::{Cause, Error};
 use berth_cloud::id::{EniId, SecurityGroupId};
 use berth_cloud::token::ClientToken;
 use berth_domain::command::NoteCloud;
-use berth_domain::id::{EniNumber, NodeId, SecurityGroup};
+use berth_domain::id::{EniNumber, JobId, NodeId, SecurityGroup};
 use berth_domain::row::{Allocation, Eni, EniState};
 use berth_domain::version::V7;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,8 @@ const RETRY_MS: u64 = 2_000;
 pub(super) enum Repair {
     Groups(Vec<SecurityGroup>),
     Tags,
+    /// Replaces the ENI's job tag. See [`crate::cloud::compare::AuditOutcome::accounted`].
+    JobTag(JobId),
     /// Stops the cloud from deleting the ENI together with its instance, because the ENI has a
     /// static address.
     Retain,
@@ -208,6 +211,10 @@ impl CloudState {
                 eni,
                 tags: self.all_tags(row.node),
             },
+            Repair::JobTag(job) => Call::TagResources {
+                eni,
+                tags: Tags::from([(TAG_JOB.to_owned(), job.to_string())]),
+            },
             Repair::Address(at) if !troubles.drift.missing.contains_key(at) => return None,
             Repair::Address(IpAddr::V4(at)) => Call::AssignPrivateIpAddresses {
                 eni,
@@ -268,7 +275,7 @@ impl CloudState {
                     out,
                 );
             }
-            (Repair::Retain, None) => {}
+            (Repair::Retain | Repair::JobTag(_), None) => {}
             (Repair::Tags, None) => self.audits.record_tagging(eni, now_ms + SETTLE_MS),
             (Repair::Address(address), None) => {
                 tracing::warn!(%eni, %address, "a pod's address had been unassigned in the cloud; Berth assigned it again");

@@ -54,8 +54,11 @@ impl EniManagerState {
         self.check_agent(boot, world)?;
         self.record_call_boot(boot, request.invoked_at_ms, request.machine.as_ref(), world)?;
         self.check_order(boot, request.invoked_at_ms, world)?;
-        if world.sessions.record_add(self.node.id, boot) && !planted::has(Planted::OldBootsHeard) {
-            self.end_other_boots(boot, world, out);
+        if world.sessions.record_add(self.node.id, boot) {
+            world.sessions.record_home(&self.node, boot, world.facts);
+            if !planted::has(Planted::OldBootsHeard) {
+                self.end_other_boots(boot, world, out);
+            }
         }
         Ok(())
     }

@@ -212,7 +212,8 @@ impl EniManagerState {
     /// address. There are two such cases:
     /// - The ENI is broken, but its primary address belongs to a claim. While the ENI exists, no
     ///   other VPC resource can take that address.
-    /// - The ENI may have the address of a claim that was lost in a recovery.
+    /// - The ENI may have the address of a claim that was lost in a recovery. Until a new leader's
+    ///   first audit, that applies to every ENI.
     pub(super) fn guards_claim(&self, eni: EniNumber, world: World<'_>) -> bool {
         let (Some(row), Some(cloud)) = (self.supply.enis.get(&eni), world.cloud) else {
             return false;
@@ -221,7 +222,9 @@ impl EniManagerState {
         let drift = &cloud.troubles.drift;
         let has_claim = matches!(drift.enis.get(&eni), Some(Flaw::Detached | Flaw::Regrouped))
             && held.any(|(claim, _)| claim.addresses.contains(&row.primary));
-        (has_claim || drift.has_unknown(row)) && self.released_error(world).is_none()
+        let is_unaudited = world.view.may_have_lost_claims() && cloud.troubles.unaudited.is_none();
+        (has_claim || is_unaudited || drift.has_unknown(row))
+            && self.released_error(world).is_none()
     }
 
     fn carries_members(&self, eni: &Eni) -> bool {

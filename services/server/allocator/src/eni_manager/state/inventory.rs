@@ -143,6 +143,10 @@ impl EniManagerState {
         }
         let [ipv4, ipv6] = id.map(|id| stock.load_of(id)).unwrap_or_default();
         usage.pending = ipv4.max(ipv6).saturating_sub(usage.load());
+        let vswitch = world.view.vswitch_by_id(row.vswitch);
+        if vswitch.is_some_and(|vswitch| vswitch.ipv6.is_some()) {
+            usage.warm -= eni.unpaired();
+        }
         if spec.closes(row) || row.state == EniState::Leaving {
             usage.status = Status::Closed;
         }

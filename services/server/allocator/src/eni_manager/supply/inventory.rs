@@ -54,6 +54,9 @@ pub(in crate::eni_manager) struct EniDetail {
     /// The addresses that a delayed unassign call may still remove from this ENI. They must not be
     /// assigned to it again yet.
     pub left: Vec<IpAddr>,
+    /// The number of address sets on the ENI that the ledger does not record, and that are withheld
+    /// because they may belong to claims lost in a recovery.
+    pub withheld: u32,
     /// The number of address sets that are tied up in jobs whose outcome is unknown. Deleting the
     /// ENI would end those jobs.
     pub in_doubt: u32,
@@ -115,6 +118,7 @@ impl EniDetail {
             parked: Vec::new(),
             missing: errors.drift.missing_on(row.number).collect(),
             left: Vec::new(),
+            withheld: (row.id.as_ref()).map_or(0, |id| errors.drift.withheld_sets(id.as_str())),
             in_doubt: 0,
             is_ready: matches!(row.state, EniState::InUse | EniState::Kept),
             is_dispensable: false,
@@ -189,10 +193,11 @@ impl EniDetail {
         self.is_ready && usage.pods + usage.pending <= self.in_doubt
     }
 
-    /// Returns a reduced address limit if the cloud has refused to assign an address to this ENI,
-    /// and `None` otherwise. The limit is the ENI's current number of addresses. Once the pause
-    /// after the refusal is over, the limit is one higher, to allow another attempt. See
-    /// [`EniUsage::limit`].
+    /// Returns the ENI's address limit if it is lower than usual. See [`EniUsage::limit`].
+    ///
+    /// Withheld addresses reduce the limit. If the cloud has refused to assign an address to this
+    /// ENI, the limit is the ENI's current number of addresses. Once the pause after the refusal is
+    /// over, the limit is one higher, to allow another attempt.
     pub fn limit(
         &self,
         usage: &EniUsage,
@@ -202,9 +207,22 @@ impl EniDetail {
     ) -> Option<u32> {
         let itself = Scope::Eni(self.row.node, self.row.number);
         let more = u32::from(errors.pause_of(itself, now_ms).is_none());
-        errors
-            .was_refused(itself)
-            .then(|| spec.addresses_per_eni.min(usage.load() + more))
+        let room = spec.addresses_per_eni.saturating_sub(self.withheld);
+        if errors.was_refused(itself) {
+            Some(room.min(usage.load() + more))
+        } else {
+            (self.withheld > 0).then_some(room)
+        }
+    }
+
+    /// Returns the number of warm (pre-allocated) addresses that no pod can take, because their
+    /// partner in the other IP family is withheld. Call this only for a dual-stack vSwitch.
+    pub fn unpaired(&self) -> u32 {
+        if self.withheld == 0 {
+            return 0;
+        }
+        let ipv4 = self.warm_ipv4().count();
+        ipv4.abs_diff(self.warm.len() - ipv4) as u32
     }
 
     /// Returns the IPv4 address of each warm (pre-allocated) address set.

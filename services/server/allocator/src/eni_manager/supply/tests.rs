@@ -61,6 +61,7 @@ fn node(eni_slots: u32, addresses_per_eni: u32, enis: &[(u32, u32)]) -> Inventor
             parked: Vec::new(),
             missing: Vec::new(),
             left: Vec::new(),
+            withheld: 0,
             in_doubt: 0,
             is_ready: true,
             is_dispensable: false,
@@ -299,4 +300,18 @@ fn an_eni_keeps_its_age() {
     assert_eq!(supply.next_try_ms(5), Some(1_005));
     assert!(!supply.is_old(EniNumber(1), 1_004) && supply.is_old(EniNumber(1), 1_005));
     assert_eq!(supply.next_try_ms(1_005), Some(5 + super::ENI_YOUNG_MS));
+}
+
+/// Promise: if withheld addresses fill an ENI, the next pod gets a new ENI. The control: with one
+/// address fewer, it gets an address on the same ENI.
+#[test]
+fn withheld_addresses_take_room() {
+    for (withheld, is_new) in [(9, true), (8, false)] {
+        let mut node = node(2, 10, &[(1, 0)]);
+        node.details[0].withheld = withheld;
+        let usage = &mut node.model.enis[0];
+        usage.limit = node.details[0].limit(usage, &node.model.spec, &Default::default(), 0);
+        let steps = node.model.serve(&need(&[H])).expect("there is room");
+        assert_eq!(matches!(steps[0], Step::Create(..)), is_new, "{steps:?}");
+    }
 }

@@ -11,7 +11,7 @@ use berth_domain::command::{
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::NodeEndpoint;
-use berth_domain::version::{V4, V5, V6};
+use berth_domain::version::{V4, V5, V6, V10};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::Session;
@@ -57,6 +57,11 @@ fn node(gone: bool, ready: bool, boot_id: &str) -> Report {
 
 impl World {
     fn new() -> Self {
+        Self::on_machine(None)
+    }
+
+    /// The same, with a machine ID in the pod's allocation.
+    fn on_machine(machine: Option<MachineId>) -> Self {
         let clock = Arc::new(ManualClock::default());
         let facts = Facts::new(clock.clone());
         facts.lead([]);
@@ -79,7 +84,8 @@ impl World {
             is_told: true,
             heartbeat: v1::FactsHeartbeat::default(),
         };
-        let raise = SetClusterVersion { to: V4 };
+        let to = if machine.is_some() { V10 } else { V4 };
+        let raise = SetClusterVersion { to };
         world.apply(Command::SetClusterVersion(raise));
         world.apply(create_vswitch("a", "10.0.0.0/24", 1_000).command);
         world.apply(register_node("n1", 0).command);
@@ -98,7 +104,7 @@ impl World {
             parameters: [0; 16],
             session: None,
             owners: None,
-            machine: None,
+            machine,
         }));
         for report in [node(false, true, ""), pod("uid-c1", false)] {
             world.say(report);
@@ -229,6 +235,45 @@ fn the_kubelet_says_its_boot() {
     world.clock.advance(1_000);
     world.hears("boot-2");
     assert_eq!(world.free_after_s(), None);
+}
+
+/// Promise: another machine's kubelet frees a pod's address only if it has the old machine's IP
+/// address, or if the Node and the pod were deleted. That also holds for a leader that never saw
+/// the old machine, except that it cannot compare the IP addresses.
+#[test]
+fn a_namesake_needs_the_old_address_or_a_new_node() {
+    let kubelet = |machine: &str, boot_id: &str, uid: &str, address: &str| {
+        Report::Node(v1::NodeFact {
+            name: "n1".into(),
+            uid: uid.into(),
+            ready: true,
+            boot_id: boot_id.into(),
+            machine_id: machine.repeat(32),
+            addresses: vec![address.into()],
+            ..v1::NodeFact::default()
+        })
+    };
+    for (has_seen_old, address) in [
+        (true, "192.0.2.1"),
+        (true, "192.0.2.2"),
+        (false, "192.0.2.1"),
+    ] {
+        let mut world = World::on_machine(MachineId::new(&"a".repeat(32)).ok());
+        if has_seen_old {
+            world.say(kubelet("a", "boot-1", "first", "192.0.2.1"));
+            assert_eq!(world.free_after_s_within(1), None);
+        }
+        world.say(kubelet("b", "boot-2", "first", address));
+        if has_seen_old && address == "192.0.2.1" {
+            assert!(world.free_after_s().is_some_and(|after_s| after_s >= 59));
+            continue;
+        }
+        assert_eq!(world.free_after_s(), None);
+        world.say(kubelet("b", "boot-2", "second", address));
+        assert_eq!(world.free_after_s(), None, "the pod still exists");
+        world.say(pod("uid-c1", true));
+        assert!(world.free_after_s().is_some());
+    }
 }
 
 /// Promise: a deleted node's addresses are free soon after its pods are gone too; while its agent is heard of they are not, because the machine

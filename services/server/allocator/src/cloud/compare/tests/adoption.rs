@@ -70,6 +70,36 @@ fn restored_at(to: ClusterVersion, amend: impl Fn(&mut Ledger, &EventGroup)) -> 
     world
 }
 
+fn create_claim(world: &mut World, address: &str) {
+    let vswitch = world
+        .ledger
+        .vswitch_containing(ip(address))
+        .expect("there")
+        .id;
+    world.done(Command::CreateClaim(CreateClaim {
+        name: ClaimName {
+            cluster: ClusterName::new("default").expect("a name"),
+            namespace: Namespace::new("shop").expect("a name"),
+            identity: ClaimIdentity::Pod(PodName::new("db-0").expect("a name")),
+        },
+        vswitch,
+        addresses: vec![ip(address)],
+        policy: Policy::Never,
+        security_groups: Vec::new(),
+    }));
+}
+
+fn open_session(world: &mut World) {
+    world.done(Command::OpenSession(OpenSession {
+        node: world.node,
+        boot: BootId::new("boot-1").expect("a name"),
+        after: None,
+        fences: false,
+        fenced: Revision(0),
+        long_lease: false,
+    }));
+}
+
 fn younger(number: u8, kind: CloudEniKind, group: &str) -> CloudEni {
     CloudEni {
         mac: format!("00:16:3e:00:00:{number:02x}"),
@@ -117,14 +147,8 @@ fn only_an_agents_word_lets_berth_adopt() {
     assert!(only_withholds(&drill.adoptions.commands), "{drill:?}");
     assert_eq!(drill.unused, []);
 
-    world.done(Command::OpenSession(OpenSession {
-        node: world.node,
-        boot: BootId::new("boot-1").expect("a name"),
-        after: None,
-        fences: false,
-        fenced: Revision(0),
-        long_lease: false,
-    }));
+    open_session(&mut world);
+    create_claim(&mut world, "10.2.0.10");
     let judged = judge(&world.ledger, &audit);
     assert_eq!(judged.unused, []);
     for command in judged.adoptions.commands {
@@ -149,22 +173,7 @@ fn only_an_agents_word_lets_berth_adopt() {
 /// Four ENIs without a row. Numbers 10 and 20 are detached, 30 is on a stopped instance, and 40 on a running one. Each has one secondary
 /// address; number 10 also has that of a claim, which is returned.
 fn left_behind(world: &mut World) -> (Audit, ClaimId) {
-    let vswitch = world
-        .ledger
-        .vswitch_containing(ip("10.2.0.12"))
-        .expect("there")
-        .id;
-    world.done(Command::CreateClaim(CreateClaim {
-        name: ClaimName {
-            cluster: ClusterName::new("default").expect("a name"),
-            namespace: Namespace::new("shop").expect("a name"),
-            identity: ClaimIdentity::Pod(PodName::new("db-0").expect("a name")),
-        },
-        vswitch,
-        addresses: vec![ip("10.2.0.12")],
-        policy: Policy::Never,
-        security_groups: Vec::new(),
-    }));
+    create_claim(world, "10.2.0.12");
     let places = [
         (10, None),
         (20, None),
@@ -273,4 +282,65 @@ fn an_unknown_address_is_not_given_up() {
     audit.enis[0].secondary.remove(0);
     assert_eq!(deletions(&world, None), 0);
     assert_eq!(deletions(&world, Some(&audit)), 1);
+}
+
+/// A ledger in which `worker-2` has reported, and an audit of two unknown ENIs on that node.
+/// Number 10 is a shared trunk with one secondary address, and number 20 serves a single pod.
+fn attached(mut world: World) -> (World, Audit) {
+    open_session(&mut world);
+    let mut enis = vec![
+        younger(10, CloudEniKind::Trunk, "sg-pool"),
+        younger(20, CloudEniKind::Member, "sg-pay"),
+    ];
+    enis[0].secondary.push([10, 2, 0, 11].into());
+    let audit = Audit {
+        orphans: enis.iter().map(|eni| (eni.id.clone(), 0)).collect(),
+        enis,
+        ..Audit::default()
+    };
+    (world, audit)
+}
+
+/// Promise: after a restore, an unknown address on an attached ENI is withheld and listed, and an
+/// ENI for a single pod frees its slot. The control: a rebuild from the copy adopts everything.
+#[test]
+fn an_unknown_address_on_a_node_is_withheld() {
+    let rebuilt = restored_at(V10, |ledger, recovery| {
+        ledger.rebase(&World::new().ledger, recovery);
+    });
+    for (world, may_have_lost) in [(restored_at(V10, |_, _| {}), true), (rebuilt, false)] {
+        let (mut world, audit) = attached(world);
+        adopt(&mut world, &audit);
+        let differences = compare(&world.ledger, &audit);
+        for (eni, address) in [("eni-10", "10.2.0.11"), ("eni-20", "10.2.0.20")] {
+            let state = world.ledger.address_state(ip(address));
+            assert_eq!(state == Some(AddressState::Foreign), may_have_lost);
+            let is_listed = |found: &Difference| found.eni == eni && found.what.contains(WITHHELD);
+            assert_eq!(differences.iter().any(is_listed), may_have_lost);
+        }
+        let to_detach = judge(&world.ledger, &audit).adoptions.to_detach;
+        let ids = Vec::from_iter(to_detach.iter().map(|(id, _)| id.as_str()));
+        assert_eq!(ids, Vec::from_iter(may_have_lost.then_some("eni-20")));
+    }
+}
+
+/// Promise: once an ENI has no unknown address left, it gets a tag that makes later rebuilds adopt
+/// all its addresses. The control: it gets no tag while an address is withheld.
+#[test]
+fn an_accounted_eni_is_not_suspected_again() {
+    let (mut world, mut audit) = attached(restored_at(V10, |_, _| {}));
+    audit.enis.truncate(1);
+    adopt(&mut world, &audit);
+    assert_eq!(judge(&world.ledger, &audit).accounted, []);
+
+    let all = adoption(&world.ledger, &audit.enis[0]).expect("it can be adopted");
+    world.done(Command::RecoverEni(all));
+    let [(_, job)] = judge(&world.ledger, &audit).accounted[..] else {
+        panic!("the ENI gets no new tag");
+    };
+    audit.enis[0].secondary.push([10, 2, 0, 12].into());
+    assert_eq!(unknown_addresses(&world.ledger, &audit).len(), 1);
+    let tag = berth_cloud::conductor::TAG_JOB;
+    audit.enis[0].tags.insert(tag.into(), job.to_string());
+    assert_eq!(unknown_addresses(&world.ledger, &audit).len(), 0);
 }

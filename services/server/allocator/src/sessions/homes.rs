@@ -1,0 +1,57 @@
+//! Remembers the Kubernetes Node object and the IP addresses of each machine that has pods but no
+//! running agent.
+//!
+//! When another machine's kubelet takes over the Node, it overwrites the addresses there. The old
+//! values are needed to tell a re-imaged machine from a second machine with the same name. For a
+//! node with an agent, the ledger stores them.
+
+use super::Sessions;
+use berth_domain::id::{BootId, NodeId, NodeUid};
+use berth_domain::row::Node;
+use berthd_facts::Facts;
+use std::net::IpAddr;
+
+/// A machine's place in Kubernetes and in the network.
+#[derive(Clone, Debug)]
+pub(crate) struct Home {
+    boot: BootId,
+    /// The UID of the machine's Node object. If this leader never saw the machine there, it is the
+    /// first UID that the leader saw, so that a later deletion of the Node is still noticed.
+    pub uid: Option<NodeUid>,
+    /// The machine's IP addresses. The list is empty if they are unknown.
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Sessions {
+    /// Records what the node's Node object says about the machine that runs pods in `boot`. If the
+    /// Node shows another boot by now, the earlier record is kept.
+    pub(crate) fn record_home(&self, node: &Node, boot: &BootId, facts: &Facts) {
+        let name = node.name.to_lowercase();
+        // Read the addresses before the boot ID. In the other order, a report that arrives in
+        // between could pair the old boot with the new machine's addresses.
+        let addresses = facts.node_addresses(&name);
+        let Some(shown) = facts.node_registration_details(&name) else {
+            return;
+        };
+        let homes = &mut self.state().homes;
+        let (uid, addresses) = if shown.boot.as_ref() == Some(boot) {
+            (shown.uid, addresses)
+        } else if homes.get(&node.id).is_none_or(|home| home.boot != *boot) {
+            let stored = node.endpoint.iter().flat_map(|own| &own.addresses);
+            (node.uid.clone().or(shown.uid), stored.copied().collect())
+        } else {
+            return;
+        };
+        let home = Home {
+            boot: boot.clone(),
+            uid,
+            addresses,
+        };
+        homes.insert(node.id, home);
+    }
+
+    /// Returns what [`Self::record_home`] last recorded for the node.
+    pub(crate) fn home(&self, node: NodeId) -> Option<Home> {
+        self.state().homes.get(&node).cloned()
+    }
+}
