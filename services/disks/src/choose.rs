@@ -63,6 +63,8 @@ impl From<LedgerPosition> for Lineage {
             cluster_id: position.cluster_id,
             first_cluster_id: position.first_cluster_id,
             founded_wall_ms: position.founded_wall_ms,
+            restored_wall_ms: Some(position.restored_wall_ms),
+            recovered_revision: position.recovered_revision,
             revision: position.revision,
             ..Summary::default()
         };
@@ -97,7 +99,7 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
         .iter()
         .map(summary)
         .chain(lineage.map(|copy| &copy.summary));
-    let Some(latest) = known.max_by_key(|summary| summary.revision) else {
+    let Some(latest) = latest(known) else {
         return Plan::default();
     };
     // Rank candidates as a raft election does: a later term wins over a longer log.
@@ -123,7 +125,8 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     voters.retain(|_, at| is_usable(at));
     folders.retain(is_usable);
     backups.retain(is_usable);
-    if !newest.is_some_and(|newest| newest.has_majority(|id| voters.contains_key(&id))) {
+    let present = Vec::from_iter(voters.values().map(summary));
+    if !newest.is_some_and(|newest| newest.can_elect(&present)) {
         voters.clear();
     }
 
@@ -145,6 +148,13 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
         source,
         unused: describe_unused(candidates, &related, source),
     }
+}
+
+/// Returns the summary that has come furthest, among those whose cluster no other has replaced.
+pub fn latest<'a>(summaries: impl Iterator<Item = &'a Summary> + Clone) -> Option<&'a Summary> {
+    let is_current = |own: &&Summary| !summaries.clone().any(|other| other.supersedes(own));
+    let current = summaries.clone().filter(is_current);
+    current.max_by_key(|own| (own.revision, own.index))
 }
 
 /// Returns the indexes of the candidates that belong to the installation being restored.

@@ -32,6 +32,11 @@ pub fn is_volume(name: &str) -> bool {
     name.strip_prefix("pvc-").is_some_and(is_uid)
 }
 
+/// Returns true if a raft replica has ever run on this folder.
+pub fn has_data(folder: &Path) -> bool {
+    MARKER_FILES.iter().all(|file| folder.join(file).exists())
+}
+
 /// Returns the volumes in `parent` that contain server data, sorted by name.
 pub fn list(parent: &Path) -> io::Result<Vec<Folder>> {
     let mut folders = Vec::new();
@@ -41,7 +46,7 @@ pub fn list(parent: &Path) -> io::Result<Vec<Folder>> {
     for entry in fs::read_dir(parent)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let path = parent.join(&name);
-        if is_volume(&name) && MARKER_FILES.iter().all(|file| path.join(file).exists()) {
+        if is_volume(&name) && has_data(&path) {
             let summary = read_summary(&path);
             folders.push(Folder { name, summary });
         }

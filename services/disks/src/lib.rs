@@ -10,7 +10,7 @@ pub mod folder;
 pub mod published;
 mod summary;
 
-pub use choose::{Candidate, Lineage, Plan, choose};
+pub use choose::{Candidate, Lineage, Plan, choose, latest};
 pub use disk::{Disk, State};
 pub use folder::Folder;
 pub use summary::Summary;

@@ -19,6 +19,18 @@ pub const UNDECIDED: &str = "undecided";
 /// berthctl adds them.
 pub const DECIDED: &str = "decided";
 
+/// The name of the ConfigMap in which the operator records the raft members.
+pub const MEMBERS: &str = "berth-members";
+/// The ConfigMap key, in `berth-members` and `berth-hosts`, that holds the operator's record of the
+/// servers as JSON. The servers mount `berth-hosts`, so it is also the name of a file.
+pub const RECORD: &str = "record";
+
+/// Returns the newest cluster that the operator knows of, from the JSON text of its [`RECORD`].
+pub fn recorded_cluster(record: &str) -> Option<Summary> {
+    let record: serde_json::Value = serde_json::from_str(record).ok()?;
+    Summary::deserialize(record.get("cluster")?).ok()
+}
+
 /// The node and path of a folder that contains server data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

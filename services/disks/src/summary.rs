@@ -19,9 +19,11 @@ pub struct Summary {
     pub founded_wall_ms: u64,
     /// The ledger revision of the last recovery, or 0 if there has been none.
     pub recovered_revision: u64,
-    /// The ledger's revision, which grows with each change. A disaster recovery creates a new
-    /// cluster and makes the revision jump ahead. So, of two clusters of one installation, the
-    /// later one has the higher revision.
+    /// The time at which a recovery created this cluster, or 0 for the installation's first
+    /// cluster. `None` in summaries that a release before 0.9.0 wrote.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_wall_ms: Option<u64>,
+    /// The ledger's revision, which grows with each change. A recovery makes it jump ahead.
     pub revision: u64,
     /// The index of the last applied raft log entry. A membership change increases the index but
     /// not the revision.
@@ -36,6 +38,9 @@ pub struct Summary {
     /// consensus). During such a change, an election needs a majority of both sets.
     pub voters_outgoing: Vec<u64>,
     pub learners: Vec<u64>,
+    /// The error with which a server last failed to open these data. Empty if it succeeded.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub damage: String,
 }
 
 impl Summary {
@@ -47,11 +52,54 @@ impl Summary {
             && (founded[0] == founded[1] || founded.contains(&0))
     }
 
-    /// Returns true if this cluster has replaced the cluster of `other` through a recovery.
+    /// Returns true if this cluster has replaced the cluster of `other` through a recovery. Like
+    /// the agents, it compares the times of the recoveries.
     pub fn supersedes(&self, other: &Self) -> bool {
-        self.is_related_to(other)
-            && self.cluster_id != other.cluster_id
-            && self.revision > other.revision
+        let is_later = match self.restored_wall_ms.zip(other.restored_wall_ms) {
+            Some((own_ms, other_ms)) => own_ms > other_ms,
+            None => self.seems_later_than(other),
+        };
+        self.is_related_to(other) && self.cluster_id != other.cluster_id && is_later
+    }
+
+    /// Orders two clusters if one summary lacks the time of its recovery. A higher revision is not
+    /// enough, because a restored backup can have a lower one than the cluster that it replaces.
+    fn seems_later_than(&self, other: &Self) -> bool {
+        let other_ms = other
+            .changed_wall_ms
+            .max(other.restored_wall_ms.unwrap_or_default());
+        let has_outlived = other.recovered_revision == 0 || self.changed_wall_ms >= other_ms;
+        self.restored_wall_ms
+            .is_some_and(|own_ms| own_ms > other_ms)
+            || self.revision > other.revision && has_outlived
+    }
+
+    /// Returns true if no server may run on these data, because `current` has taken their place. It
+    /// did so either through a recovery, or as a new installation after their last change.
+    pub fn is_replaced_by(&self, current: &Self) -> bool {
+        let is_earlier_installation =
+            !current.is_related_to(self) && self.changed_wall_ms < current.founded_wall_ms;
+        current.supersedes(self) || self.revision > 0 && is_earlier_installation
+    }
+
+    /// Returns this summary without the fields that every write to the ledger changes. Two such
+    /// summaries are equal if the cluster, its members and the state of the data are the same.
+    pub fn without_progress(&self) -> Self {
+        Self {
+            revision: 0,
+            index: 0,
+            changed_wall_ms: 0,
+            ..self.clone()
+        }
+    }
+
+    /// Returns true if servers that run on these `folders` can elect a leader. They must be a
+    /// majority of this summary's voters. One of them must also find a majority among them by its
+    /// own membership, which is not the case for a disk that has gone back in time.
+    pub fn can_elect(&self, folders: &[&Self]) -> bool {
+        let is_present = |id| folders.iter().any(|folder| folder.member_id == id);
+        let can_win = |own: &&Self| own.has_voter(own) && own.has_majority(is_present);
+        self.has_majority(is_present) && folders.iter().any(can_win)
     }
 
     /// Returns true if `other` describes the data of a member that this summary lists as a voter.
@@ -81,5 +129,32 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cluster = self.cluster_id.escape_debug();
         write!(f, "cluster {cluster} at revision {}", self.revision)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a restored backup replaces a rebuilt cluster with a higher revision, whichever release wrote the summaries.
+    #[test]
+    fn the_later_recovery_wins() {
+        let cluster = |id: &str, revision, restored_ms: u64, is_time_known: bool| Summary {
+            cluster_id: id.into(),
+            first_cluster_id: "first".into(),
+            recovered_revision: revision,
+            revision,
+            restored_wall_ms: is_time_known.then_some(restored_ms),
+            changed_wall_ms: restored_ms + 5,
+            ..Summary::default()
+        };
+        for [is_rebuilt_new, is_restored_new] in
+            [[true, true], [true, false], [false, true], [false, false]]
+        {
+            let rebuilt = cluster("rebuilt", 900, 10, is_rebuilt_new);
+            let restored = cluster("restored", 500, 20, is_restored_new);
+            assert!(!rebuilt.supersedes(&restored));
+            assert_eq!(restored.supersedes(&rebuilt), is_restored_new);
+        }
     }
 }

@@ -83,11 +83,17 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-disks",
             "berth-listener",
             "berth-operator-node",
+            "berth-operator-planner",
             "berth-proto",
             "berth-telemetry",
         ],
     ),
     ("berth-operator-node", &["berth-client", "berth-proto"]),
+    ("berth-operator-planner", &["berth-disks"]),
+    (
+        "berth-servers-sim",
+        &["berth-disks", "berth-operator-planner"],
+    ),
     (
         "berthd",
         &[

@@ -1,0 +1,195 @@
+//! Lists the server data on all disks, and decides which cluster is the newest.
+
+use std::fmt;
+
+use berth_disks::{Folder, State, Summary, latest};
+
+use crate::facts::{Facts, Node, Server, ledger_id};
+use crate::finding::{Finding, Fix};
+use crate::volumes::Placement;
+
+/// One folder or volume that contains a server's data.
+#[derive(Clone, Copy)]
+pub struct Data<'a> {
+    pub node: &'a str,
+    /// The folder's name. Empty if another StorageClass provides the volume.
+    pub folder: &'a str,
+    /// `None` if no release since 0.8.0 has read the data.
+    pub summary: Option<&'a Summary>,
+    /// The server whose PVC is bound to these data, if there is one.
+    pub server: Option<&'a Server>,
+    /// The error with which a server last failed to open the data.
+    pub damage: Option<&'a str>,
+}
+
+/// All server data that the nodes and the running servers have reported.
+pub struct Inventory<'a> {
+    facts: &'a Facts,
+    pub data: Vec<Data<'a>>,
+    /// The newest cluster of this installation and its newest membership, according to the record,
+    /// the copy and the disks. `None` if Kubernetes knows of no installation.
+    pub(crate) newest: Option<&'a Summary>,
+}
+
+impl<'a> Inventory<'a> {
+    pub fn of(facts: &'a Facts) -> Self {
+        let mut data = Vec::new();
+        for (name, node) in facts.nodes.iter().filter(|(_, node)| !node.is_silent()) {
+            data.extend(data_on(facts, name, node));
+        }
+        data.sort_by_key(|data| (data.node, data.folder));
+        let copy = facts.copy.as_ref().map(|copy| &copy.summary);
+        let installation = facts.record.cluster.as_ref().or(copy);
+        let mut known = Vec::from_iter(copy.into_iter().chain(installation));
+        let is_believed = |data: &&Data| {
+            let is_dismissed = data.summary.is_some_and(|own| facts.is_decided(own));
+            data.server.is_some() || facts.is_believed(&facts.nodes[data.node]) && !is_dismissed
+        };
+        known.extend(
+            data.iter()
+                .filter(is_believed)
+                .flat_map(|data| data.summary),
+        );
+        known.retain(|own| installation.is_some_and(|reference| reference.is_related_to(own)));
+        let newest = latest(known.iter().copied());
+        // The copy has no members, so prefer a summary of the same cluster that has some.
+        let is_same = |own: &&Summary| newest.is_some_and(|new| new.cluster_id == own.cluster_id);
+        let with_members = known.iter().copied().filter(|own| !own.voters.is_empty());
+        Self {
+            facts,
+            newest: latest(with_members.filter(is_same)).or(newest),
+            data,
+        }
+    }
+
+    /// Returns true if the data belong to this installation, whether or not they were replaced.
+    pub(crate) fn is_ours(&self, summary: &Summary) -> bool {
+        self.newest.is_some_and(|new| new.is_related_to(summary))
+    }
+
+    pub(crate) fn is_replaced(&self, summary: &Summary) -> bool {
+        self.newest.is_some_and(|new| summary.is_replaced_by(new))
+    }
+
+    /// Returns the identifier of the ledger in `data` if it is not the current one and may be
+    /// wanted. That is any ledger before a cluster has begun, and afterwards one from an earlier
+    /// installation, or a successor on a node that may not run servers.
+    pub fn other_ledger(&self, data: &Data) -> Option<String> {
+        let Some(own) = data.summary else {
+            let is_other = !self.facts.has_begun && data.server.is_none();
+            return is_other.then(|| data.folder.to_owned());
+        };
+        let is_other = if self.facts.has_begun {
+            self.newest.is_some_and(|new| {
+                own.supersedes(new)
+                    || !own.is_related_to(new) && own.founded_wall_ms < new.founded_wall_ms
+            })
+        } else {
+            data.server.is_none()
+        };
+        is_other.then(|| ledger_id(own))
+    }
+
+    /// Returns the other ledgers that no administrator has decided about, each with its identifier
+    /// and a description. A volume of an earlier server counts until its node has reported.
+    pub fn undecided(&self) -> Vec<(String, String)> {
+        let facts = self.facts;
+        let mut all = Vec::new();
+        for data in &self.data {
+            let id = self.other_ledger(data);
+            let id = id.filter(|_| !facts.decided.contains(data.folder));
+            all.extend(id.map(|id| (id, data.to_string())));
+        }
+        for volume in &facts.retained {
+            let node = volume.reported_by.as_ref();
+            if !node.is_some_and(|node| has_reported(facts, node)) {
+                let place = node.map_or(String::new(), |node| format!(" on node {node}"));
+                let found = format!("the PersistentVolume {}{place} was a server's", volume.name);
+                all.push((volume.name.clone(), found));
+            }
+        }
+        all.retain(|(id, _)| !facts.decided.contains(id));
+        all
+    }
+
+    /// Asks an administrator to decide about another ledger, if there is one.
+    pub fn other_ledger_finding(&self) -> Option<Finding> {
+        let (_, found) = self.undecided().into_iter().next()?;
+        let cause =
+            format!("another ledger of Berth exists, and may hold static addresses: {found}");
+        Some(Finding::new(cause, [Fix::ContinueOtherLedger]))
+    }
+}
+
+/// Returns the data on one node. A server that runs there is more up to date than the node's
+/// report, so its description is preferred.
+fn data_on<'a>(facts: &'a Facts, name: &'a str, node: &'a Node) -> Vec<Data<'a>> {
+    let here = || facts.servers.iter().filter(|own| own.node() == Some(name));
+    let describe = |folder: &'a str, summary: Option<&'a Summary>| Data {
+        node: name,
+        folder,
+        summary: summary.filter(|own| !own.cluster_id.is_empty()),
+        server: here().find(|server| server.volume().is_some() && server.folder() == folder),
+        damage: summary
+            .map(|own| own.damage.as_str())
+            .filter(|text| !text.is_empty()),
+    };
+    let listed = |folders: &'a [Folder]| {
+        let all = folders.iter();
+        Vec::from_iter(all.map(|found| describe(&found.name, found.summary.as_ref())))
+    };
+    let Some((server, disk)) = here().find_map(|own| Some((own, own.disk.as_ref()?))) else {
+        return listed(node.report.as_ref().map_or(&[], |report| &report.folders));
+    };
+    let mut all = listed(&disk.others);
+    // A read-only disk also fails to open, but that is an obstacle of the node, and no damage.
+    let is_read_only = node.report.as_ref().is_some_and(|own| own.is_read_only);
+    if disk.state != State::Empty {
+        let mut own = describe(server.folder(), disk.own.summary.as_ref());
+        own.server = Some(server);
+        if !is_read_only {
+            own.damage = (disk.state == State::Unreadable).then_some(&disk.cause);
+        }
+        all.push(own);
+    }
+    all
+}
+
+/// Returns true if the node, or a server on it, has said which folders the node has.
+pub(crate) fn has_reported(facts: &Facts, name: &str) -> bool {
+    let mut here = facts.servers.iter().filter(|own| own.node() == Some(name));
+    facts.nodes.get(name).is_some_and(|node| {
+        !node.is_silent() && (node.report.is_some() || here.any(|own| own.disk.is_some()))
+    })
+}
+
+impl<'a> Data<'a> {
+    /// Returns the placement that makes `server` run on these data.
+    pub(crate) fn placement(&self, server: &'a Server) -> Placement<'a> {
+        Placement {
+            server,
+            node: self.node,
+            folder: self.folder,
+        }
+    }
+}
+
+impl fmt::Display for Data<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last_server = self.summary.map(|own| own.server.as_str());
+        let server = self.server.map(|own| own.name.as_str()).or(last_server);
+        write!(
+            f,
+            "node {} has data of {}",
+            self.node,
+            server.unwrap_or("a server")
+        )?;
+        if let Some(summary) = self.summary {
+            write!(f, " from cluster {}", summary.cluster_id.escape_debug())?;
+        }
+        match self.damage {
+            Some(damage) => write!(f, ", which cannot be read ({})", damage.escape_debug()),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Defines the planner's output.
+
+use berth_conventions::rebuild::RebuildOrder;
+
+use crate::finding::Finding;
+use crate::record::{Order, Record};
+
+/// What the operator does and reports in one round.
+#[derive(Debug, Default)]
+pub struct Decision {
+    pub step: Option<Step>,
+    /// The reason why the servers are not as they should be. It is always set while they have no
+    /// leader, so the operator never waits in silence.
+    pub finding: Option<Finding>,
+    /// True if the finding means that new pods get no addresses.
+    pub is_outage: bool,
+    /// True if the servers have had a leader for a minute, but this operator cannot reach it.
+    pub is_cut_off: bool,
+}
+
+/// One change. Every step can be repeated, and the next operator needs no knowledge of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Stores the record.
+    Record(Box<Record>),
+    /// Creates the ConfigMap `berth-cluster`, after which no empty server creates a cluster.
+    Begin,
+    /// Sets the labels and annotations of a server's pod.
+    Mark {
+        server: String,
+        marks: Marks,
+    },
+    /// Creates a volume for a server's PVC. The folder is created if the node does not have it.
+    Provision {
+        server: String,
+        node: String,
+        folder: String,
+    },
+    /// Assigns a server's pod to a node, bypassing the scheduler.
+    Bind {
+        server: String,
+        node: String,
+    },
+    /// Deletes a server's pod, which the StatefulSet then creates again.
+    Restart {
+        server: String,
+    },
+    /// Deletes a server's PVC and pod, so that the server can get another volume.
+    Discard {
+        server: String,
+        reason: &'static str,
+    },
+    Promote {
+        server: String,
+        member_id: u64,
+    },
+    Remove {
+        server: String,
+        member_id: u64,
+    },
+    /// Checks whether machines without a Node still run.
+    Probe,
+    /// Takes the lock and stores the order to rebuild. The notes name newer data that it cannot use.
+    Rebuild {
+        order: Order,
+        notes: Vec<String>,
+    },
+    /// Tells the rebuilt cluster that every node has reported its pods.
+    ConfirmNodes,
+    /// Lets the rebuilt cluster take over the cloud's resources, and releases the lock.
+    FinishRebuild,
+    Unlock,
+    ScaleServers(usize),
+    ScaleOperators(usize),
+    /// Creates or deletes the operators' disruption budget.
+    SetBudget(bool),
+    /// Gives up the Lease, so that another operator can try to reach the servers.
+    GiveWay,
+}
+
+/// The labels and annotations that the operator sets on a server's pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Marks {
+    /// The text of the server's bootstrap file: `new`, `existing`, or an order to rebuild.
+    pub start: Option<String>,
+    pub eviction: Eviction,
+    /// True if autoscalers must keep the pod's node, because it has the only voter.
+    pub is_pinned: bool,
+}
+
+/// Decides which disruption budget applies to a server's pod.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Eviction {
+    /// The pod may be evicted while the other servers are ready.
+    #[default]
+    OneAtATime,
+    /// The cluster has no redundancy to protect, so the pod may always be evicted.
+    Free,
+    /// The pod may not be evicted until its vote has moved to another server.
+    Held,
+}
+
+impl Order {
+    /// Returns the order in the form in which a server reads it from its bootstrap file.
+    pub(crate) fn text(&self) -> String {
+        let order = RebuildOrder {
+            cluster: self.cluster.clone(),
+            copy_revision: self.copy_revision,
+        };
+        order.to_string()
+    }
+}

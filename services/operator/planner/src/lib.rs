@@ -1,0 +1,35 @@
+//! Decides what the operator does next with Berth's servers. The function [`plan`] takes one
+//! description of what exists, and returns the next step and the reason for any wait.
+//!
+//! It knows nothing of the Kubernetes API, gRPC or clocks, and does no I/O. Read `OVERVIEW.md`.
+
+mod ages;
+mod data;
+mod decision;
+mod facts;
+mod finding;
+mod founding;
+mod goal;
+mod obstacles;
+mod order;
+mod outage;
+mod plan;
+mod rebuild;
+mod record;
+mod recording;
+mod rollout;
+mod serving;
+mod upkeep;
+mod volumes;
+mod votes;
+
+pub use ages::Ages;
+pub use data::{Data, Inventory};
+pub use decision::{Decision, Eviction, Marks, Step};
+pub use facts::{
+    Claim, Facts, Leader, LedgerCopy, Lock, Member, Node, Operators, Pod, Recovery, Report,
+    RetainedVolume, Server, Settings, Volume,
+};
+pub use finding::{Finding, Fix, Obstacle};
+pub use plan::plan;
+pub use record::{Host, Order, Record, SERVERS, ordinal};

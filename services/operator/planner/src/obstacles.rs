@@ -1,0 +1,168 @@
+//! Finds out what an administrator must do so that a server can run.
+
+use std::time::Duration;
+
+use crate::data::Data;
+use crate::facts::{Facts, Server};
+use crate::finding::{Fix, Obstacle};
+use crate::record::ordinal;
+
+/// How long a pod may take to start before it counts as failed.
+pub const STARTED_WITHIN: Duration = Duration::from_secs(60);
+
+pub fn has_failed(server: &Server) -> bool {
+    let mut pods = server.live_pod().into_iter();
+    pods.any(|pod| pod.has_failed || pod.failure.is_some() && pod.age > STARTED_WITHIN)
+}
+
+/// Returns the fix for a pod template with which a server has failed to start.
+pub fn of_template(facts: &Facts) -> Option<Fix> {
+    let mut pods = facts.servers.iter().filter_map(Server::live_pod);
+    pods.any(|pod| pod.has_failed && !pod.is_outdated)
+        .then_some(Fix::RollBack)
+}
+
+/// Returns the fixes for all obstacles of the named node.
+pub fn of_node(facts: &Facts, name: &str) -> Vec<Fix> {
+    let obstacles = facts
+        .nodes
+        .get(name)
+        .into_iter()
+        .flat_map(|node| &node.obstacles);
+    obstacles
+        .map(|own| Fix::Node(name.to_owned(), own.clone()))
+        .collect()
+}
+
+/// Returns the fewest fixes after which one of the nodes without a server is usable.
+pub fn of_any_free_node(facts: &Facts) -> Vec<Fix> {
+    let is_free = |name: &str| facts.servers.iter().all(|own| own.pod_node() != Some(name));
+    let free = facts.nodes.iter().filter(|(name, _)| is_free(name));
+    let best = free.min_by_key(|(_, node)| (node.is_silent(), node.obstacles.len()));
+    best.map_or(vec![Fix::AddNode], |(name, _)| of_node(facts, name))
+}
+
+/// Returns the fixes after which the StatefulSet can create a new pod for this server.
+pub fn of_name(facts: &Facts, server: &Server) -> Vec<Fix> {
+    let settings = &facts.settings;
+    let silent = facts.silent_node_of(server);
+    let mut fixes = Vec::from_iter(silent.map(|node| Fix::Node(node.to_owned(), Obstacle::Silent)));
+    let at = ordinal(&server.name).unwrap_or_default();
+    if at >= settings.wanted.max(settings.size) {
+        fixes.push(Fix::RaiseReplicas);
+    } else if at >= settings.size && (settings.size == 0 || !settings.follows_nodes) {
+        fixes.push(Fix::Scale(settings.wanted));
+    }
+    fixes
+}
+
+/// Returns the fixes after which the server can run on `node`, or on any node if that is `None`.
+/// The list is empty if the server runs there, or will start by itself.
+pub fn of_server(facts: &Facts, server: &Server, node: Option<&str>) -> Vec<Fix> {
+    let mut fixes = of_name(facts, server);
+    let is_there = server.pod_node().is_some() && server.pod_node() == node;
+    match node {
+        Some(node) => fixes.extend(of_node(facts, node)),
+        None => fixes.extend(of_any_free_node(facts)),
+    }
+    // A pod that already has its node is not kept from running by the scheduler's rules.
+    fixes.retain(|fix| match fix {
+        Fix::Node(_, Obstacle::Silent | Obstacle::ReadOnly(_)) => true,
+        Fix::Node(..) => !is_there || server.live_pod().is_none() || has_failed(server),
+        _ => true,
+    });
+    let volume = server
+        .claim
+        .as_ref()
+        .and_then(|claim| claim.volume.as_ref());
+    if let Some(volume) =
+        volume.filter(|own| own.is_unbindable && !own.is_missing && !facts.settings.makes_volumes)
+    {
+        fixes.push(Fix::FreeVolume(volume.name.clone()));
+    }
+    if has_failed(server) && server.node() == node && (is_there || fixes.is_empty()) {
+        fixes.push(Fix::InspectServer(server.name.clone()));
+    }
+    if !server.is_running() {
+        fixes.splice(0..0, of_template(facts));
+    }
+    fixes
+}
+
+/// Names the server and its node for a finding.
+pub fn place(server: &Server) -> String {
+    match server.node() {
+        Some(node) => format!("{} on node {node}", server.name),
+        None => format!("{}, which has no node,", server.name),
+    }
+}
+
+/// Describes the server's place and state for a finding.
+pub fn describe(server: &Server) -> String {
+    let failure = server.pod.as_ref().map(|pod| pod.failure.as_deref());
+    let state = match (failure, &server.disk) {
+        (None, _) => "has no pod".to_owned(),
+        (Some(Some(failure)), _) => format!("does not run ({failure})"),
+        (Some(None), None) => "does not answer".to_owned(),
+        (Some(None), Some(disk)) if disk.cause.is_empty() => "runs".to_owned(),
+        (Some(None), Some(disk)) => format!("cannot use its data ({})", disk.cause),
+    };
+    format!("{} {state}", place(server))
+}
+
+/// Returns the fixes after which the server can run on these data.
+pub fn of_data(facts: &Facts, server: &Server, data: &Data) -> Vec<Fix> {
+    let mut fixes = of_server(facts, server, Some(data.node));
+    if !data.placement(server).is_met() {
+        // The server needs a new pod, even if its present one is on the same node.
+        fixes.extend(
+            of_node(facts, data.node)
+                .into_iter()
+                .chain(of_template(facts)),
+        );
+    }
+    fixes
+}
+
+/// Returns the fixes that `kubectl berth recover` and `restore` need first. They stop all servers,
+/// read the data on the nodes `sources`, and wait for a report from every node.
+pub fn before_a_command<'a>(facts: &'a Facts, sources: impl Iterator<Item = &'a str>) -> Vec<Fix> {
+    let mut fixes = Vec::from_iter(silent_nodes(facts).chain(of_template(facts)));
+    let mut sources = sources.peekable();
+    if sources.peek().is_none() {
+        let nodes = facts.nodes.iter();
+        let best = nodes.min_by_key(|(_, node)| (node.is_silent(), node.obstacles.len()));
+        fixes.extend(best.map_or(vec![Fix::AddNode], |(name, _)| of_node(facts, name)));
+    }
+    fixes.extend(sources.flat_map(|node| of_node(facts, node)));
+    let with_pods = facts.servers.iter().filter_map(Server::pod_node);
+    let obstacles = with_pods.flat_map(|node| of_node(facts, node));
+    fixes.extend(obstacles.filter(|fix| matches!(fix, Fix::Node(_, Obstacle::Cordoned))));
+    fixes.extend(
+        facts
+            .servers
+            .first()
+            .into_iter()
+            .flat_map(|own| of_name(facts, own)),
+    );
+    fixes
+}
+
+/// Returns the fixes for all silent nodes. A rebuilt cluster needs a report from every node.
+pub fn silent_nodes(facts: &Facts) -> impl Iterator<Item = Fix> {
+    let silent = facts.nodes.iter().filter(|(_, node)| node.is_silent());
+    silent.map(|(name, _)| Fix::Node(name.clone(), Obstacle::Silent))
+}
+
+/// Returns true if the server runs and can write, so that it can carry out an order to rebuild.
+pub fn can_build(facts: &Facts, server: &Server) -> bool {
+    let is_writable = |obstacles: &[Obstacle]| {
+        !obstacles
+            .iter()
+            .any(|own| matches!(own, Obstacle::ReadOnly(_)))
+    };
+    server.disk.is_some()
+        && facts
+            .node_of(server)
+            .is_some_and(|node| is_writable(&node.obstacles))
+}

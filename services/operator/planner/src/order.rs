@@ -1,0 +1,94 @@
+//! Follows an order to rebuild, from the moment at which it is given until the new cluster serves.
+
+use berth_disks::Summary;
+
+use crate::data::Inventory;
+use crate::decision::Step;
+use crate::facts::{Facts, Leader};
+use crate::finding::{Finding, Fix};
+use crate::obstacles::{self, STARTED_WITHIN, silent_nodes};
+use crate::record::Record;
+use crate::recording;
+
+/// Half of the least number of revisions that a recovery skips. Adding it gives a revision between
+/// those of a cluster and of its successor.
+const HALF_A_JUMP: u64 = 1 << 39;
+
+/// Records the ordered cluster as the newest, before any server gets the order. From then on, no
+/// server runs on older data. Withdraws an order that is no longer allowed or no longer applies.
+pub fn follow(facts: &Facts, inventory: &Inventory) -> Option<Step> {
+    let order = facts.order()?;
+    let newest = inventory.newest.filter(|_| facts.settings.may_rebuild);
+    if newest.is_some_and(|own| own.cluster_id == order.cluster) {
+        return None;
+    }
+    let mut servers = facts.servers.iter();
+    let builder = servers.find(|own| own.claim_uid() == order.builder.claim_uid.as_ref());
+    let Some((old, builder)) = newest
+        .filter(|own| own.cluster_id == order.replaces)
+        .zip(builder)
+    else {
+        return Some(Step::Unlock);
+    };
+    let known = [Some(old), facts.copy.as_ref().map(|own| &own.summary)];
+    let restored_wall_ms = known
+        .iter()
+        .filter_map(|own| own.as_ref()?.restored_wall_ms)
+        .max();
+    let cluster = Summary {
+        cluster_id: order.cluster.clone(),
+        first_cluster_id: old.first_cluster_id.clone(),
+        founded_wall_ms: old.founded_wall_ms,
+        restored_wall_ms: Some(restored_wall_ms.unwrap_or_default().saturating_add(1)),
+        changed_wall_ms: facts.now_wall_ms,
+        revision: old.revision.saturating_add(HALF_A_JUMP),
+        ..Summary::default()
+    };
+    let record = Record {
+        cluster: Some(cluster),
+        voters: [builder.name.clone()].into(),
+        hosts: [(builder.name.clone(), order.builder.clone())].into(),
+        ..Record::default()
+    };
+    Some(recording::store(facts, record))
+}
+
+/// Ends a rebuild whose cluster has a leader. That cluster needs the pods of every node, but cannot
+/// know which nodes exist. So the operator confirms when all Nodes with an agent have reported.
+pub fn finish(facts: &Facts, leader: &Leader) -> (Option<Step>, Option<Finding>) {
+    if facts
+        .order()
+        .is_some_and(|order| order.cluster != leader.cluster_id)
+    {
+        return (Some(Step::Unlock), None);
+    }
+    let Some(recovery) = &leader.recovery else {
+        return (facts.order().map(|_| Step::Unlock), None);
+    };
+    if recovery.is_closed {
+        return (facts.order().map(|_| Step::FinishRebuild), None);
+    }
+    let with_agents = facts.nodes.iter().filter(|(_, node)| node.has_agent);
+    let unknown = with_agents
+        .map(|(name, _)| name)
+        .filter(|name| !recovery.registered.contains(*name));
+    let mut missing = recovery.waiting.iter().chain(unknown);
+    let Some(first) = missing.clone().next() else {
+        return (Some(Step::ConfirmNodes), None);
+    };
+    let is_late = |name: &&String| {
+        let node = facts.nodes.get(*name);
+        node.is_some_and(|own| !own.is_silent() && own.age.min(facts.cluster_age) > STARTED_WITHIN)
+    };
+    let late = missing
+        .find(is_late)
+        .map(|name| Fix::InspectAgent(name.clone()));
+    let server = facts.servers.iter().find(|own| own.is_ready());
+    let server = server.map_or("a server".to_owned(), obstacles::place);
+    let cause =
+        format!("{server} has rebuilt the cluster, but node {first} has not reported its pods yet");
+    (
+        None,
+        Some(Finding::new(cause, silent_nodes(facts).chain(late))),
+    )
+}

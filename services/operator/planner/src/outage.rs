@@ -1,0 +1,217 @@
+//! Plans for a cluster that has lost its leader. The planner asks three questions in turn:
+//! 1. Do the disks have a majority of the voters' data? Then the servers go back to these folders.
+//! 2. May a member's data be on a disk that has not reported? Then it waits for that disk.
+//! 3. Otherwise the majority is lost, and the module `rebuild` takes over.
+
+use std::time::Duration;
+
+use berth_disks::{State, Summary};
+
+use crate::data::{Data, Inventory, has_reported};
+use crate::decision::{Decision, Step};
+use crate::facts::{Facts, Server};
+use crate::finding::{Finding, Fix};
+use crate::goal::{Goal, pursue};
+use crate::obstacles::{self, STARTED_WITHIN};
+use crate::record::Host;
+use crate::volumes::{self, Placement};
+use crate::{order, rebuild};
+
+/// How long the operator must fail to reach a leader, while a server is ready, before it considers
+/// itself cut off. The pods of a dead node look ready until Kubernetes notices, which takes less.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
+
+pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
+    // A server is ready only while it reaches a leader.
+    let is_reachable = |own: &&Server| facts.node_of(own).is_some_and(|node| !node.is_silent());
+    let mut ready = facts.servers.iter().filter(|own| own.is_ready());
+    if let Some(server) = ready.find(is_reachable).filter(|_| facts.leader.is_none()) {
+        return cut_off(facts, server);
+    }
+    let mut goal = restart_majority(facts, inventory)
+        .or_else(|| wait_for_disks(facts, inventory))
+        .unwrap_or_else(|| rebuild::plan(facts, inventory));
+    if facts.order().is_some() {
+        let Finding { cause, fixes } = goal.finding;
+        goal.finding = Finding::new(cause, obstacles::silent_nodes(facts).chain(fixes));
+    }
+    goal.step = order::follow(facts, inventory).or(goal.step);
+    pursue(facts, goal)
+}
+
+fn cut_off(facts: &Facts, server: &Server) -> Decision {
+    let is_cut_off = facts.cluster_age > CUT_OFF_AFTER && server.age > CUT_OFF_AFTER;
+    let cause = format!(
+        "{} is ready, but the operator reaches no leader. If this lasts, open TCP 7400 between the nodes",
+        obstacles::place(server)
+    );
+    Decision {
+        step: (is_cut_off && facts.operators.working > 1).then_some(Step::GiveWay),
+        finding: Some(Finding::new(cause, [])),
+        is_outage: false,
+        is_cut_off,
+    }
+}
+
+/// A voter's data, and the server that would run on them.
+struct Voter<'a> {
+    data: &'a Data<'a>,
+    summary: &'a Summary,
+    placement: Placement<'a>,
+    fixes: Vec<Fix>,
+}
+
+/// Chooses the majority that needs the fewest fixes, and then the fewest new PVCs. A placement moves
+/// no data and changes no vote, so raft alone decides whether these servers form a cluster.
+fn restart_majority<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Option<Goal<'a>> {
+    let newest = inventory.newest?;
+    let voters = voters(facts, inventory, newest);
+    let subsets = (1..1_usize << voters.len()).map(|bits| {
+        let numbered = voters.iter().enumerate();
+        Vec::from_iter(
+            numbered
+                .filter(|(at, _)| bits >> at & 1 == 1)
+                .map(|(_, voter)| voter),
+        )
+    });
+    let is_majority = |subset: &Vec<&Voter>| {
+        let is_apart = |own: &&Voter| {
+            let conflicts = subset.iter().filter(|other| {
+                other.data.node == own.data.node
+                    || other.placement.server.name == own.placement.server.name
+            });
+            conflicts.count() == 1
+        };
+        let summaries = Vec::from_iter(subset.iter().map(|own| own.summary));
+        subset.iter().all(is_apart) && newest.can_elect(&summaries)
+    };
+    let majority = subsets.filter(is_majority).min_by_key(|subset| {
+        let fixes: usize = subset.iter().map(|own| own.fixes.len()).sum();
+        let moves = subset.iter().filter(|own| !own.placement.is_met()).count();
+        (fixes, moves, usize::MAX - subset.len())
+    })?;
+    let describe = |own: &&Voter| match own.data.server {
+        Some(server) => format!(
+            "{}, and its data are still there",
+            obstacles::describe(server)
+        ),
+        None => own.data.to_string(),
+    };
+    let mut cause = Vec::from_iter(majority.iter().map(describe)).join("; ");
+    let mut fixes = Vec::from_iter(majority.iter().flat_map(|own| own.fixes.clone()));
+    let has_waited =
+        |own: &&Voter| own.placement.is_met() && own.placement.server.age > STARTED_WITHIN;
+    if fixes.is_empty() && facts.cluster_age > STARTED_WITHIN && majority.iter().all(has_waited) {
+        cause += ", but no leader is elected. The servers must reach each other on TCP 7401";
+        fixes.push(Fix::InspectServer(
+            majority[0].placement.server.name.clone(),
+        ));
+    }
+    Some(Goal {
+        placements: majority.iter().map(|own| own.placement).collect(),
+        finding: Finding::new(cause, fixes),
+        step: None,
+    })
+}
+
+/// Returns the readable data of the newest cluster's voters.
+fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> Vec<Voter<'a>> {
+    let mut voters = Vec::new();
+    for data in &inventory.data {
+        let Some(summary) = data.summary else {
+            continue;
+        };
+        let is_refused = data.server.is_some_and(|own| own.has_state(State::Retired));
+        // A member's older folder lacks the votes that the member has cast since.
+        let mut others = inventory.data.iter().flat_map(|other| other.summary);
+        let has_newer = others.any(|other| {
+            newest.has_voter(other)
+                && other.member_id == summary.member_id
+                && other.index > summary.index
+        });
+        let is_voter = inventory.is_ours(summary) && newest.has_voter(summary);
+        // Peers know a member by its name, so only a member without peers can change it. It takes
+        // the first name, so that the StatefulSet can shrink.
+        let is_alone = newest.voters.len() + newest.learners.len() == 1;
+        let first = facts.servers.first();
+        let first = first.filter(|own| is_alone && facts.silent_node_of(own).is_none());
+        let mounted = data
+            .server
+            .filter(|own| is_alone || own.name == summary.server);
+        let server = mounted.or(first).or_else(|| facts.server(&summary.server));
+        if let Some(server) =
+            server.filter(|_| is_voter && !is_refused && !has_newer && data.damage.is_none())
+        {
+            voters.push(Voter {
+                data,
+                summary,
+                placement: data.placement(server),
+                fixes: obstacles::of_data(facts, server, data),
+            });
+        }
+    }
+    // A membership has at most four voters, even during a change. The limit keeps copies of folders
+    // from making the number of subsets explode.
+    voters.truncate(8);
+    voters
+}
+
+/// Waits for the members whose data may exist, although no node or server has described them.
+fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a>> {
+    let record = &facts.record;
+    let is_unread = |node: &str, folder: &str| {
+        let mut found = inventory
+            .data
+            .iter()
+            .filter(|own| own.node == node && own.folder == folder);
+        facts.nodes.contains_key(node)
+            && (!has_reported(facts, node)
+                || found.any(|own| own.summary.is_none() && own.damage.is_none()))
+    };
+    let mut placements = volumes::recorded_placements(facts);
+    let mut causes = Vec::new();
+    let mut fixes = Vec::new();
+    for server in &facts.servers {
+        let claimed = server
+            .claim
+            .as_ref()
+            .and_then(|claim| claim.volume.as_ref());
+        let is_member = record.has_member(&server.name) || record.voters.is_empty();
+        let is_awaited = claimed.is_some_and(|volume| match &volume.node {
+            _ if volume.is_missing => false,
+            Some(node) if !volume.folder.is_empty() => is_unread(node, &volume.folder),
+            Some(node) => server.disk.is_none() && facts.nodes.contains_key(node),
+            None => server.disk.is_none(),
+        });
+        let host = record.hosts.get(&server.name);
+        if is_member && is_awaited {
+            let node = server.node().filter(|name| facts.nodes.contains_key(*name));
+            causes.push(obstacles::describe(server));
+            fixes.extend(obstacles::of_server(facts, server, node));
+        } else if let Some(host) =
+            host.filter(|own| !own.folder.is_empty() && is_unread(&own.node, &own.folder))
+        {
+            causes.push(format!("{} last ran on node {}", server.name, host.node));
+            if facts.nodes[&host.node].is_silent() {
+                fixes.extend(obstacles::of_node(facts, &host.node));
+            } else if has_reported(facts, &host.node) {
+                // The folder has no summary, so a server must read it.
+                let Host { node, folder, .. } = host;
+                placements.retain(|own| own.node != node);
+                placements.push(Placement {
+                    server,
+                    node,
+                    folder,
+                });
+                fixes.extend(obstacles::of_server(facts, server, Some(node)));
+            } else if facts.loss_age > STARTED_WITHIN {
+                fixes.push(Fix::InspectAgent(host.node.clone()));
+            }
+        }
+    }
+    let cause = format!("{}. The newest data may be there", causes.join("; "));
+    (!causes.is_empty()).then(|| Goal {
+        placements,
+        ..Goal::waiting(Finding::new(cause, fixes))
+    })
+}

@@ -1,0 +1,119 @@
+//! Keeps the record in line with what the leader, the disks and the nodes say.
+
+use berth_disks::Summary;
+
+use crate::data::Inventory;
+use crate::decision::Step;
+use crate::facts::{Facts, Leader, Server};
+use crate::record::{Host, Record};
+
+/// Returns the step that stores `record` under a version that is higher than any known one.
+pub fn store(facts: &Facts, mut record: Record) -> Step {
+    let versions = memories(facts)
+        .chain([&facts.record])
+        .map(|own| own.version);
+    let highest = versions.max().unwrap_or_default();
+    record.version = facts.now_wall_ms.max(highest.saturating_add(1));
+    Step::Record(Box::new(record))
+}
+
+/// Returns the records that nodes remember although Kubernetes has forgotten them.
+fn memories(facts: &Facts) -> impl Iterator<Item = &Record> {
+    let believed = facts.nodes.values().filter(|node| facts.is_believed(node));
+    believed.filter_map(|node| node.report.as_ref()?.memory.as_ref())
+}
+
+/// Returns the leader's own description of its data.
+pub fn summary_of<'a>(facts: &'a Facts, leader: &Leader) -> Option<&'a Summary> {
+    let mut summaries = facts.servers.iter().filter_map(Server::summary);
+    summaries.find(|own| own.cluster_id == leader.cluster_id && own.member_id == leader.member_id)
+}
+
+pub fn host_of(facts: &Facts, server: &Server) -> Option<Host> {
+    Some(Host {
+        node: server.node()?.to_owned(),
+        addresses: facts.node_of(server)?.addresses.clone(),
+        claim_uid: server.claim_uid().cloned(),
+        folder: server.folder().to_owned(),
+    })
+}
+
+/// Returns a step that corrects a record which is older than a node's memory, a disk or the copy.
+/// Storing it makes the servers stop using data that the newer cluster has replaced.
+pub fn correct(facts: &Facts, inventory: &Inventory, has_leader: bool) -> Option<Step> {
+    let record = &facts.record;
+    let is_newer = |memory: &&Record| match (&memory.cluster, inventory.newest) {
+        (Some(own), Some(newest)) if own.supersedes(newest) => !facts.is_decided(own),
+        (Some(own), Some(newest)) if !inventory.is_ours(own) || newest.supersedes(own) => false,
+        (own, _) => own.is_some() && !has_leader && memory.version > record.version,
+    };
+    let memory = memories(facts)
+        .filter(is_newer)
+        .max_by_key(|own| own.version);
+    let corrected = if let Some(memory) = memory {
+        Record {
+            is_unconfirmed: true,
+            ..memory.clone()
+        }
+    } else {
+        let newest = inventory.newest.filter(|_| !has_leader)?;
+        match &record.cluster {
+            Some(recorded) if !newest.supersedes(recorded) => return None,
+            recorded => Record {
+                cluster: Some(newest.clone()),
+                is_unconfirmed: record.is_unconfirmed || recorded.is_some(),
+                ..record.clone()
+            },
+        }
+    };
+    facts.has_begun.then(|| store(facts, corrected))
+}
+
+/// Returns a step that records the leader's members, unless the record has them. `leaving` is a
+/// server that is about to be removed. Raft has no demotion, so it must later join without data.
+pub fn follow(facts: &Facts, leader: &Leader, leaving: Option<&Server>) -> Option<Step> {
+    let before = &facts.record;
+    let names = |is_voter: bool| {
+        let all = leader.members.iter();
+        let found = all.filter(|own| own.is_voter == is_voter && !own.name.is_empty());
+        found.map(|own| own.name.clone()).collect()
+    };
+    let is_new = |own: &&Summary| {
+        let recorded = before.cluster.as_ref().map(Summary::without_progress);
+        recorded != Some(own.without_progress())
+    };
+    let mut record = Record {
+        version: before.version,
+        cluster: summary_of(facts, leader)
+            .filter(is_new)
+            .or(before.cluster.as_ref())
+            .cloned(),
+        voters: names(true),
+        learners: names(false),
+        ..Record::default()
+    };
+    let was_restored =
+        before.is_unconfirmed || memories(facts).any(|own| own.version > before.version);
+    for server in &facts.servers {
+        let name = &server.name;
+        if record.has_member(name) {
+            let mut members = leader.members.iter().filter(|own| own.name == *name);
+            let works = server.is_ready() && members.all(|own| own.is_in_contact);
+            let host = host_of(facts, server).filter(|_| works);
+            let host = host.or_else(|| before.hosts.get(name).cloned());
+            record.hosts.extend(host.map(|host| (name.clone(), host)));
+        }
+        // After a restore, the PVC of a server that is no member may lead to a former member's data.
+        let may_be_stale = was_restored && !record.has_member(name) && server.volume().is_some();
+        let is_leaving = leaving.is_some_and(|own| own.name == *name);
+        let is_retiring =
+            |uid: &&String| may_be_stale || is_leaving || before.retiring.contains(*uid);
+        record
+            .retiring
+            .extend(server.claim_uid().filter(is_retiring).cloned());
+    }
+    if !facts.active_servers().all(Server::is_ready) {
+        record.avoided_node.clone_from(&before.avoided_node);
+    }
+    (was_restored || record != *before).then(|| store(facts, record))
+}

@@ -1,0 +1,99 @@
+//! Computes the pods' labels and annotations, the number of replicas, and the operators' disruption
+//! budget. All of them follow from the members and the nodes.
+
+use crate::decision::{Eviction, Marks, Step};
+use crate::facts::{Facts, Server};
+use crate::record::replicas_for;
+use crate::volumes::Placement;
+use crate::votes::Votes;
+
+/// Returns a step that corrects the labels and annotations of a server's pod.
+pub fn mark(facts: &Facts, votes: Option<&Votes>) -> Option<Step> {
+    facts.servers.iter().find_map(|server| {
+        let marks = marks(facts, server, votes);
+        (server.live_pod()?.marks != marks).then(|| Step::Mark {
+            server: server.name.clone(),
+            marks,
+        })
+    })
+}
+
+fn marks(facts: &Facts, server: &Server, votes: Option<&Votes>) -> Marks {
+    let record = &facts.record;
+    let is_own = |uid: &Option<String>| uid.is_some() && uid.as_ref() == server.claim_uid();
+    let order = facts.pending_order();
+    // The other servers join only after `berth-cluster` exists. Until then the first server is the
+    // only member, so it can start over without leaving a second cluster behind.
+    let start = match order.filter(|order| is_own(&order.builder.claim_uid)) {
+        Some(order) => Some(order.text()),
+        None if facts.has_begun => Some("existing".to_owned()),
+        None => is_own(&record.bootstrap_claim).then(|| "new".to_owned()),
+    };
+    // With enough servers, the leader adds voters by itself, perhaps before the next round.
+    let may_grow = scheduled(facts) >= facts.settings.min_voters.max(3);
+    let has_one_voter = record.voters.len() == 1;
+    let present = server.pod.as_ref().map(|pod| pod.marks.eviction);
+    let must_stay = votes.map_or(present == Some(Eviction::Held), |own| own.must_stay(server));
+    let eviction = if must_stay {
+        Eviction::Held
+    } else if has_one_voter && !may_grow {
+        Eviction::Free
+    } else {
+        Eviction::OneAtATime
+    };
+    Marks {
+        start,
+        eviction,
+        is_pinned: has_one_voter && record.voters.contains(&server.name),
+    }
+}
+
+fn scheduled(facts: &Facts) -> usize {
+    facts.servers.iter().filter_map(Server::pod_node).count()
+}
+
+/// Returns the number of nodes that run a server, or could.
+fn server_nodes(facts: &Facts) -> usize {
+    let usable = facts.nodes.values().filter(|node| node.is_usable()).count();
+    usable.max(scheduled(facts) + facts.free_nodes().count())
+}
+
+/// Returns the size that the StatefulSet should have. A pod that cannot be scheduled would block
+/// every rollout and `helm --wait`. A StatefulSet that an administrator has scaled to zero stays so.
+pub fn size(facts: &Facts, placements: &[Placement]) -> usize {
+    let settings = &facts.settings;
+    if !settings.follows_nodes || settings.size == 0 {
+        return settings.size;
+    }
+    let with_node = facts.active_servers().filter(|own| own.node().is_some());
+    let needed = with_node.chain(placements.iter().map(|own| own.server));
+    let needed = replicas_for(needed.map(|server| server.name.as_str()));
+    let size = server_nodes(facts).max(needed).min(settings.wanted);
+    size.max(facts.record.min_replicas())
+}
+
+/// Returns a step that adjusts the operators' Deployment or their disruption budget.
+pub fn adjust_operators(facts: &Facts, votes: Option<&Votes>) -> Option<Step> {
+    let operators = &facts.operators;
+    // The second operator starts only after a second server, which proves that a second node takes
+    // Berth's pods. Unlike a server, an operator is evicted from a silent node and needs another.
+    let reachable = facts
+        .nodes
+        .values()
+        .filter(|node| !node.is_silent())
+        .count();
+    let most = server_nodes(facts)
+        .min(reachable)
+        .min(facts.settings.wanted);
+    let size = operators.size.max(scheduled(facts)).min(most).clamp(1, 2);
+    if operators.size > 0 && size != operators.size {
+        return Some(Step::ScaleOperators(size));
+    }
+    // One operator must stay while a server's eviction can wait for it. Otherwise a drain of all
+    // nodes could evict the operators first, and then never finish.
+    let mut servers = facts.servers.iter();
+    let may_hold = facts.record.voters.len() > 1
+        || votes.is_some_and(|votes| servers.any(|own| votes.must_stay(own)));
+    let is_needed = may_hold && operators.may_have_budget;
+    (is_needed != operators.has_budget).then_some(Step::SetBudget(is_needed))
+}

@@ -1,0 +1,225 @@
+//! Plays seeded accidents, and the stories of the manual, against the shipped planner.
+
+use berth_operator_planner::{Fix, Obstacle};
+use berth_servers_sim::accidents::Accident::{self, *};
+use berth_servers_sim::operator::Planted;
+use berth_servers_sim::run::{Outcome, play};
+use berth_servers_sim::script::{Episode, Script, Target};
+use berth_servers_sim::world::Storage;
+use berth_testkit_core::repetitions;
+
+/// Plays the accidents on a default install, each at its time in seconds, on the node of a voter.
+fn story(nodes: usize, events: &[(u64, Accident)]) -> Outcome {
+    stories(nodes, &[(Target::Voter, events)])
+}
+
+fn stories(nodes: usize, episodes: &[(Target, &[(u64, Accident)])]) -> Outcome {
+    let episodes = episodes.iter().map(|(target, events)| Episode {
+        target: *target,
+        events: events.to_vec(),
+    });
+    let outcome = play(
+        &Script {
+            episodes: episodes.collect(),
+            ..Script::calm(nodes)
+        },
+        None,
+        true,
+    );
+    assert_eq!(outcome.failure, None, "{}", outcome.log.join("\n"));
+    outcome
+}
+
+/// Asserts that no command was needed, that no drain hung, and that the first cluster goes on.
+fn assert_lossless(outcome: &Outcome) {
+    let log = outcome.log.join("\n");
+    assert!(
+        outcome.findings.is_empty() && !log.contains("has timed out"),
+        "{log}"
+    );
+    assert_eq!(outcome.cluster_id, "berth", "{log}");
+}
+
+fn roles(outcome: &Outcome) -> Vec<&str> {
+    outcome
+        .servers
+        .iter()
+        .filter_map(|own| own.split(' ').nth(1))
+        .collect()
+}
+
+/// Promise: after any accidents, no two clusters serve and no data are destroyed, and a leader follows by itself or after the
+/// commands of a finding.
+#[test]
+fn the_servers_come_back_after_any_accidents() {
+    for seed in 1..=repetitions(300, 5_000) {
+        let failure = play(&Script::draw(seed), None, false).failure;
+        assert_eq!(
+            failure, None,
+            "see `cargo run --package berth-servers-sim -- --log --seed {seed}`"
+        );
+    }
+}
+
+/// Promise (negative control): the checks notice each planted bug, as a breach of the promise that it breaks.
+#[test]
+fn planted_bugs_are_found() {
+    let progress = &["a command did not help", "no leader"][..];
+    for (bug, storage, kinds) in [
+        (
+            Planted::ServersIgnoreTheRecord,
+            Storage::Folders,
+            &["replaced data serve"][..],
+        ),
+        (
+            Planted::EmptyServersCreateClusters,
+            Storage::Folders,
+            &["two clusters serve"],
+        ),
+        (
+            Planted::SilentMeansDeleted,
+            Storage::Folders,
+            &["a cluster is given up"],
+        ),
+        (
+            Planted::RestartDeletesTheClaim,
+            Storage::Local,
+            &["the only copy is destroyed"],
+        ),
+        (Planted::NamedMeansBound, Storage::Folders, progress),
+        (Planted::SelectorIsIgnored, Storage::Folders, progress),
+        (Planted::DamageIsIgnored, Storage::Folders, progress),
+    ] {
+        let scripts = (1..=1_000).map(|seed| Script {
+            storage,
+            ..Script::draw(seed)
+        });
+        let mut failures = scripts.filter_map(|script| play(&script, Some(bug), false).failure);
+        assert!(
+            failures.any(|text| kinds.iter().any(|kind| text.starts_with(kind))),
+            "{bug:?}"
+        );
+    }
+}
+
+/// Promise: an install has three voters on three nodes, and otherwise one.
+#[test]
+fn the_voters_follow_the_nodes() {
+    assert_eq!(roles(&story(1, &[])), ["votes"]);
+    assert!(roles(&story(2, &[])).contains(&"learns"));
+    assert_eq!(
+        roles(&story(1, &[(0, AddNode), (0, AddNode)])),
+        ["votes"; 3]
+    );
+    let shrunk = story(3, &[(0, Drain), (60, Destroy)]);
+    assert_lossless(&shrunk);
+    assert_eq!(
+        roles(&shrunk)
+            .iter()
+            .filter(|role| **role == "votes")
+            .count(),
+        1
+    );
+    assert_eq!(roles(&story(4, &[(0, Drain), (60, Destroy)])), ["votes"; 3]);
+}
+
+/// Promise: when the only node is replaced, its drain ends, nothing is lost, and no server is left waiting for a node.
+#[test]
+fn the_only_node_can_be_replaced() {
+    let outcome = story(1, &[(0, AddNode), (60, Drain), (300, Destroy)]);
+    assert_lossless(&outcome);
+    assert_eq!(outcome.servers, ["berth-0 votes on n2"]);
+    assert_eq!(outcome.size, 1);
+}
+
+/// Promise: a new node selector moves the vote before the voter restarts. If it selects no node, the voter keeps running.
+#[test]
+fn a_node_selector_strands_no_voter() {
+    for nodes in [2, 3, 4] {
+        let outcome = stories(nodes, &[(Target::Other, &[(0, SelectNode)])]);
+        assert_lossless(&outcome);
+        assert_eq!(roles(&outcome), ["votes"]);
+        assert_lossless(&story(nodes, &[(0, SelectNoNode)]));
+    }
+}
+
+/// Promise: the servers go back to their data after a restore of the namespace or of etcd, and after their PVC was deleted.
+#[test]
+fn the_servers_find_their_data() {
+    assert_lossless(&story(1, &[(0, BackUpNamespace), (10, RestoreNamespace)]));
+    assert_lossless(&story(1, &[(0, DeleteClaimAndPod)]));
+    assert_lossless(&story(
+        2,
+        &[
+            (0, BackUpEtcd),
+            (10, Drain),
+            (60, Uncordon),
+            (200, RestoreEtcd),
+        ],
+    ));
+}
+
+/// Promise: a disk that returns after a rebuild is the source of another rebuild, and never leads as it was.
+#[test]
+fn a_returning_disk_is_rebuilt_from() {
+    let outcome = story(1, &[(0, BootWithoutDisk), (300, BootWithDisk)]);
+    let sources = Vec::from_iter(
+        outcome
+            .log
+            .iter()
+            .filter_map(|line| line.split(" is created from ").nth(1)),
+    );
+    assert!(
+        matches!(sources[..], ["None", second] if second.contains("cluster berth")),
+        "{sources:?}"
+    );
+    assert!(outcome.findings.is_empty());
+}
+
+/// Promise: a damaged voter is replaced from a complete learner by itself. Without one, a person decides (the control).
+#[test]
+fn damaged_data_are_never_used_again() {
+    for events in [
+        &[(0, DamageDisk)][..],
+        &[(0, DamageDisk), (60, DeleteClaimAndPod)],
+    ] {
+        assert!(story(2, events).findings.is_empty());
+    }
+    assert_eq!(
+        story(1, &[(0, DamageDisk)]).findings[0].fixes,
+        [Fix::Restore]
+    );
+}
+
+/// Promise: the finding names the server, its node, the cause and the command.
+#[test]
+fn the_finding_says_what_to_do() {
+    let episodes = vec![Episode {
+        target: Target::Voter,
+        events: vec![(0, Drain)],
+    }];
+    let outcome = play(
+        &Script {
+            replicas: 1,
+            episodes,
+            ..Script::calm(2)
+        },
+        None,
+        false,
+    );
+    let [finding] = &outcome.findings[..] else {
+        panic!("{outcome:?}");
+    };
+    let [Fix::Node(node, Obstacle::Cordoned)] = &finding.fixes[..] else {
+        panic!("{finding:?}");
+    };
+    let text = finding.text("berth");
+    assert!(
+        text.starts_with(&format!("berth-0 on node {node} does not run")),
+        "{text}"
+    );
+    assert!(
+        text.ends_with(&format!("is cordoned: run `kubectl uncordon {node}`")),
+        "{text}"
+    );
+}
