@@ -152,7 +152,7 @@ server:
   storageClass: ""
   hostPath: /var/lib/berth
   size: 10Gi
-  # Installs an admission policy that holds a rollout while another server is not ready.
+  # Installs an admission policy that holds a rollout while another server is not ready, or if it changes the servers' nodes.
   rolloutGuard: true
   # Whether the operator rebuilds the cluster after a majority of the servers have lost their Nodes or disks (../docs/node-pools.md).
   autoRebuild: true

@@ -129,8 +129,8 @@ spec:
       tolerations:
         {{- include "berth.tolerations" . | nindent 8 }}
         {{- include "berth.items" .Values.server.tolerations | trim | nindent 8 }}
-        # Its data are on its node: nothing is won by leaving it.
-        - {key: node.kubernetes.io/unreachable, operator: Exists}
+        # Its data are on its node: nothing is won by leaving it. A new pod avoids such a node, where it could never be deleted again.
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute}
         {{- include "berth.versionToleration" . | nindent 8 }}
       affinity:
         {{- include "berth.affinityApart" (list "server" (include "berth.lastingNodes" .Values.server.affinity | fromYaml)) | nindent 8 }}

@@ -43,7 +43,6 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
         never = certificate.keep_renewed(Probe::Agent(&node.socket)) => match never {},
         never = clock::watch(&node.name, arguments.kubeconfig.as_deref()) => match never {},
         never = crate::servers::mirror(arguments, None, |map| drop(hosts.send_replace(map.clone()))) => match never {},
-        never = crate::servers::poll::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
         never = crate::servers::folder_search::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
         never = pod_lookup::serve(node, arguments.kubeconfig.as_deref()) => match never {},
         never = Installer::new(installation, None).run() => match never {},

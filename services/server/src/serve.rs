@@ -105,11 +105,8 @@ pub enum Error {
     /// The replica stopped on its own, because of a fatal error or its removal from the cluster.
     #[error("the server stopped: {0}")]
     Stopped(String),
-    /// This data directory belongs to a cluster that has been replaced by a rebuild. Another volume
-    /// on this node holds the new cluster.
-    #[error(
-        "a rebuild has replaced this cluster with the one in the node's folder {0}; to use these data all the same, rename that folder"
-    )]
+    /// A newer cluster has replaced the one in this data directory. The text describes it.
+    #[error("{0} has replaced these data")]
     Superseded(String),
 }
 
@@ -221,7 +218,7 @@ async fn serve(config: &Config) -> Result<(), Error> {
 }
 
 /// Starts the replica on the ports that the standby mode was using. Serves until a signal, a fault,
-/// or the operator's order to rebuild the cluster.
+/// or the operator's word that the cluster is rebuilt or replaced.
 async fn run_replica(
     config: &Config,
     bound: BoundListeners,
@@ -263,6 +260,7 @@ async fn run_replica(
     };
     let ended = tokio::select! {
         ended = served => ended,
+        () = standby.disk.wait_until_replaced() => Ok(()),
         () = rebuild::wait_for_order(config) => Ok(()),
     };
     tokio::select! {

@@ -542,8 +542,11 @@ reasons! {
         OperatorTaskFailing(Operator: Warning) alert "",
             "a task of the leading operator has failed for a minute",
             "remove the cause that the message names, or see berth-operator's log";
+        ServersWaiting(Operator: Warning) alert "",
+            "a server does not run or cannot get new settings, or a rebuild waits for a node",
+            "run [the command that the message names](../recovery.md#find-out-what-the-servers-wait-for)";
         OtherLedgerFound(Operator: Error) alert "BerthCheckFails",
-            "a node has the ledger of an earlier installation, or of a rebuild that Kubernetes has forgotten",
+            "a node has the ledger of an earlier installation, or a node that may not run servers has a newer cluster",
             "[continue with it, or dismiss it](../recovery.md#an-earlier-ledger-is-found)";
         LedgerCopyStale(Operator: Warning) alert "",
             "Kubernetes' copy of the claims and settings is out of date",

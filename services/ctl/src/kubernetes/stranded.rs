@@ -1,20 +1,23 @@
-//! Explains why the cluster has no leader, using information that only Kubernetes has: the state of
-//! the servers' nodes, their crashes, and the operator's report on their disks.
+//! Explains why the cluster has no leader. The operator publishes that finding in a ConfigMap, so it
+//! can be read while no server answers.
 
 use berth_disks::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;
 use serde_json::Value;
 
-use super::node::{HOSTNAME_LABEL, Node};
+use super::node::Node;
 use super::plugin;
 use super::server_pod::{namespace, servers};
 use berthctl_common::error::Error;
 use berthctl_common::kubernetes::json::{condition, items, name, text};
 use berthctl_common::kubernetes::kubectl::Kubectl;
 
+const OPERATORS: &str =
+    "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
+
 /// Explains why `kubectl berth status` or `check` found no leader, based on what Kubernetes shows.
 ///
-/// Returns `None` if Kubernetes shows no cause, or if the user may not list nodes and volumes. The
+/// Returns `None` if Kubernetes shows no cause, or if the user may not read Berth's objects. The
 /// caller then prints the command's own error.
 pub fn explain(matches: &ArgMatches) -> Option<Error> {
     let asks_for_health = matches!(matches.subcommand_name(), Some("status" | "check"));
@@ -25,81 +28,55 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
         return None;
     }
     let kubectl = Kubectl::new(None);
-    let pods = servers(&kubectl).ok()?;
-    // If any server is Ready, there is nothing to explain, because a server is only Ready while it
-    // has a leader.
-    if pods.iter().any(|pod| condition(pod, "Ready") == "True") {
+    let is_ready = |pod: &Value| condition(pod, "Ready") == "True";
+    // A StatefulSet that is scaled to zero has no pods, so it shows the namespace itself.
+    let objects = servers(&kubectl)
+        .or_else(|_| kubectl.find("statefulsets", "berth", None))
+        .ok()?;
+    // A server is Ready only while it has a leader, so there is nothing to explain then.
+    if objects.iter().any(is_ready) {
         return None;
     }
-    let volumes = kubectl.json(&["get", "persistentvolumes"]).ok()?;
-    let nodes = Node::list(&kubectl).ok()?;
-    let mut waits = Vec::from_iter(
-        pods.iter()
-            .filter_map(|pod| why_server_waits(pod, &volumes, &nodes)),
-    );
-    let namespace = namespace(pods.first()?);
-    let published = kubectl
-        .json(&["get", "configmap", CONFIG_MAP, "--namespace", namespace])
-        .unwrap_or_default();
-    let waiting = text(&published["data"][WAITING]);
-    if !waiting.is_empty() {
-        waits.insert(0, "there is no leader".to_owned());
-        return Some(Error::with_remedy(waits.join("; "), waiting));
-    }
-    if waits.is_empty() {
-        let is_running =
-            |pod: &Value| pod["status"]["containerStatuses"][0]["state"]["running"].is_object();
-        let has_crashed =
-            |pod: &Value| pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(0);
-        let crashed = pods
-            .iter()
-            .find(|pod| has_crashed(pod))
-            .filter(|_| !pods.iter().any(is_running))?;
-        return Some(Error::with_remedy(
-            "there is no leader, because the servers keep crashing",
-            format!(
-                "see `kubectl --namespace {namespace} logs {}`",
-                name(crashed)
-            ),
+    let namespace = namespace(objects.first()?);
+    let operators = kubectl
+        .json(&["get", "pods", "--namespace", namespace, OPERATORS])
+        .ok()?;
+    if !items(&operators["items"]).any(is_ready) {
+        return Some(without_operator(
+            &kubectl,
+            namespace,
+            items(&operators["items"]).next(),
         ));
     }
-    Some(Error::with_remedy(
-        format!("there is no leader: {}", waits.join("; ")),
-        format!(
-            "the operator rebuilds the cluster by itself once the voters' Nodes have been deleted for two minutes, and explains any wait \
-             in RebuildWaiting events: see `kubectl --namespace {namespace} describe statefulset berth`"
+    let published = kubectl
+        .json(&["get", "configmap", CONFIG_MAP, "--namespace", namespace])
+        .ok()?;
+    let finding = text(&published["data"][WAITING]);
+    (!finding.is_empty()).then(|| Error::with_remedy("there is no leader", finding))
+}
+
+/// Explains why no operator runs. Its last finding is not shown, because that may be out of date.
+fn without_operator(kubectl: &Kubectl, namespace: &str, pod: Option<&Value>) -> Error {
+    let nodes = Node::list(kubectl).unwrap_or_default();
+    let reachable = Vec::from_iter(nodes.iter().filter(|node| node.is_reachable));
+    let remedy = match (pod, reachable.first()) {
+        (_, None) => "no node answers; bring one back, or add one".to_owned(),
+        (_, Some(node)) if reachable.iter().all(|own| own.is_cordoned) => {
+            format!(
+                "every node that answers is cordoned; run `kubectl uncordon {}`",
+                node.name
+            )
+        }
+        (Some(pod), _) => format!(
+            "see `kubectl --namespace {namespace} describe pod {}`",
+            name(pod)
         ),
-    ))
-}
-
-fn why_server_waits(pod: &Value, volumes: &Value, nodes: &[Node]) -> Option<String> {
-    let server = name(pod);
-    let hostname = volume_hostname(pod, volumes)?;
-    let Some(node) = nodes.iter().find(|node| node.hostname == hostname) else {
-        return Some(format!("{server} waits for the deleted node {hostname}"));
+        (None, _) => {
+            format!("see `kubectl --namespace {namespace} describe deployment berth-operator`")
+        }
     };
-    let is_unscheduled = text(&pod["spec"]["nodeName"]).is_empty();
-    (node.is_cordoned && is_unscheduled).then(|| {
-        format!(
-            "{server} waits for the cordoned node {0} (`kubectl uncordon {0}` starts it)",
-            node.name
-        )
-    })
-}
-
-/// Returns the hostname of the node that stores the server's volume, if it is a local volume.
-fn volume_hostname<'a>(pod: &Value, volumes: &'a Value) -> Option<&'a str> {
-    let claim = format!("data-{}", name(pod));
-    let volume = items(&volumes["items"]).find(|volume| {
-        let owner = &volume["spec"]["claimRef"];
-        // Require the phase `Bound`, because the server's earlier volumes are retained and refer to
-        // the same claim name.
-        volume["status"]["phase"] == "Bound"
-            && text(&owner["name"]) == claim
-            && text(&owner["namespace"]) == namespace(pod)
-    })?;
-    items(&volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"])
-        .flat_map(|term| items(&term["matchExpressions"]))
-        .find(|expression| expression["key"] == HOSTNAME_LABEL)
-        .and_then(|expression| expression["values"][0].as_str())
+    Error::with_remedy(
+        "there is no leader, and no operator runs that could bring the servers back",
+        remedy,
+    )
 }

@@ -126,29 +126,18 @@ fn a_check_needs_no_login() {
     assert_eq!(run(&check, "berth"), (Some(1), said));
 }
 
-/// Promise: without a leader, `status` and `check` name the servers that wait for nodes, and advise no login. With one they do not (control).
+/// Promise: without a leader, `status` and `check` show the operator's finding, or why no operator runs, and advise no
+/// login. With a leader they do not (control).
 #[test]
-fn servers_that_wait_for_nodes_are_named() {
+fn the_finding_is_shown_without_a_server() {
     const HOSTNAME: &str = "kubernetes.io/hostname";
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
     let write = |kind: &str, items: &[Value]| {
         fs::write(folder.join(kind), json!({"items": items}).to_string()).expect("a file");
     };
-    let volumes = [
-        ("data-berth-0", "earlier", "Released"),
-        ("data-berth-0", "n1", "Bound"),
-        ("data-berth-1", "n2", "Bound"),
-    ];
-    let volumes = volumes.map(|(claim, node, phase)| {
-        let term = json!({"matchExpressions": [{"key": HOSTNAME, "values": [node]}]});
-        json!({"status": {"phase": phase}, "spec": {
-            "claimRef": {"name": claim, "namespace": "berth"},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
-        }})
-    });
-    write("persistentvolumes", &volumes);
-    let node = json!({"metadata": {"name": "n1", "labels": {HOSTNAME: "n1"}}, "spec": {"unschedulable": true}});
+    let node = json!({"metadata": {"name": "n1", "labels": {HOSTNAME: "n1"}}, "spec": {"unschedulable": true},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     write("nodes", &[node]);
     let mut pods = ["berth-0", "berth-1", "berth-2"]
         .map(|name| json!({"metadata": {"name": name, "namespace": "berth"}}));
@@ -161,17 +150,18 @@ fn servers_that_wait_for_nodes_are_named() {
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         text(&output.stderr)
     };
-    for said in ["status", "check"].map(failure) {
-        for part in [
-            "berth-0 waits for the cordoned node n1",
-            "berth-1 waits for the deleted node n2",
-            "RebuildWaiting",
-        ] {
-            assert!(said.contains(part), "{said}");
+    let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    for (operator, expected) in [
+        (json!({}), "run `kubectl uncordon n1`"),
+        (json!({"status": ready}), "the finding of the operator"),
+    ] {
+        write("operators", &[operator]);
+        for said in ["status", "check"].map(failure) {
+            assert!(said.contains(expected), "{said}");
+            assert!(!said.contains("login") && !said.contains("exec"), "{said}");
         }
-        assert!(!said.contains("login") && !said.contains("exec"), "{said}");
     }
-    pods[2]["status"] = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    pods[2]["status"] = ready;
     write("pods", &pods);
-    assert!(!failure("status").contains("waits for"));
+    assert!(!failure("status").contains("the finding of the operator"));
 }

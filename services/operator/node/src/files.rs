@@ -35,6 +35,14 @@ pub fn read_json(path: &Path) -> serde_json::Value {
     serde_json::from_str(&read(path)).unwrap_or_default()
 }
 
+/// Returns true if the file system that has `path`, or would have it, is mounted read-only.
+pub fn is_read_only(path: &Path) -> bool {
+    let found = path
+        .ancestors()
+        .find_map(|path| rustix::fs::statvfs(path).ok());
+    found.is_some_and(|own| own.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
+}
+
 /// Atomically replaces a file, and creates its folder if necessary.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), WriteError> {
     put(path, content, mode).map_err(|source| WriteError {

@@ -15,12 +15,12 @@ use serde::de::DeserializeOwned;
 
 use crate::arguments::Arguments;
 use crate::events::{warn_once, warning};
-use crate::failure::{FORBIDDEN, Failure, with_timeout};
+use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND, with_timeout};
 
 /// The Kubernetes API clients that the tasks for managing the servers share.
 pub struct Apis {
     pub kubernetes: kube::Client,
-    namespace: String,
+    pub namespace: String,
     /// The label selector for the servers' StatefulSet and pods.
     pub selector: ListParams,
     pub pods: Api<Pod>,
@@ -63,13 +63,24 @@ impl Apis {
             .pop())
     }
 
-    /// Fetches the named ConfigMap. Returns an empty one if it does not exist, or if RBAC forbids
-    /// reading it. The latter happens when the operator runs with the role of an earlier release.
-    pub async fn map(&self, name: &str) -> Result<ConfigMap, Failure> {
-        match with_timeout(self.maps.get_opt(name)).await {
-            Err(failure) if failure.has_status(FORBIDDEN) => Ok(ConfigMap::default()),
-            found => Ok(found?.unwrap_or_default()),
+    /// Fetches the named object. Returns `None` if it does not exist, or if RBAC forbids reading it.
+    /// The latter happens when the operator runs with the role of an earlier release.
+    pub async fn get_if_allowed<K>(&self, api: &Api<K>, name: &str) -> Result<Option<K>, Failure>
+    where
+        K: Clone + Debug + DeserializeOwned,
+    {
+        match with_timeout(api.get_opt(name)).await {
+            Err(failure) if failure.has_status(FORBIDDEN) => Ok(None),
+            found => found,
         }
+    }
+
+    /// Fetches the named ConfigMap, or returns an empty one.
+    pub async fn map(&self, name: &str) -> Result<ConfigMap, Failure> {
+        Ok(self
+            .get_if_allowed(&self.maps, name)
+            .await?
+            .unwrap_or_default())
     }
 
     /// Logs a message about the servers, and records it as a warning event on the given object.
@@ -100,7 +111,7 @@ where
 }
 
 /// Deletes the object with a uid precondition, so that a newer object with the same name is not
-/// deleted by mistake.
+/// deleted by mistake. Succeeds if the object is already gone.
 pub async fn delete<K>(api: &Api<K>, object: &K) -> Result<(), Failure>
 where
     K: Resource + Clone + Debug + DeserializeOwned,
@@ -109,6 +120,10 @@ where
         uid: object.uid(),
         resource_version: None,
     });
-    with_timeout(api.delete(&object.name_any(), &parameters)).await?;
-    Ok(())
+    match with_timeout(api.delete(&object.name_any(), &parameters)).await {
+        Err(failure) if !failure.has_status(NOT_FOUND) && !failure.has_status(CONFLICT) => {
+            Err(failure)
+        }
+        _ => Ok(()),
+    }
 }

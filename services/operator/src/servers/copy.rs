@@ -22,7 +22,6 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::apis::{Apis, save, value};
-use super::isolation::Isolation;
 use crate::chain;
 use crate::failure::{Failure, with_timeout};
 use crate::runner::{Runner, TaskError, is_outage};
@@ -129,7 +128,7 @@ pub async fn keep(
     apis: &Apis,
     berth: &Client,
     runner: &Runner,
-    isolation: watch::Receiver<Isolation>,
+    is_cut_off: watch::Receiver<bool>,
 ) -> Infallible {
     let mut keeper = CopyUpdater {
         apis,
@@ -153,7 +152,7 @@ pub async fn keep(
                 Ok(())
             }
             Err(error) => {
-                let is_cut_off = *isolation.borrow() != Isolation::None;
+                let is_cut_off = *is_cut_off.borrow();
                 if is_cut_off {
                     mark_stale(apis).await?;
                 }

@@ -1,140 +1,192 @@
-//! Asks all nodes which server data folders they have on disk, including nodes on which no server
-//! runs.
+//! Asks all nodes which server data they have, including nodes on which no server runs.
 //!
-//! The request is published in the ConfigMap that every node watches, and a node answers by
-//! creating an event. Nodes without such folders do not answer.
+//! The agents' pods do not listen on a network port. So the question is published in the ConfigMap
+//! that every node watches, and a node answers by creating an event. A node with nothing to say
+//! answers only if the question names it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use berth_client::{Client, Options};
+use berth_disks::published::RECORD;
 use berth_disks::{Folder, folder};
+use berth_operator_node::files;
+use berth_operator_planner::{Facts, Obstacle, Record, Report};
+use berth_proto::v1::StatusRequest;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::api::events::v1::Event;
 use kube::api::{ListParams, PostParams};
 use kube::{Api, Resource, ResourceExt};
+use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::apis::{Apis, save};
+use super::apis::{Apis, save, value};
 use super::hosts::CONFIG_MAP;
 use crate::arguments::Arguments;
 use crate::cluster;
 use crate::events::{event_metadata, warning};
 use crate::failure::{CONFLICT, FORBIDDEN, Failure, with_timeout};
 use crate::runner::{Runner, TaskError};
-use berth_operator_node::files;
 
-/// The key with which the operator asks the nodes for their server data folders. The operator sets
-/// it as an annotation on the ConfigMap berth-hosts. Each node answers with an event that uses this
-/// key twice: as a label with the request's id, and as an annotation with the folder list.
+/// The key with which the operator asks the nodes for their server data folders. As an annotation
+/// on the ConfigMap berth-hosts, it holds the question's id. A node answers with an event that has
+/// this key twice: as a label with that id, and as an annotation with its folders.
 const SURVEY: &str = "berth.io/disk-survey";
-/// How long the nodes have to answer a request for their data folders.
-pub const OPEN_FOR: Duration = Duration::from_secs(20);
-/// How often the nodes are asked again while the cluster has a leader. The answers are Kubernetes
-/// events, which expire after an hour, so the interval is well below that.
-const RENEW_EVERY: Duration = Duration::from_secs(1_800);
-/// The shortest interval between two reads of the nodes' answers.
+/// An annotation that the operator sets on the ConfigMap berth-hosts. It lists the nodes that must
+/// answer the question about their disks even if they have no server data.
+const NAMED: &str = "berth.io/disk-survey-nodes";
+/// An annotation on the event with which a node answers the question about its disk. It holds the
+/// node's whole report, of which release 0.8.0 knows only the folders.
+const REPORT: &str = "berth.io/disk-report";
+/// The id of a question starts with this while the operator reaches no leader.
+const OUTAGE: &str = "outage-";
+/// How often the nodes are asked again, and their answers read, while there is no leader.
+const ASK_EVERY: Duration = Duration::from_secs(40);
 const READ_EVERY: Duration = Duration::from_secs(4);
+/// The same intervals while there is a leader. The answers are events, which expire after an hour.
+/// A node answers again by itself when it starts, or when its folders change.
+const RENEW_EVERY: Duration = Duration::from_secs(1_800);
+const CHECK_EVERY: Duration = Duration::from_secs(20);
+/// The timeout for asking the local agent whether it has a leader.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Maps each node's name to the server data folders on its disk.
-pub type Folders = BTreeMap<String, Vec<Folder>>;
+/// Maps each node's name to its report.
+type Reports = BTreeMap<String, Report>;
 
-/// Asks the nodes for their server data folders, and collects the answers.
+/// Asks the nodes about their disks, and collects the answers.
 #[derive(Default)]
 pub struct Survey {
     id: String,
-    opened_at: Option<Instant>,
+    named: String,
+    asked_at: Option<Instant>,
     read_at: Option<Instant>,
-    /// The answers to the previous request. They stay in use until the nodes have had time to
+    /// The answers to the previous question. They stay in use until the nodes have had time to
     /// answer the current one.
-    previous: Folders,
-    /// The answers to the current request. It is `None` if RBAC forbids reading them, because the
-    /// operator's role comes from an earlier Helm chart.
-    current: Option<Folders>,
+    previous: Reports,
+    current: Reports,
 }
 
 impl Survey {
-    /// Reads the nodes' answers, asks again if that is due, and returns the known folders. Returns
-    /// `None` if the operator lacks permission to read the answers.
-    pub async fn update(
-        &mut self,
-        apis: &Apis,
-        is_urgent: bool,
-    ) -> Result<Option<Folders>, Failure> {
-        let is_older =
-            |since: Option<Instant>, age| since.is_none_or(|since| since.elapsed() > age);
-        let is_open = is_urgent || !is_older(self.opened_at, OPEN_FOR * 3);
-        if is_older(
-            self.read_at,
-            if is_open { READ_EVERY } else { OPEN_FOR * 3 },
-        ) {
+    /// Reads the nodes' answers, asks again if that is due, and adds the reports to `facts`.
+    pub async fn add_reports(&mut self, apis: &Apis, facts: &mut Facts) -> Result<(), Failure> {
+        let is_older = |since: Option<Instant>, age| since.is_none_or(|own| own.elapsed() > age);
+        let is_outage = facts.leader.is_none();
+        let is_settled = is_older(self.asked_at, ASK_EVERY);
+        let read_every = if is_settled && !is_outage {
+            CHECK_EVERY
+        } else {
+            READ_EVERY
+        };
+        if is_older(self.read_at, read_every) {
             self.current = self.read(apis).await?;
             self.read_at = Some(Instant::now());
         }
-        let Some(current) = self.current.clone() else {
-            return Ok(None);
-        };
-        if is_older(
-            self.opened_at,
-            if is_urgent { OPEN_FOR * 2 } else { RENEW_EVERY },
-        ) {
-            let id = berth_client::request_id();
-            let mut map = apis.map(CONFIG_MAP).await?;
-            map.annotations_mut().insert(SURVEY.to_owned(), id.clone());
-            save(&apis.maps, CONFIG_MAP, map).await?;
-            self.id = id;
-            self.opened_at = Some(Instant::now());
-            self.previous = current.clone();
-        } else if is_older(self.opened_at, OPEN_FOR * 3) {
+        if is_settled {
             self.previous.clear();
         }
-        Ok(Some(
-            self.previous.clone().into_iter().chain(current).collect(),
-        ))
-    }
-
-    async fn read(&self, apis: &Apis) -> Result<Option<Folders>, Failure> {
-        let labelled = ListParams::default().labels(&format!("{SURVEY}={}", self.id));
-        let events = match with_timeout(apis.namespaced::<Event>().list(&labelled)).await {
-            Err(failure) if failure.has_status(FORBIDDEN) => return Ok(None),
-            events => events?,
-        };
-        let answers = events
+        let hosts = facts.record.hosts.values().map(|host| host.node.as_str());
+        let retained = facts
+            .retained
             .iter()
-            .filter_map(|event| event.annotations().get(SURVEY));
-        let mut all = Folders::from_iter(
-            answers
-                .flat_map(|text| serde_json::from_str::<Folders>(text))
-                .flatten(),
-        );
-        // Keep only valid volume names, because a name becomes part of a PersistentVolume's host
-        // path.
-        for folders in all.values_mut() {
-            folders.retain(|found| folder::is_volume(&found.name));
+            .filter_map(|own| own.reported_by.as_deref());
+        let in_use = facts.servers.iter().filter_map(|server| server.node());
+        let named =
+            Vec::from_iter(BTreeSet::from_iter(hosts.chain(retained).chain(in_use))).join(" ");
+        let is_due = is_settled && (is_outage || self.id.starts_with(OUTAGE))
+            || is_older(self.asked_at, RENEW_EVERY);
+        if is_due || named != self.named {
+            let prefix = if is_outage { OUTAGE } else { "" };
+            let id = if is_due {
+                format!("{prefix}{}", berth_client::request_id())
+            } else {
+                self.id.clone()
+            };
+            let mut map = apis.map(CONFIG_MAP).await?;
+            map.annotations_mut().extend([
+                (SURVEY.to_owned(), id.clone()),
+                (NAMED.to_owned(), named.clone()),
+            ]);
+            save(&apis.maps, CONFIG_MAP, map).await?;
+            self.id = id;
+            self.named = named;
         }
-        Ok(Some(all))
+        if is_due {
+            self.asked_at = Some(Instant::now());
+            self.previous = std::mem::take(&mut self.current);
+        }
+        let parent = apis.volumes_folder.clone().unwrap_or_default();
+        for (name, node) in &mut facts.nodes {
+            node.report = self.current.get(name).or(self.previous.get(name)).cloned();
+            if node.report.iter().any(|own| own.is_read_only) {
+                node.obstacles
+                    .push(Obstacle::ReadOnly(parent.to_string_lossy().into_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn read(&self, apis: &Apis) -> Result<Reports, Failure> {
+        let labelled = ListParams::default().labels(&format!("{SURVEY}={}", self.id));
+        let mut events = match with_timeout(apis.namespaced::<Event>().list(&labelled)).await {
+            // The roles of the charts before 0.8.0 do not allow this.
+            Err(failure) if failure.has_status(FORBIDDEN) => return Ok(Reports::new()),
+            events => events?.items,
+        };
+        events.sort_by_key(|event| event.event_time.as_ref().map(|time| time.0));
+        Ok(events.iter().filter_map(report_in).collect())
     }
 }
 
-/// Returns the path of the file that passes the node's list of data folders from one container to
-/// another. The container that can see the node's disk has no Kubernetes token, so it cannot answer
-/// the operator itself. It writes the list next to the agent's socket, where the container with the
-/// token reads it.
-fn list_file(socket: &Path) -> PathBuf {
-    socket.with_file_name("server-folders.json")
+/// Returns the node and the report of an answer.
+fn report_in(event: &Event) -> Option<(String, Report)> {
+    // An admission policy checks that the first key is the sender's node, so no other key counts.
+    fn only_entry<T: DeserializeOwned>(text: &str) -> Option<(String, T)> {
+        let mut all: BTreeMap<String, T> = serde_json::from_str(text).ok()?;
+        all.pop_first().filter(|_| all.is_empty())
+    }
+    let (node, mut report) = match event.annotations().get(REPORT) {
+        Some(text) => only_entry(text)?,
+        None => {
+            let (node, folders) = only_entry::<Vec<Folder>>(event.annotations().get(SURVEY)?)?;
+            (
+                node,
+                Report {
+                    folders,
+                    ..Report::default()
+                },
+            )
+        }
+    };
+    // Keep only valid volume names, because a name becomes part of a PersistentVolume's host path.
+    report
+        .folders
+        .retain(|found| folder::is_volume(&found.name));
+    Some((node, report))
 }
 
-/// Runs forever on a node, writing the server data folders in `volumes` to the file at `list_file`.
+/// Returns the path of the file that passes the state of the node's disk from one container to
+/// another. The container that can see the disk has no Kubernetes token, so it cannot answer the
+/// operator itself.
+fn disk_file(socket: &Path) -> PathBuf {
+    socket.with_file_name("server-disk.json")
+}
+
+/// Runs forever on a node, writing the state of the folder `volumes` to the file at `disk_file`.
 pub async fn list_folders(volumes: Option<&Path>, socket: &Path) -> Infallible {
-    let Some(volumes) = volumes else {
-        return std::future::pending().await;
-    };
     let round = async || -> Result<(), TaskError> {
-        let folders = json!(folder::list(volumes)?);
-        Ok(files::update(&list_file(socket), &folders.to_string())?)
+        let report = Report {
+            folders: volumes.map(folder::list).transpose()?.unwrap_or_default(),
+            is_read_only: volumes.is_some_and(files::is_read_only),
+            ..Report::default()
+        };
+        Ok(files::update(
+            &disk_file(socket),
+            &json!(report).to_string(),
+        )?)
     };
     Runner::new()
         .task("list the servers' folders on this node")
@@ -142,40 +194,98 @@ pub async fn list_folders(volumes: Option<&Path>, socket: &Path) -> Infallible {
         .await
 }
 
-/// Runs forever on a node, and answers each request for its data folders once. `hosts` provides the
-/// current ConfigMap `berth-hosts`, which carries the request.
+/// Runs forever on a node, and answers the operator's questions. `hosts` provides the current
+/// ConfigMap `berth-hosts`.
 pub async fn answer(
     arguments: &Arguments,
     node: &str,
     socket: &Path,
     hosts: watch::Receiver<ConfigMap>,
 ) -> Infallible {
-    let mut answered = String::new();
+    let mut answered = (String::new(), Report::default());
+    let changes = hosts.clone();
     let round = async || -> Result<(), TaskError> {
         let map = hosts.borrow().clone();
-        let folders = files::read_json(&list_file(socket));
-        let question = map.annotations().get(SURVEY);
-        let Some(id) = question.filter(|id| **id != answered && folders.get(0).is_some()) else {
+        let memory = remember(arguments, &map)?;
+        let disk = serde_json::from_str(&files::read(&disk_file(socket))).ok();
+        let Some((id, disk)) = map.annotations().get(SURVEY).zip(disk) else {
             return Ok(());
         };
-        let note = format!("node {node} has data of Berth's servers");
+        let has_leader = id.starts_with(OUTAGE) && reaches_a_leader(node, socket).await?;
+        let report = Report {
+            memory,
+            has_leader,
+            ..disk
+        };
+        let mut outline = (id.clone(), report.clone());
+        for summary in outline
+            .1
+            .folders
+            .iter_mut()
+            .flat_map(|own| &mut own.summary)
+        {
+            *summary = summary.without_progress();
+        }
+        let is_named = map
+            .annotations()
+            .get(NAMED)
+            .is_some_and(|all| all.split(' ').any(|own| own == node));
+        let has_news = is_named
+            || answered.0 == *id
+            || Report {
+                has_leader: false,
+                ..report.clone()
+            } != Report::default();
+        if outline == answered || !has_news && !has_leader {
+            return Ok(());
+        }
+        let note = format!("node {node} reports the data of Berth's servers that it has");
         let mut event = warning(map.object_ref(&()), "Survey", "DataFound", &note);
         event.type_ = Some("Normal".to_owned());
-        event.metadata = event_metadata(&map.object_ref(&()), [id, node]);
+        // Nodes that have only a leader to report share one event, because one of them is enough.
+        event.metadata = event_metadata(
+            &map.object_ref(&()),
+            (id, has_news.then(berth_client::request_id)),
+        );
         event.labels_mut().insert(SURVEY.to_owned(), id.clone());
-        event
-            .annotations_mut()
-            .insert(SURVEY.to_owned(), json!({node: folders}).to_string());
+        event.annotations_mut().extend([
+            (SURVEY.to_owned(), json!({node: report.folders}).to_string()),
+            (REPORT.to_owned(), json!({node: report}).to_string()),
+        ]);
         let events =
             Api::default_namespaced(cluster::client(arguments.kubeconfig.as_deref()).await?);
         match with_timeout(events.create(&PostParams::default(), &event)).await {
             Err(failure) if !failure.has_status(CONFLICT) => return Err(failure.into()),
-            _ => answered.clone_from(id),
+            _ => answered = outline,
         }
         Ok(())
     };
-    Runner::new()
-        .task("tell the operator which folders this node has")
-        .run(round)
+    let task = Runner::new().task("tell the operator which folders this node has");
+    task.on(changes).run(round).await
+}
+
+/// Stores the operator's record on this node. Returns the stored one instead if it is newer.
+fn remember(arguments: &Arguments, map: &ConfigMap) -> Result<Option<Record>, TaskError> {
+    let published = serde_json::from_str(value(map, RECORD)).ok();
+    let Some((hosts_file, published)) = arguments.berth.hosts_file.as_ref().zip(published) else {
+        return Ok(None);
+    };
+    let file = hosts_file.with_extension(RECORD);
+    let mut memory = serde_json::from_str(&files::read(&file)).unwrap_or_default();
+    let newer = Record::remember(&mut memory, &published);
+    files::update(&file, &json!(memory).to_string())?;
+    Ok(newer)
+}
+
+/// Returns true if the node's agent reaches a leader. Only a leader's answer has a revision.
+async fn reaches_a_leader(node: &str, socket: &Path) -> Result<bool, TaskError> {
+    let agent = Client::new(Options::socket(&socket.to_string_lossy()))?.within(ANSWER_WITHIN);
+    let request = StatusRequest {
+        node: node.to_owned(),
+        ..StatusRequest::default()
+    };
+    Ok(agent
+        .status(request)
         .await
+        .is_ok_and(|status| status.revision > 0))
 }

@@ -132,9 +132,19 @@ impl<'a> Publisher<'a> {
             return Ok(map);
         }
         info!(hosts, "the servers' addresses have changed");
-        map.data = Some([(KEY.to_owned(), hosts)].into());
+        map.data
+            .get_or_insert_default()
+            .insert(KEY.to_owned(), hosts);
         save(&self.apis.maps, CONFIG_MAP, map).await
     }
+}
+
+/// Clears the hosts file, so that no client finds the servers of a lost cluster again. The publisher
+/// then adds the running servers back.
+pub async fn forget_servers(apis: &Apis) -> Result<(), Failure> {
+    let mut map = apis.map(CONFIG_MAP).await?;
+    map.data.get_or_insert_default().remove(KEY);
+    save(&apis.maps, CONFIG_MAP, map).await.map(drop)
 }
 
 /// Returns the text of the hosts file in the ConfigMap.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use berth_operator_planner::{self as planner, Obstacle};
 use k8s_openapi::api::core::v1::{
     Node, NodeCondition, NodeSelectorRequirement, NodeSelectorTerm, NodeStatus, PodSpec, Taint,
     Toleration,
@@ -9,14 +10,20 @@ use k8s_openapi::api::core::v1::{
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use super::volumes::HOSTNAME;
 use crate::failure::{Failure, with_timeout};
 
+/// The Node label by which a volume's node affinity pins it to one node.
+pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The taints that autoscalers set, instead of cordoning, on a node that they are about to remove.
 const REMOVAL_TAINTS: [&str; 3] = [
     "ToBeDeletedByClusterAutoscaler",
     "karpenter.sh/disrupted",
     "karpenter.sh/disruption",
+];
+/// The taints that Kubernetes itself adds to a cordoned or silent node, and later removes.
+const IMPLIED_TAINTS: [&str; 2] = [
+    "node.kubernetes.io/unschedulable",
+    "node.kubernetes.io/unreachable",
 ];
 /// The number of Nodes to request per page of a list.
 const PAGE_SIZE: u32 = 200;
@@ -32,7 +39,6 @@ pub fn trim(node: &mut Node) {
     node.status = Some(NodeStatus {
         conditions: Some(vec![ready]),
         addresses: status.addresses,
-        node_info: status.node_info,
         ..NodeStatus::default()
     });
     node.metadata.annotations = None;
@@ -71,29 +77,48 @@ pub fn is_unreachable(node: &Node) -> bool {
     readiness(node) == "Unknown"
 }
 
-pub fn is_ready(node: &Node) -> bool {
-    readiness(node) == "True"
+/// Describes the node for the planner. `pod` is the template of the servers' pods.
+pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
+    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+        || node.metadata.deletion_timestamp.is_some();
+    let mut obstacles = Vec::from_iter(is_unreachable(node).then_some(Obstacle::Silent));
+    obstacles.extend(is_cordoned.then_some(Obstacle::Cordoned));
+    for taint in taints(node) {
+        let mut tolerations = pod.tolerations.iter().flatten();
+        let is_tolerated =
+            taint.effect == "PreferNoSchedule" || tolerations.any(|own| tolerates(own, taint));
+        if !is_tolerated && !IMPLIED_TAINTS.contains(&taint.key.as_str())
+            || REMOVAL_TAINTS.contains(&taint.key.as_str())
+        {
+            obstacles.push(Obstacle::Tainted(taint.key.clone()));
+        }
+    }
+    if !is_selected(node, pod) {
+        obstacles.push(Obstacle::Unselected {
+            labels: missing_labels(node, pod),
+        });
+    }
+    planner::Node {
+        obstacles,
+        is_ready: readiness(node) == "True",
+        addresses: addresses(node),
+        ..planner::Node::default()
+    }
 }
 
-pub fn is_cordoned(node: &Node) -> bool {
-    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-        || node.metadata.deletion_timestamp.is_some()
-        || taints(node).any(|taint| REMOVAL_TAINTS.contains(&taint.key.as_str()))
-}
-
-/// Returns true if the pod could be scheduled on the node and start there, assuming that the node
-/// has enough free resources.
-pub fn is_usable(node: &Node, pod: &PodSpec) -> bool {
-    let is_tolerated = |taint: &Taint| {
-        pod.tolerations
-            .iter()
-            .flatten()
-            .any(|toleration| tolerates(toleration, taint))
-    };
-    !is_unreachable(node)
-        && !is_cordoned(node)
-        && is_selected(node, pod)
-        && taints(node).all(|taint| taint.effect == "PreferNoSchedule" || is_tolerated(taint))
+/// Returns the labels that would make the pod select the node, as `KEY=VALUE`. The list is empty if
+/// that needs more than new labels, because other programs may rely on a label's present value.
+fn missing_labels(node: &Node, pod: &PodSpec) -> Vec<String> {
+    let mut labelled = node.clone();
+    let mut missing = Vec::new();
+    for (key, value) in pod.node_selector.iter().flatten() {
+        if !node.labels().contains_key(key) {
+            labelled.labels_mut().insert(key.clone(), value.clone());
+            missing.push(format!("{key}={value}"));
+        }
+    }
+    missing.retain(|_| is_selected(&labelled, pod));
+    missing
 }
 
 /// Returns true if the node matches the pod's node selector and required node affinity.
@@ -179,17 +204,6 @@ pub fn addresses(node: &Node) -> Vec<String> {
     } else {
         internal
     }
-}
-
-/// Returns the node's machine id and system UUID. They distinguish a machine that has registered
-/// again from a new machine with the same name.
-pub fn machine(node: &Node) -> String {
-    let info = node
-        .status
-        .as_ref()
-        .and_then(|status| status.node_info.as_ref());
-    info.map(|info| format!("{}/{}", info.machine_id, info.system_uuid))
-        .unwrap_or_default()
 }
 
 #[cfg(test)]

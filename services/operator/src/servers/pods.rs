@@ -1,136 +1,111 @@
-//! Updates the labels and annotations of the server pods, and deletes pods and PVCs that block
-//! other servers.
+//! Translates between a server's Pod object and what the planner knows of it.
 
+use berth_operator_planner::{self as planner, Eviction, Marks};
+use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use tracing::info;
 
-use super::apis::{Apis, delete};
-use super::placement::{is_displaced, node_to_bind};
-use super::plan::{ClusterState, Server, intruder};
-use super::record::Members;
-use super::snapshot::Snapshot;
-use super::{node_of, volumes};
-use crate::failure::{CONFLICT, Failure, with_timeout};
+use super::node_of;
 
-/// Updates the server pods' labels and annotations, and deletes or binds pods and PVCs as needed.
-/// Returns true if a pod is being replaced, so that the next round should follow soon.
-pub async fn reconcile(
-    apis: &Apis,
-    snapshot: &Snapshot,
-    state: &ClusterState<'_>,
-) -> Result<bool, Failure> {
-    let is_placing = !state.members.placements.is_empty();
-    let mut is_changing = is_placing;
-    for server in &snapshot.servers {
-        patch_metadata(apis, &server.pod, state.metadata_patch(server)).await?;
+/// An annotation that the operator sets on the servers' pods, to tell each server how to start. It
+/// is `new` on the pod that creates the cluster, and afterwards `existing` on all pods. During a
+/// rebuild, the pod of the rebuilding server gets the instructions for the rebuild instead.
+const START: &str = "berth.io/initial-cluster-state";
+/// A label that the operator sets on the servers' pods while there are fewer than three voters. The
+/// value `true` exempts the pod from the disruption budgets. The value `holds-vote` blocks the
+/// pod's eviction until its vote has moved to another server.
+const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
+/// The annotations that stop autoscalers from removing a pod's node. Unlike a disruption budget,
+/// they still let an administrator drain the node.
+const AUTOSCALER_ANNOTATIONS: [(&str, &str); 2] = [
+    ("karpenter.sh/do-not-disrupt", "true"),
+    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
+];
+/// The words by which the kubelet's reasons for a failed start differ from those for a slow one.
+const FAILURES: [&str; 3] = ["Err", "BackOff", "Invalid"];
+
+pub fn is_ready(pod: &Pod) -> bool {
+    let conditions = pod.status.iter().flat_map(|status| &status.conditions);
+    conditions
+        .flatten()
+        .any(|own| own.type_ == "Ready" && own.status == "True")
+}
+
+/// Describes the pod. `should_be_pinned` is reported as its state if the user has taken all
+/// annotations for autoscalers out of the operator's hands.
+pub fn describe(pod: &Pod, set: &StatefulSet, should_be_pinned: bool) -> planner::Pod {
+    // The StatefulSet's status names the new revision only once it has caught up with the spec.
+    let status = set.status.as_ref();
+    let status = status.filter(|own| own.observed_generation == set.metadata.generation);
+    let wanted = status.and_then(|own| own.update_revision.as_ref());
+    let revisions = pod.labels().get("controller-revision-hash").zip(wanted);
+    let failure = failure(pod);
+    let pin = own_annotations(set).next();
+    planner::Pod {
+        uid: pod.uid().unwrap_or_default(),
+        node: node_of(pod).map(str::to_owned),
+        is_deleting: pod.metadata.deletion_timestamp.is_some(),
+        is_ready: is_ready(pod),
+        has_failed: failure
+            .as_ref()
+            .is_some_and(|own| FAILURES.iter().any(|word| own.contains(word))),
+        failure,
+        is_outdated: revisions.is_some_and(|(own, wanted)| own != wanted),
+        marks: Marks {
+            start: pod.annotations().get(START).cloned(),
+            eviction: match pod.labels().get(NO_REDUNDANCY).map(String::as_str) {
+                None => Eviction::OneAtATime,
+                Some("holds-vote") => Eviction::Held,
+                Some(_) => Eviction::Free,
+            },
+            is_pinned: pin.map_or(should_be_pinned, |(key, _)| {
+                pod.annotations().contains_key(key)
+            }),
+        },
+        ..planner::Pod::default()
     }
-    for (pod, claim) in &snapshot.unclaimed {
-        // Decide whether to delete a pod whose PVC is missing or being deleted. There are two
-        // reasons to do so. A scheduled pod keeps its PVC from being deleted. And a StatefulSet
-        // recreates a missing PVC only when it creates a new pod.
-        let is_in_the_way = match claim {
-            Some(uid) => {
-                node_of(pod).is_some() && (is_placing || state.members.retiring.contains(uid))
-            }
-            None => node_of(pod).is_none(),
-        };
-        if is_in_the_way && pod.metadata.deletion_timestamp.is_none() {
-            delete(&apis.pods, pod).await?;
-        }
-        is_changing |= is_in_the_way || node_of(pod).is_none();
+}
+
+/// Returns Kubernetes' explanation of why the pod's container is not running.
+fn failure(pod: &Pod) -> Option<String> {
+    let status = pod.status.clone().unwrap_or_default();
+    let container = status.container_statuses.into_iter().flatten().next();
+    let state = container.and_then(|own| own.state).unwrap_or_default();
+    let mut conditions = status.conditions.into_iter().flatten();
+    let unscheduled = conditions.find(|own| own.type_ == "PodScheduled");
+    let reason = (state.waiting.and_then(|own| own.reason))
+        .or(state.terminated.and_then(|own| own.reason))
+        .or(unscheduled.and_then(|own| own.reason))
+        .or(status.reason);
+    state
+        .running
+        .is_none()
+        .then(|| reason.unwrap_or_else(|| "Pending".to_owned()))
+}
+
+/// Returns the annotations for autoscalers that the user has not set in the pod template.
+fn own_annotations(set: &StatefulSet) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let template = set
+        .spec
+        .as_ref()
+        .and_then(|own| own.template.metadata.as_ref());
+    let declared = template.and_then(|own| own.annotations.as_ref());
+    let all = AUTOSCALER_ANNOTATIONS.into_iter();
+    all.filter(move |(key, _)| declared.is_none_or(|own| !own.contains_key(*key)))
+}
+
+/// Returns the merge patch that gives the pod these marks. It includes the pod's uid, so that it
+/// cannot apply to a newer pod with the same name, which may have a different PVC.
+pub fn patch(pod: &Pod, set: &StatefulSet, marks: &Marks) -> Value {
+    let mut annotations = json!({START: marks.start});
+    for (key, value) in own_annotations(set) {
+        annotations[key] = json!(marks.is_pinned.then_some(value));
     }
-    if is_placing {
-        for server in &snapshot.servers {
-            if let Some(node) = node_to_bind(server, snapshot, state.members) {
-                bind(apis, &server.pod, node).await?;
-            }
-        }
-        for server in snapshot
-            .servers
-            .iter()
-            .filter(|server| is_displaced(server, state.members))
-        {
-            delete(&apis.claims, &server.claim).await?;
-            delete(&apis.pods, &server.pod).await?;
-        }
-        volumes::provision(apis).await?;
-        return Ok(true);
-    }
-    // During a rebuild, treat the rebuilding server as the only member, because only its data
-    // matters.
-    let is_builder = |server: &&Server| {
-        state
-            .rebuild
-            .is_some_and(|lock| lock.order_for(server).is_some())
+    let label = match marks.eviction {
+        Eviction::OneAtATime => None,
+        Eviction::Free => Some("true"),
+        Eviction::Held => Some("holds-vote"),
     };
-    let builder = snapshot
-        .servers
-        .iter()
-        .find(is_builder)
-        .map(|server| Members {
-            voters: [server.pod.name_any()].into(),
-            ..Members::default()
-        });
-    if let Some(intruder) = intruder(&snapshot.servers, builder.as_ref().unwrap_or(state.members)) {
-        evict(apis, intruder, &snapshot.servers).await?;
-    }
-    Ok(is_changing)
-}
-
-/// Binds the pod to the node. A conflict is ignored, because it means that the scheduler has
-/// already bound the pod.
-async fn bind(apis: &Apis, pod: &Pod, node: &str) -> Result<(), Failure> {
-    let name = pod.name_any();
-    let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name, "uid": pod.uid()}, "target": {"name": node}});
-    let bound: Result<Value, _> = with_timeout(apis.pods.create_subresource(
-        "binding",
-        &name,
-        &PostParams::default(),
-        &binding,
-    ))
-    .await;
-    match bound {
-        Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
-        _ => Ok(()),
-    }
-}
-
-async fn patch_metadata(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
-    let present = json!({"labels": pod.labels(), "annotations": pod.annotations()});
-    let is_current = ["labels", "annotations"].iter().all(|part| {
-        let mut wanted = marks[part].as_object().into_iter().flatten();
-        wanted.all(|(key, value)| present[part][key] == *value)
-    });
-    if !is_current {
-        // Include the uid, so that the patch cannot apply to a newer pod with the same name, which
-        // may have a different PVC.
-        marks["uid"] = json!(pod.uid());
-        let patch = Patch::Merge(json!({"metadata": marks}));
-        with_timeout(
-            apis.pods
-                .patch(&pod.name_any(), &PatchParams::default(), &patch),
-        )
-        .await?;
-    }
-    Ok(())
-}
-
-/// Deletes the pod and PVC of `intruder`, a server without data that occupies a raft member's node.
-///
-/// It also deletes the pods of servers that have no node yet. Their new pods are queued behind the
-/// member's pod, so the scheduler gives the freed node to the member.
-async fn evict(apis: &Apis, intruder: &Server, servers: &[Server]) -> Result<(), Failure> {
-    for waiting in servers.iter().filter(|server| server.node().is_none()) {
-        delete(&apis.pods, &waiting.pod).await?;
-    }
-    delete(&apis.claims, &intruder.claim).await?;
-    delete(&apis.pods, &intruder.pod).await?;
-    info!(
-        server = intruder.pod.name_any(),
-        "took an empty server off the node that has a member's data"
-    );
-    Ok(())
+    json!({"metadata": {"uid": pod.uid(), "annotations": annotations, "labels": {NO_REDUNDANCY: label}}})
 }

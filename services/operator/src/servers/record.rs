@@ -1,149 +1,127 @@
-//! Reads and writes the ConfigMap `berth-members`, which records which servers are raft members.
-//! This keeps the membership available while no server is reachable. The chart's admission policy
-//! also reads it.
+//! Reads and writes the operator's record of the servers, and the lock for rebuilds. Both are
+//! ConfigMaps, so they are available while no server is.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
 
-use berth_proto::v1::Member;
-use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use berth_conventions::rebuild::{HOLDER, LOCK, OPERATOR, PROGRESS, PROGRESS_MAX_AGE_S};
+use berth_disks::published::{MEMBERS, RECORD};
+use berth_operator_planner::{Lock, Order, Record};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::apis::{Apis, save, value};
-use super::nodes;
-use super::placement::Placements;
+use super::hosts;
 use crate::failure::Failure;
 
-const CONFIG_MAP: &str = "berth-members";
+/// The key in the lock's ConfigMap that holds the order to rebuild.
+const ORDER: &str = "order";
 
-/// The recorded raft membership, with each member identified by its pod's name.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members {
-    pub voters: BTreeSet<String>,
-    pub learners: BTreeSet<String>,
-    /// The uid of the PVC on which the cluster is to be created. `None` once a leader has answered.
-    pub bootstrap_claim: Option<String>,
-    /// Maps each member to the machine and volume that it had when it was last in contact with the
-    /// leader.
-    pub hosts: BTreeMap<String, Host>,
-    /// The uids of the PVCs to delete as soon as their servers are no longer raft members.
-    pub retiring: BTreeSet<String>,
-    /// The servers that are being moved to a specific node and data folder.
-    pub placements: Placements,
+/// Reads the record from the ConfigMap `berth-members`.
+pub fn read(map: &ConfigMap) -> Record {
+    let words = |key: &str| value(map, key).split_whitespace().map(str::to_owned);
+    // Releases before 0.9.0 stored each field under a key of its own.
+    let mut record = serde_json::from_str(value(map, RECORD)).unwrap_or_else(|_| Record {
+        voters: words("voters").collect(),
+        learners: words("learners").collect(),
+        bootstrap_claim: words("bootstrapClaim").next(),
+        hosts: serde_json::from_str(value(map, "hosts")).unwrap_or_default(),
+        retiring: words("retiring").collect(),
+        ..Record::default()
+    });
+    // The ConfigMap stores its own uid. If the two differ, a backup tool has created it, perhaps in
+    // another Kubernetes cluster, whose Nodes would all look deleted.
+    record.is_unconfirmed |= words("uid").any(|uid| Some(uid) != map.uid());
+    record
 }
 
-/// The machine and volume on which a server runs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct Host {
-    pub node: String,
-    pub node_uid: Option<String>,
-    pub machine: String,
-    pub addresses: Vec<String>,
-    pub claim_uid: Option<String>,
-    /// The name of the volume's folder. Empty unless the operator provisioned the volume.
-    pub folder: String,
-    /// True if the volume is on the machine's own disk, and so is lost with the machine.
-    pub is_local: bool,
+/// Stores the record. Fails if `map` has changed since it was read, so two operators can never
+/// choose different servers to create the cluster.
+pub async fn write(apis: &Apis, mut map: ConfigMap, record: &Record) -> Result<(), Failure> {
+    let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
+    // The other keys are for people, for the chart's admission policy, and for earlier releases.
+    let data = [
+        (RECORD, json!(record).to_string()),
+        ("voters", joined(&record.voters)),
+        ("learners", joined(&record.learners)),
+        ("minReplicas", record.min_replicas().to_string()),
+        (
+            "bootstrapClaim",
+            record.bootstrap_claim.clone().unwrap_or_default(),
+        ),
+        ("retiring", joined(&record.retiring)),
+        ("uid", map.uid().unwrap_or_default()),
+    ];
+    map.data = Some(data.map(|(key, value)| (key.to_owned(), value)).into());
+    save(&apis.maps, MEMBERS, map).await.map(drop)
 }
 
-impl Host {
-    /// Returns true if `node` is this host's Node, or is the same machine after registering again.
-    pub fn matches(&self, node: &Node) -> bool {
-        node.metadata.name.as_ref() == Some(&self.node)
-            && (node.uid() == self.node_uid || nodes::machine(node) == self.machine)
+/// Copies the record into the ConfigMap `berth-hosts`, which the servers and all nodes read.
+pub async fn publish(apis: &Apis, record: &Record) -> Result<(), Failure> {
+    let mut map = apis.map(hosts::CONFIG_MAP).await?;
+    let text = json!(record).to_string();
+    if value(&map, RECORD) != text {
+        map.data
+            .get_or_insert_default()
+            .insert(RECORD.to_owned(), text);
+        save(&apis.maps, hosts::CONFIG_MAP, map).await?;
+    }
+    Ok(())
+}
+
+/// Returns who is rebuilding the cluster. berthctl records its progress on the StatefulSet, and its
+/// earlier releases do not take the lock.
+pub fn read_lock(map: &ConfigMap, set: &StatefulSet) -> Lock {
+    let is_recent = |text: &&String| {
+        let progress: Value = serde_json::from_str(text).unwrap_or_default();
+        let written_s = progress["written_s"].as_u64().unwrap_or_default();
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        now_s.saturating_sub(written_s) < PROGRESS_MAX_AGE_S
+    };
+    match (
+        set.annotations().get(PROGRESS).filter(is_recent),
+        value(map, HOLDER),
+    ) {
+        (Some(progress), _) => Lock::Person(progress.clone()),
+        (None, "") => Lock::Free,
+        (None, OPERATOR) => {
+            Lock::Operator(serde_json::from_str(value(map, ORDER)).unwrap_or_default())
+        }
+        (None, _) => Lock::Person(String::new()),
     }
 }
 
-/// Returns the StatefulSet ordinal in a server's name, such as 2 for "berth-2".
-pub fn ordinal(name: &str) -> Option<usize> {
-    name.strip_prefix("berth-")?.parse().ok()
+/// Takes the lock for `order`. Fails if another client has taken it since `map` was read.
+pub async fn lock(apis: &Apis, mut map: ConfigMap, order: &Order) -> Result<(), Failure> {
+    let mut order = json!(order);
+    // Release 0.8.0 cannot finish a rebuild after a rollback without these two fields.
+    order["isBuilt"] = false.into();
+    order["outdatedClaims"] = json!([]);
+    let data = [(HOLDER, OPERATOR.to_owned()), (ORDER, order.to_string())];
+    map.data = Some(data.map(|(key, value)| (key.to_owned(), value)).into());
+    save(&apis.maps, LOCK, map).await.map(drop)
 }
 
-/// Returns the smallest replica count at which the StatefulSet runs all the named servers.
-pub fn replicas_for<'a>(names: impl Iterator<Item = &'a String>) -> usize {
-    names.filter_map(|name| ordinal(name)).max().unwrap_or(0) + 1
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl Members {
-    /// Builds the membership from the leader's member list. Members without a name are skipped.
-    /// They were listed when the cluster was created but never started, so they need no pod.
-    pub fn from_member_list(members: &[Member]) -> Self {
-        let names = |role: &str| {
-            let found = members
-                .iter()
-                .filter(|member| member.role == role && !member.name.is_empty());
-            found.map(|member| member.name.clone()).collect()
+    /// Promise: the record of 0.8.0 is read with its hosts. One that a backup tool has created proves no loss.
+    #[test]
+    fn an_earlier_record_is_read() {
+        let read_as = |uid: &str| {
+            let host = json!({"node": "n1", "nodeUid": "4", "machine": "a/b", "claimUid": "5", "folder": "pvc-5", "isLocal": true});
+            let data = json!({"voters": "berth-1", "learners": "berth-0", "uid": "7", "hosts": json!({"berth-1": host}).to_string()});
+            read(
+                &serde_json::from_value(json!({"metadata": {"uid": uid}, "data": data}))
+                    .expect("a ConfigMap"),
+            )
         };
-        Self {
-            voters: names("voter"),
-            learners: names("learner"),
-            ..Self::default()
-        }
-    }
-
-    pub fn contains(&self, name: &str) -> bool {
-        self.voters.contains(name) || self.learners.contains(name)
-    }
-
-    /// Returns the smallest replica count at which the StatefulSet runs every member and every
-    /// server that is being moved.
-    pub fn min_replicas(&self) -> usize {
-        replicas_for(
-            self.voters
-                .union(&self.learners)
-                .chain(self.placements.keys()),
-        )
-    }
-}
-
-/// The ConfigMap `berth-members`, as it was read from Kubernetes.
-pub struct Record(ConfigMap);
-
-impl Record {
-    pub async fn read(apis: &Apis) -> Result<Self, Failure> {
-        apis.map(CONFIG_MAP).await.map(Self)
-    }
-
-    pub fn members(&self) -> Members {
-        let words = |key: &str| value(&self.0, key).split_whitespace().map(str::to_owned);
-        // The ConfigMap stores its own uid in its data. If the two differ, a backup tool may have
-        // copied it from another cluster. Ignore the recorded hosts in that case, because they
-        // would be that cluster's nodes, which are still running.
-        let is_original = words("uid").next() == self.0.uid();
-        let hosts = serde_json::from_str(value(&self.0, "hosts"))
-            .ok()
-            .filter(|_| is_original);
-        Members {
-            voters: words("voters").collect(),
-            learners: words("learners").collect(),
-            bootstrap_claim: words("bootstrapClaim").next(),
-            hosts: hosts.unwrap_or_default(),
-            retiring: words("retiring").collect(),
-            placements: serde_json::from_str(value(&self.0, "placements")).unwrap_or_default(),
-        }
-    }
-
-    /// Saves `members`. Fails if the ConfigMap has changed since it was read, so two operators can
-    /// never choose different servers to create the cluster.
-    pub async fn write(self, apis: &Apis, members: &Members) -> Result<(), Failure> {
-        let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
-        let data = [
-            ("voters", joined(&members.voters)),
-            ("learners", joined(&members.learners)),
-            ("minReplicas", members.min_replicas().to_string()),
-            (
-                "bootstrapClaim",
-                members.bootstrap_claim.clone().unwrap_or_default(),
-            ),
-            ("hosts", json!(members.hosts).to_string()),
-            ("retiring", joined(&members.retiring)),
-            ("placements", json!(members.placements).to_string()),
-            ("uid", self.0.uid().unwrap_or_default()),
-        ];
-        let mut map = self.0;
-        map.data = Some(data.map(|(key, value)| (key.to_owned(), value)).into());
-        save(&apis.maps, CONFIG_MAP, map).await.map(drop)
+        let record = read_as("7");
+        assert_eq!(record.hosts["berth-1"].folder, "pvc-5");
+        assert_eq!(record.min_replicas(), 2);
+        assert!(!record.is_unconfirmed && read_as("8").is_unconfirmed);
     }
 }

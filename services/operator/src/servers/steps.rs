@@ -1,97 +1,189 @@
-//! Carries out the membership steps that the `votes` module has chosen, and creates events that
-//! explain why a server moves or stays.
+//! Carries out the planner's steps, and creates events that say why a server moves.
+
+use std::fmt::Debug;
 
 use berth_client::Client;
-use berth_proto::v1::{Change, ListMembersResponse, PromoteMemberRequest, RemoveMemberRequest};
-use kube::Resource;
+use berth_operator_planner::{Facts, Step};
+use berth_proto::v1::{
+    Change, ConfirmNodeRequest, PromoteMemberRequest, RemoveMemberRequest, TakeOverRequest,
+};
+use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::api::{Patch, PatchParams, PostParams};
+use kube::{Api, Resource, ResourceExt};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
-use super::apis::{Apis, delete};
-use super::snapshot::{Snapshot, members_named};
-use super::votes::{Layout, NodeState, Role, Step};
+use super::apis::{Apis, delete, save};
+use super::observe::{OPERATOR, Objects};
+use super::{hosts, pods, record, volumes};
+use crate::failure::{CONFLICT, Failure, with_timeout};
 use crate::runner::TaskError;
+use crate::subnets;
 
 pub async fn take(
     apis: &Apis,
     berth: &Client,
-    step: Step,
-    snapshot: &Snapshot,
-    list: &ListMembersResponse,
+    objects: &Objects,
+    facts: &Facts,
+    step: &Step,
 ) -> Result<(), TaskError> {
-    let (Step::Promote(name) | Step::Remove(name) | Step::Discard(name)) = &step;
-    let server = snapshot.server(name).ok_or("the server has no pod")?;
-    // Identify the member by its id, so that a delayed call cannot affect a later member with the
-    // same name.
-    let member = members_named(list, name)
-        .last()
-        .map(|member| member.id.to_string())
-        .unwrap_or_default();
+    let pod = |server: &String| objects.pods.get(server).ok_or("the server has no pod");
+    let claim = |server: &String| {
+        objects
+            .claims
+            .get(server)
+            .ok_or("the server has no volume claim")
+    };
     let change = |reason: &str| {
         Some(Change {
             reason: reason.to_owned(),
             ..Change::default()
         })
     };
-    let (reason, note) = match &step {
-        Step::Promote(_) => {
-            let note = "this server takes the vote, because the only voter or its node is leaving";
-            berth
-                .promote_member(PromoteMemberRequest {
-                    change: change(note),
-                    member,
-                    replaces: String::new(),
-                })
-                .await?;
-            ("VoteMoved", note)
-        }
-        Step::Remove(_) => {
-            let note = "this server leaves the Berth cluster, because a node is leaving; it will join again when it has a usable node";
-            berth
-                .remove_member(RemoveMemberRequest {
-                    change: change(note),
-                    member,
-                    force: false,
-                })
-                .await?;
-            ("MemberRemoved", note)
-        }
-        Step::Discard(_) => {
-            delete(&apis.claims, &server.claim).await?;
-            (
-                "ServerMoved",
-                "this server will start with a new volume on a usable node, and copy its data from the other servers",
-            )
-        }
+    let set = objects.set.object_ref(&());
+    let report = async |server: &String, reason, note: &str| {
+        let regarding = pod(server).map_or(set.clone(), |pod| pod.object_ref(&()));
+        apis.report(regarding, reason, note).await;
     };
-    apis.report(server.pod.object_ref(&()), reason, note).await;
+    match step {
+        Step::Record(new) => record::write(apis, objects.members.clone(), new).await?,
+        Step::Begin => subnets::record_begun(&apis.maps).await?,
+        Step::Mark { server, marks } => {
+            let patch = Patch::Merge(pods::patch(pod(server)?, &objects.set, marks));
+            with_timeout(apis.pods.patch(server, &PatchParams::default(), &patch)).await?;
+        }
+        Step::Provision {
+            server,
+            node,
+            folder,
+        } => {
+            let object = objects.node(Some(node)).ok_or("the Node was deleted")?;
+            volumes::provision(apis, claim(server)?, object, folder).await?;
+            if *folder != volumes::new_folder(claim(server)?) {
+                let note =
+                    format!("{server} starts on the data in the folder {folder} of node {node}");
+                apis.report(set, "ServersPlaced", &note).await;
+            }
+        }
+        Step::Bind { server, node } => {
+            let metadata = json!({"name": server, "uid": pod(server)?.uid()});
+            let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": {"name": node}});
+            let parameters = PostParams::default();
+            let bind =
+                apis.pods
+                    .create_subresource::<_, Value>("binding", server, &parameters, &binding);
+            match with_timeout(bind).await {
+                // A conflict means that the scheduler has bound the pod meanwhile.
+                Err(failure) if !failure.has_status(CONFLICT) => return Err(failure.into()),
+                _ => {}
+            }
+        }
+        Step::Restart { server } => delete(&apis.pods, pod(server)?).await?,
+        Step::Discard { server, reason } => {
+            delete(&apis.claims, claim(server)?).await?;
+            if let Ok(pod) = pod(server) {
+                delete(&apis.pods, pod).await?;
+            }
+            report(
+                server,
+                "ServerMoved",
+                &format!("{server} gets a new volume, because {reason}"),
+            )
+            .await;
+        }
+        Step::Promote { server, member_id } => {
+            let note = "this server takes the vote, because the only voter or its node is leaving";
+            let request = PromoteMemberRequest {
+                change: change(note),
+                member: member_id.to_string(),
+                replaces: String::new(),
+            };
+            berth.promote_member(request).await?;
+            report(server, "VoteMoved", note).await;
+        }
+        Step::Remove { server, member_id } => {
+            let note = "this server leaves the Berth cluster, because a node is leaving; it will join again when it has a usable node";
+            let request = RemoveMemberRequest {
+                change: change(note),
+                member: member_id.to_string(),
+                force: false,
+            };
+            berth.remove_member(request).await?;
+            report(server, "MemberRemoved", note).await;
+        }
+        Step::Rebuild { order, notes } => {
+            hosts::forget_servers(apis).await?;
+            record::lock(apis, objects.lock.clone(), order).await?;
+            let note = format!(
+                "a majority of Berth's servers have lost their data, so the server on node {} creates the cluster {}; \
+                 `kubectl berth check` will say what was lost. {}",
+                order.builder.node,
+                order.cluster,
+                notes.join("; ")
+            );
+            apis.report(set, "Rebuilding", &note).await;
+        }
+        Step::ConfirmNodes => {
+            let request = ConfirmNodeRequest {
+                change: change("every Node of Kubernetes has reported"),
+                node: String::new(),
+                unknown_nodes: true,
+            };
+            berth.confirm_node(request).await?;
+        }
+        Step::FinishRebuild => {
+            // Unlike a cluster in a recovery drill, this one may release the ENIs of deleted Nodes.
+            let change = change("the original cluster's servers have lost their data");
+            berth.take_over(TakeOverRequest { change }).await?;
+            delete(&apis.maps, &objects.lock).await?;
+        }
+        Step::Unlock => delete(&apis.maps, &objects.lock).await?,
+        Step::ScaleServers(size) => {
+            let api = apis.namespaced::<StatefulSet>();
+            resize(&api, &objects.set.name_any(), facts.settings.size, *size).await?;
+        }
+        Step::ScaleOperators(size) => {
+            resize(
+                &apis.namespaced::<Deployment>(),
+                OPERATOR,
+                facts.operators.size,
+                *size,
+            )
+            .await?
+        }
+        Step::SetBudget(_) => toggle_budget(apis, objects).await?,
+        // These two change only the operator's own state, so the controller takes them.
+        Step::Probe | Step::GiveWay => {}
+    }
     Ok(())
 }
 
-/// Creates warning events for voters that cannot be scheduled and that the operator cannot move.
-pub async fn report_stranded(apis: &Apis, snapshot: &Snapshot, layout: &Layout) {
-    let voters = Vec::from_iter(
-        layout
-            .replicas
-            .iter()
-            .filter(|replica| replica.role == Some(Role::Voter)),
-    );
-    for voter in voters
-        .iter()
-        .filter(|replica| replica.is_tied && !replica.is_scheduled)
-    {
-        let note = match voter.place {
-            NodeState::Deleted => {
-                "this server's node was deleted, but it can move only while the other voters are a healthy majority. Bring them back. If \
-                 they are gone, the events of the StatefulSet berth show the rebuild; without those, run `kubectl berth recover`"
-            }
-            NodeState::Cordoned if voters.len() == 1 => {
-                "this server is the only voter, and its data are on a cordoned node, so new pods wait. Uncordon that node, and drain it \
-                 again when another can take the vote. If you delete the Node instead, the cluster is rebuilt and may lose its history"
-            }
-            _ => continue,
-        };
-        if let Some(server) = snapshot.server(&voter.name) {
-            apis.report(server.pod.object_ref(&()), "ServerNotMoved", note)
-                .await;
-        }
+/// Scales a workload, unless somebody else has changed its size since it was `from`.
+async fn resize<K>(api: &Api<K>, name: &str, from: usize, to: usize) -> Result<(), Failure>
+where
+    K: Resource + Clone + Debug + DeserializeOwned,
+{
+    let scale = with_timeout(api.get_scale(name)).await?;
+    if scale.spec.and_then(|spec| spec.replicas) == Some(from as i32) {
+        let patch = json!({"metadata": {"resourceVersion": scale.metadata.resource_version}, "spec": {"replicas": to}});
+        with_timeout(api.patch_scale(name, &PatchParams::default(), &Patch::Merge(patch))).await?;
     }
+    Ok(())
+}
+
+/// Deletes the operators' disruption budget if it exists, and otherwise creates it. The servers'
+/// StatefulSet owns it, so an uninstall deletes it too.
+async fn toggle_budget(apis: &Apis, objects: &Objects) -> Result<(), TaskError> {
+    let budgets = apis.namespaced::<PodDisruptionBudget>();
+    if let Some(budget) = &objects.budget {
+        return Ok(delete(&budgets, budget).await?);
+    }
+    let labels =
+        json!({"app.kubernetes.io/name": "berth", "app.kubernetes.io/component": "operator"});
+    let budget = serde_json::from_value(json!({
+        "metadata": {"ownerReferences": Vec::from_iter(objects.set.owner_ref(&()))},
+        "spec": {"minAvailable": 1, "selector": {"matchLabels": labels}, "unhealthyPodEvictionPolicy": "AlwaysAllow"},
+    }))?;
+    Ok(save(&budgets, OPERATOR, budget).await.map(drop)?)
 }

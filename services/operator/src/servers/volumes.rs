@@ -3,92 +3,156 @@
 //! An ordinary provisioner would cause a deadlock. Its pod would need an IP address from the
 //! servers, and the servers cannot start without their volumes.
 
-use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{
-    HostPathVolumeSource, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, ObjectReference,
-    PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
-};
+use berth_operator_planner::{self as planner, RetainedVolume, ordinal};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::ResourceExt;
 use kube::api::{ListParams, PostParams};
-use tracing::info;
+use serde_json::json;
 
 use super::apis::{Apis, delete};
-use super::record::{Members, Record};
-use crate::failure::{CONFLICT, Failure, with_timeout};
+use super::nodes::{self, HOSTNAME};
+use crate::failure::{FORBIDDEN, Failure, with_timeout};
+use crate::runner::TaskError;
 
 /// The provisioner of the StorageClass whose volumes the operator creates as folders on the nodes.
 const PROVISIONER: &str = "berth.io/host-path";
 /// The PVC annotations in which Kubernetes names the responsible provisioner and the selected node.
 const PROVISIONER_ANNOTATION: &str = "volume.kubernetes.io/storage-provisioner";
 const NODE: &str = "volume.kubernetes.io/selected-node";
-/// The Node label by which a volume's node affinity pins it to one node.
-pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Creates a PersistentVolume for each unbound server PVC that has a node. It never deletes data on
-/// disk.
-pub async fn provision(apis: &Apis) -> Result<(), Failure> {
-    let Some(parent) = &apis.volumes_folder else {
-        return Ok(());
-    };
-    let mut claims = with_timeout(apis.claims.list(&ListParams::default()))
-        .await?
-        .items;
-    claims.retain(|claim| claim.metadata.deletion_timestamp.is_none());
-    let members = Record::read(apis).await?.members();
-    for claim in claims.iter().filter(|claim| !is_bound(claim)) {
-        let placement = server_of(claim).and_then(|server| members.placements.get(server));
-        let chosen = requested_node(claim)
-            .filter(|node| members.placements.values().all(|other| other.node != *node));
-        let Some(node) = placement.map(|own| own.node.as_str()).or(chosen) else {
-            continue;
-        };
-        let named = ListParams::default().fields(&format!("metadata.name={node}"));
-        let node = with_timeout(apis.nodes.list(&named)).await?.items.pop();
-        let Some(hostname) = node.and_then(|node| node.metadata.labels?.remove(HOSTNAME)) else {
-            continue;
-        };
-        if placement.is_none() && has_a_member(apis, &hostname, &claims, &members).await? {
-            continue;
-        }
-        // Name a new folder after the PVC's uid. A recreated PVC has a new uid, so it gets an empty
-        // folder.
-        let name = match placement {
-            Some(own) if !own.folder.is_empty() => own.folder.clone(),
-            _ => format!("pvc-{}", claim.uid().unwrap_or_default()),
-        };
-        // Each folder has at most one PersistentVolume, which has the folder's name. This keeps
-        // Kubernetes from giving one folder to two pods. If that volume already exists but is
-        // released, delete it now, and a later round recreates it.
-        if let Some(former) = with_timeout(apis.volumes.get_opt(&name)).await? {
-            if former
-                .status
-                .iter()
-                .any(|status| status.phase.as_deref() == Some("Released"))
-            {
-                delete(&apis.volumes, &former).await?;
-            }
-            continue;
-        }
-        let Some(volume) = volume(claim, &hostname, parent, name) else {
-            continue;
-        };
-        match with_timeout(apis.volumes.create(&PostParams::default(), &volume)).await {
-            Ok(_) => info!(
-                claim = claim.metadata.name,
-                "created a PersistentVolume for a server"
-            ),
-            Err(failure) if failure.has_status(CONFLICT) => {}
-            Err(failure) => return Err(failure),
+/// Returns the name of an empty folder for this PVC. A PVC that is created again has a new uid, and
+/// so gets another folder.
+pub fn new_folder(claim: &PersistentVolumeClaim) -> String {
+    format!("pvc-{}", claim.uid().unwrap_or_default())
+}
+
+/// Creates the PersistentVolume that leads `claim` to a folder. It never deletes data on disk.
+///
+/// Each folder has at most one volume, which has the folder's name. That keeps Kubernetes from
+/// giving one folder to two pods. A released volume is deleted, and the next call creates it again.
+pub async fn provision(
+    apis: &Apis,
+    claim: &PersistentVolumeClaim,
+    node: &Node,
+    folder: &str,
+) -> Result<(), TaskError> {
+    let parent = apis.volumes_folder.as_ref().ok_or("--volumes is not set")?;
+    match with_timeout(apis.volumes.get_opt(folder)).await? {
+        Some(former) if is_released(&former) => delete(&apis.volumes, &former).await?,
+        Some(_) => {}
+        None => {
+            let volume = volume(claim, nodes::hostname(node), parent, folder)?;
+            with_timeout(apis.volumes.create(&PostParams::default(), &volume)).await?;
         }
     }
     Ok(())
 }
 
+/// Gives each waiting PVC an empty folder on the node that the scheduler has chosen. That is all
+/// that the operator does for the servers without `--servers`, as in the charts before 0.6.0.
+pub async fn provision_all(apis: &Apis) -> Result<(), TaskError> {
+    for claim in with_timeout(apis.claims.list(&ListParams::default())).await? {
+        if let Some(node) = requested_node(&claim) {
+            let named = ListParams::default().fields(&format!("metadata.name={node}"));
+            for node in with_timeout(apis.nodes.list(&named)).await? {
+                provision(apis, &claim, &node, &new_folder(&claim)).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the node on which an unbound PVC is waiting for Berth's provisioner to create a volume.
+fn requested_node(claim: &PersistentVolumeClaim) -> Option<&String> {
+    let is_ours = claim
+        .annotations()
+        .get(PROVISIONER_ANNOTATION)
+        .is_some_and(|by| by == PROVISIONER);
+    let is_waiting = volume_name(claim).is_none() && claim.metadata.deletion_timestamp.is_none();
+    claim
+        .annotations()
+        .get(NODE)
+        .filter(|_| is_ours && is_waiting)
+}
+
+fn volume_name(claim: &PersistentVolumeClaim) -> Option<&String> {
+    claim.spec.as_ref()?.volume_name.as_ref()
+}
+
+fn is_released(volume: &PersistentVolume) -> bool {
+    volume
+        .status
+        .iter()
+        .any(|status| status.phase.as_deref() == Some("Released"))
+}
+
+/// Describes a server's PVC and its volume for the planner.
+pub async fn describe(
+    apis: &Apis,
+    claim: &PersistentVolumeClaim,
+    nodes: &[Arc<Node>],
+) -> Result<planner::Claim, Failure> {
+    let mut described = None;
+    if let Some(name) = volume_name(claim) {
+        let found = with_timeout(apis.volumes.get_opt(name)).await?;
+        let volume = found.as_ref();
+        let owner = volume.and_then(|own| own.spec.as_ref()?.claim_ref.as_ref()?.uid.clone());
+        described = Some(planner::Volume {
+            name: name.clone(),
+            node: volume.and_then(|own| node_of(own, nodes)),
+            folder: volume
+                .and_then(|own| folder_of(own, apis))
+                .unwrap_or_default(),
+            is_missing: volume.is_none(),
+            is_unbindable: volume.is_none() || owner.is_some() && owner != claim.uid(),
+        });
+    }
+    Ok(planner::Claim {
+        uid: claim.uid().unwrap_or_default(),
+        is_deleting: claim.metadata.deletion_timestamp.is_some(),
+        selected_node: claim.annotations().get(NODE).cloned(),
+        volume: described,
+    })
+}
+
+/// Lists the volumes that earlier servers have left, except those on deleted Nodes. A volume that
+/// is bound to the PVC `berth-survivor` also counts, because `kubectl berth recover` uses that PVC
+/// to read an old server's volume.
+pub async fn list_retained(
+    apis: &Apis,
+    nodes: &[Arc<Node>],
+) -> Result<Vec<RetainedVolume>, Failure> {
+    let volumes = match with_timeout(apis.volumes.list(&ListParams::default())).await {
+        Err(failure) if failure.has_status(FORBIDDEN) => return Ok(Vec::new()),
+        listed => listed?,
+    };
+    let describe = |volume: &PersistentVolume| {
+        let claim = volume.spec.as_ref()?.claim_ref.as_ref()?.name.as_ref()?;
+        let was_a_servers =
+            claim.strip_prefix("data-").and_then(ordinal).is_some() && is_released(volume);
+        let node = node_of(volume, nodes);
+        let exists = node.is_none() || nodes.iter().any(|own| own.metadata.name == node);
+        (exists && (was_a_servers || claim == "berth-survivor")).then(|| RetainedVolume {
+            name: volume.name_any(),
+            reported_by: folder_of(volume, apis).and(node),
+        })
+    };
+    Ok(volumes.iter().filter_map(describe).collect())
+}
+
+/// Returns the name of the only Node that can use the volume, or its hostname if it was deleted.
+fn node_of(volume: &PersistentVolume, all: &[Arc<Node>]) -> Option<String> {
+    let hostname = pinned_to(volume)?;
+    let node = all.iter().find(|node| nodes::hostname(node) == hostname);
+    Some(node.map_or(hostname.to_owned(), |node| node.name_any()))
+}
+
 /// Returns the hostname label of the only node that can use this volume. Returns `None` if the
 /// volume is not pinned to one node, as with a network disk.
-pub fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
+fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let [term] = &affinity.required.as_ref()?.node_selector_terms[..] else {
         return None;
@@ -102,58 +166,9 @@ pub fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
     }
 }
 
-/// Returns the node on which an unbound PVC is waiting for Berth's provisioner to create a volume.
-fn requested_node(claim: &PersistentVolumeClaim) -> Option<&str> {
-    let is_ours = claim
-        .annotations()
-        .get(PROVISIONER_ANNOTATION)
-        .is_some_and(|by| by == PROVISIONER);
-    selected_node(claim).filter(|_| is_ours && !is_bound(claim))
-}
-
-/// Returns the node that the scheduler has selected for the PVC's volume.
-pub fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
-    claim.annotations().get(NODE).map(String::as_str)
-}
-
-pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
-    claim
-        .spec
-        .as_ref()
-        .is_some_and(|spec| spec.volume_name.is_some())
-}
-
-fn server_of(claim: &PersistentVolumeClaim) -> Option<&str> {
-    claim.metadata.name.as_ref()?.strip_prefix("data-")
-}
-
-/// Returns true if a raft member's volume is pinned to this node. Such a node gets no second
-/// volume, because two servers cannot run on one node.
-async fn has_a_member(
-    apis: &Apis,
-    hostname: &str,
-    claims: &[PersistentVolumeClaim],
-    members: &Members,
-) -> Result<bool, Failure> {
-    let held = claims
-        .iter()
-        .filter(|claim| server_of(claim).is_some_and(|name| members.contains(name)));
-    for name in held.filter_map(|claim| claim.spec.as_ref()?.volume_name.as_ref()) {
-        if with_timeout(apis.volumes.get_opt(name))
-            .await?
-            .as_ref()
-            .and_then(pinned_to)
-            == Some(hostname)
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
 /// Returns the name of the volume's folder if it lies in the operator's volumes folder, whose
 /// contents the nodes report.
-pub fn folder_of(volume: &PersistentVolume, apis: &Apis) -> Option<String> {
+fn folder_of(volume: &PersistentVolume, apis: &Apis) -> Option<String> {
     let path = &volume.spec.as_ref()?.host_path.as_ref()?.path;
     let name = volume.name_any();
     (apis.volumes_folder.as_ref()?.join(&name) == Path::new(path)).then_some(name)
@@ -162,50 +177,31 @@ pub fn folder_of(volume: &PersistentVolume, apis: &Apis) -> Option<String> {
 fn volume(
     claim: &PersistentVolumeClaim,
     hostname: &str,
-    folder: &Path,
-    name: String,
-) -> Option<PersistentVolume> {
+    parent: &Path,
+    folder: &str,
+) -> serde_json::Result<PersistentVolume> {
     let metadata = &claim.metadata;
-    let spec = claim.spec.as_ref()?;
-    let here = NodeSelectorRequirement {
-        key: HOSTNAME.to_owned(),
-        operator: "In".to_owned(),
-        values: Some(vec![hostname.to_owned()]),
-    };
-    let here = NodeSelectorTerm {
-        match_expressions: Some(vec![here]),
-        ..NodeSelectorTerm::default()
-    };
-    let size = spec.resources.as_ref()?.requests.as_ref()?.get("storage")?;
-    let mut volume = PersistentVolume {
-        spec: Some(PersistentVolumeSpec {
-            access_modes: spec.access_modes.clone(),
-            capacity: Some(BTreeMap::from([("storage".to_owned(), size.clone())])),
-            claim_ref: Some(ObjectReference {
-                api_version: Some("v1".to_owned()),
-                kind: Some("PersistentVolumeClaim".to_owned()),
-                name: metadata.name.clone(),
-                namespace: metadata.namespace.clone(),
-                uid: metadata.uid.clone(),
-                ..ObjectReference::default()
-            }),
-            host_path: Some(HostPathVolumeSource {
-                path: folder.join(&name).to_string_lossy().into_owned(),
-                type_: Some("DirectoryOrCreate".to_owned()),
-            }),
-            node_affinity: Some(VolumeNodeAffinity {
-                required: Some(NodeSelector {
-                    node_selector_terms: vec![here],
-                }),
-            }),
-            persistent_volume_reclaim_policy: Some("Retain".to_owned()),
-            storage_class_name: spec.storage_class_name.clone(),
-            ..PersistentVolumeSpec::default()
-        }),
-        ..PersistentVolume::default()
-    };
-    volume.metadata.name = Some(name);
-    Some(volume)
+    let spec = json!(claim.spec);
+    let here =
+        json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [hostname]}]});
+    serde_json::from_value(json!({
+        "metadata": {"name": folder},
+        "spec": {
+            "accessModes": spec["accessModes"],
+            "capacity": {"storage": spec["resources"]["requests"]["storage"]},
+            "claimRef": {
+                "apiVersion": "v1",
+                "kind": "PersistentVolumeClaim",
+                "name": metadata.name,
+                "namespace": metadata.namespace,
+                "uid": metadata.uid,
+            },
+            "hostPath": {"path": parent.join(folder), "type": "DirectoryOrCreate"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [here]}},
+            "persistentVolumeReclaimPolicy": "Retain",
+            "storageClassName": spec["storageClassName"],
+        },
+    }))
 }
 
 #[cfg(test)]
@@ -235,14 +231,8 @@ mod tests {
     #[test]
     fn a_volume_is_where_kubernetes_wants_it() {
         let claim = claim("berth.io/host-path", Value::Null);
-        assert_eq!(requested_node(&claim), Some("n1"));
-        let made = volume(
-            &claim,
-            "host-1",
-            Path::new("/var/lib/berth"),
-            "pvc-7".into(),
-        )
-        .expect("whole");
+        assert_eq!(requested_node(&claim).expect("a node"), "n1");
+        let made = volume(&claim, "host-1", Path::new("/var/lib/berth"), "pvc-7").expect("whole");
         let made = serde_json::to_value(made).expect("JSON");
         assert_eq!(made["spec"]["hostPath"]["path"], "/var/lib/berth/pvc-7");
         assert_eq!(made["spec"]["claimRef"]["name"], "data-berth-0");

@@ -96,8 +96,8 @@ async fn open(
 ) -> Result<OpenedDirectory, Error> {
     let path = &config.data_directory;
     let options = options(config);
-    if let Some(folder) = disk.successor() {
-        return Err(Error::Superseded(folder));
+    if let Some(successor) = disk.successor() {
+        return Err(Error::Superseded(successor));
     }
     let start = match &config.start_if_empty {
         Some(start) if !has_raft_log(path, options)? => {

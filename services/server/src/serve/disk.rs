@@ -2,17 +2,22 @@
 //! node. The server can give this description even while its replica is not running.
 
 use crate::config::Config;
+use berth_disks::published::{RECORD, recorded_cluster};
 use berth_disks::{Disk, Folder, State, Summary, folder};
 use berth_proto::v1::disks_server::Disks;
 use berth_proto::v1::{GetDiskRequest, GetDiskResponse};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 use std::{env, fs, io};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 use tracing::warn;
+
+/// How often a running server checks whether the operator has recorded a successor of its cluster.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The current description of this server's data directory. There is one per process, which clones
 /// share.
@@ -20,6 +25,9 @@ use tracing::warn;
 pub struct LocalDisk {
     pub data_directory: PathBuf,
     pub volumes_directory: Option<PathBuf>,
+    /// The file with the operator's record of the newest cluster. It is mounted beside the hosts
+    /// file.
+    record_file: Option<PathBuf>,
     /// The description of this server's own directory. It omits the node's other volumes, which are
     /// listed anew for each query.
     pub known: watch::Sender<Disk>,
@@ -42,12 +50,32 @@ impl LocalDisk {
         Self {
             data_directory: config.data_directory.clone(),
             volumes_directory: config.volumes_directory.clone(),
+            record_file: config
+                .hosts_file
+                .as_ref()
+                .filter(|_| config.is_managed())
+                .map(|file| file.with_file_name(RECORD)),
             known: watch::Sender::new(disk),
         }
     }
 
+    /// Sets the state of the data directory. A failure to read it is also noted in its summary file,
+    /// so that the operator does not give these data to a server again after their PVC is deleted.
     pub fn set_state(&self, state: State, cause: String) {
-        let summary = folder::read_summary(&self.data_directory).filter(|_| state != State::Empty);
+        let mut summary =
+            folder::read_summary(&self.data_directory).filter(|_| state != State::Empty);
+        let damage = if state == State::Unreadable {
+            cause.as_str()
+        } else {
+            ""
+        };
+        let is_known = matches!(state, State::Unreadable | State::Running);
+        let is_noted = summary.as_ref().map_or("", |own| &own.damage) == damage;
+        if is_known && !is_noted && folder::has_data(&self.data_directory) {
+            let summary = summary.get_or_insert_default();
+            summary.damage = damage.to_owned();
+            self.save(summary);
+        }
         self.known.send_modify(|disk| {
             disk.state = state;
             disk.cause = cause;
@@ -64,13 +92,36 @@ impl LocalDisk {
         Ok(disk)
     }
 
-    /// Checks whether this server's cluster has been replaced by a newer one that is stored in
-    /// another volume on this node. If so, returns that volume's name.
+    /// Checks whether a newer cluster has replaced this server's data, according to the operator's
+    /// record or to another volume on this node. If so, returns a description of that cluster.
     pub fn successor(&self) -> Option<String> {
         let own = folder::read_summary(&self.data_directory)?;
-        let mut others = self.read().ok()?.others.into_iter();
-        let successor = others.find(|other| other.summary.iter().any(|new| new.supersedes(&own)));
-        successor.map(|folder| folder.name)
+        self.recorded_successor(&own).or_else(|| {
+            let mut others = self.read().ok()?.others.into_iter();
+            let found =
+                others.find(|other| other.summary.iter().any(|new| new.supersedes(&own)))?;
+            Some(format!("the cluster in the node's folder {}", found.name))
+        })
+    }
+
+    fn recorded_successor(&self, own: &Summary) -> Option<String> {
+        let recorded = recorded_cluster(&fs::read_to_string(self.record_file.as_ref()?).ok()?)?;
+        let id = recorded.cluster_id.escape_debug();
+        own.is_replaced_by(&recorded)
+            .then(|| format!("the cluster {id}"))
+    }
+
+    /// Waits until the operator's record shows that the running replica's cluster was replaced.
+    pub async fn wait_until_replaced(&self) {
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let own = self.known.borrow().own.summary.clone();
+            if let Some(successor) = own.and_then(|own| self.recorded_successor(&own)) {
+                return warn!(
+                    "{successor} has replaced this server's data, so the server starts again without serving them"
+                );
+            }
+        }
     }
 
     /// Writes a summary file into each server volume on this node that has none. Earlier releases

@@ -52,13 +52,8 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
         summary.has_whole_history = reads.history().complete_through().0 > 0;
         disk.known
             .send_modify(|known| known.own.summary = Some(summary.clone()));
-        let advanced = Summary {
-            revision: summary.revision,
-            index: summary.index,
-            changed_wall_ms: summary.changed_wall_ms,
-            ..saved.clone()
-        };
-        let is_due = summary != advanced || summary != saved && saved_at.elapsed() > SAVE_EVERY;
+        let has_changed = summary.without_progress() != saved.without_progress();
+        let is_due = has_changed || summary != saved && saved_at.elapsed() > SAVE_EVERY;
         if is_stored && is_due {
             saved = summary.clone();
             saved_at = Instant::now();

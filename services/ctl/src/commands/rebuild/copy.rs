@@ -4,6 +4,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use berth_conventions::rebuild::{COPY, CURRENT, PREVIOUS};
 use berth_disks::Lineage;
+use berth_disks::published::{MEMBERS, RECORD, recorded_cluster};
 use berth_proto::v1::LedgerCopy;
 use clap::ValueEnum;
 use prost::Message;
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::servers::Servers;
 use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::text;
 
 /// The ways in which a restore can use the copy of the claims and settings that is stored in
 /// Kubernetes.
@@ -29,12 +31,24 @@ fn current(servers: &Servers) -> Result<Option<Value>, Error> {
     Ok(map["binaryData"].get(CURRENT).cloned())
 }
 
-/// Reads the operator's copy of the claims and settings, and returns the identity of the Berth
-/// installation that it belongs to. Returns `None` if Kubernetes has no readable copy.
+/// Returns the identity of the Berth installation and of its newest cluster, from the operator's
+/// copy of the claims and settings and from its record. Returns `None` if Kubernetes has neither.
 pub fn lineage(servers: &Servers) -> Result<Option<Lineage>, Error> {
     let bytes = current(servers)?.and_then(|text| BASE64_STANDARD.decode(text.as_str()?).ok());
     let position = bytes.and_then(|bytes| LedgerCopy::decode(&bytes[..]).ok()?.position);
-    Ok(position.map(Lineage::from))
+    let copy = position.map(Lineage::from);
+    let members = servers.get("configmaps", MEMBERS)?.unwrap_or_default();
+    let Some(summary) = recorded_cluster(text(&members["data"][RECORD])) else {
+        return Ok(copy);
+    };
+    let related = copy.filter(|own| own.summary.is_related_to(&summary));
+    Ok(Some(match related {
+        Some(copy) if !summary.supersedes(&copy.summary) => copy,
+        _ => Lineage {
+            summary,
+            former_ids: Vec::from_iter(related.map(|own| own.summary.cluster_id)),
+        },
+    }))
 }
 
 /// Returns the `--copy` flag, which makes `berthd` apply the operator's copy of the claims and

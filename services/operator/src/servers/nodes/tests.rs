@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::is_usable;
+use super::describe;
 
 /// Promise: a node that the scheduler would refuse is no spare. One that only waits for its network is (the control).
 #[test]
@@ -21,7 +21,9 @@ fn a_spare_node_admits_the_server() {
             "spec": {"taints": [{"key": taint, "effect": "NoSchedule"}]},
             "status": {"conditions": [{"type": "Ready", "status": ready}]},
         });
-        is_usable(&serde_json::from_value(node).expect("a node"), &pod)
+        describe(&serde_json::from_value(node).expect("a node"), &pod)
+            .obstacles
+            .is_empty()
     };
     let system = &json!({"pool": "system"});
     let new = "node.kubernetes.io/not-ready";

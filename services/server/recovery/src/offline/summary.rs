@@ -14,6 +14,7 @@ pub fn summary_of(ledger: &Ledger, member_id: u64, membership: &Membership) -> S
         cluster_id: position.cluster.to_string(),
         first_cluster_id: position.first_cluster.to_string(),
         founded_wall_ms: position.founded_wall_ms,
+        restored_wall_ms: Some(position.restored_wall_ms),
         recovered_revision: position.recovered.0,
         revision: position.revision.0,
         changed_wall_ms: ledger.wall_time_ms(),

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use berth_conventions::rebuild::CURRENT;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Node;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -15,7 +16,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::servers::nodes;
+use super::apis::Apis;
+use super::observe::Round;
+use super::{copy, nodes};
+use crate::runner::TaskError;
 
 /// The ports on which a machine is probed: those of the kubelet and of berthd.
 const PORTS: [u16; 2] = [10250, 7400];
@@ -24,13 +28,21 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The most probes that run concurrently.
 const PROBES_AT_ONCE: usize = 512;
 
-/// Checks whether any of `machines` is still running although its Node was deleted. Returns a
-/// message for the user if one of them answers with its own TLS certificate. Addresses that now
-/// belong to existing Nodes are skipped.
-pub async fn find_running_machine(
-    machines: BTreeMap<String, Vec<String>>,
-    existing: &[Arc<Node>],
-) -> Option<String> {
+/// Returns the names of the ledger's and the servers' machines that run although their Nodes were
+/// deleted.
+pub async fn find_running_machines(apis: &Apis, round: &Round) -> Result<Vec<String>, TaskError> {
+    let mut machines = match round.objects.copy.copy(CURRENT) {
+        Some(copy) => copy::nodes(apis, &copy).await?,
+        None => BTreeMap::new(),
+    };
+    let hosts = round.facts.record.hosts.values();
+    machines.extend(hosts.map(|host| (host.node.clone(), host.addresses.clone())));
+    Ok(probe(machines, &round.objects.nodes).await)
+}
+
+/// Returns those of `machines` that have no Node, but answer with their own TLS certificate.
+/// Addresses that now belong to existing Nodes are skipped.
+async fn probe(machines: BTreeMap<String, Vec<String>>, existing: &[Arc<Node>]) -> Vec<String> {
     let taken = BTreeSet::from_iter(existing.iter().flat_map(|node| nodes::addresses(node)));
     let names = BTreeSet::from_iter(
         existing
@@ -51,7 +63,7 @@ pub async fn find_running_machine(
         .buffered(PROBES_AT_ONCE)
         .collect()
         .await;
-    answers.into_iter().flatten().next()
+    answers.into_iter().flatten().collect()
 }
 
 async fn answers_as(node: &str, address: SocketAddr) -> Option<String> {
@@ -71,9 +83,7 @@ async fn answers_as(node: &str, address: SocketAddr) -> Option<String> {
     let host = name.trim_start_matches("system:node:").split('@').next()?;
     let is_itself =
         host == node || Some(host) == node.split('.').next() || name.starts_with("member/berth-");
-    is_itself.then(|| {
-        format!("the Node {node} was deleted, but its machine still answers at {address}. Restart its kubelet, or switch it off")
-    })
+    is_itself.then(|| node.to_owned())
 }
 
 /// Returns the TLS certificate that the server at `address` presents. The handshake is aborted as

@@ -1,0 +1,212 @@
+//! Runs the rounds that manage the servers. Each round describes what exists, asks the planner, and
+//! then reports its finding and takes its step.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_client::Client;
+use berth_operator_planner::{Ages, Lock, RetainedVolume, Step, plan};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::runtime::watcher::Config;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tracing::info;
+
+use super::apis::Apis;
+use super::folder_search::Survey;
+use super::observe::{Objects, Round};
+use super::{DEBOUNCE, answers, follow_pods, nodes, probe, record, report, steps, volumes};
+use crate::cache::Cache;
+use crate::chain;
+use crate::runner::{Runner, TaskError};
+
+const OPERATORS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
+/// How long the result of a probe and the list of retained volumes stay in use.
+const KEPT_FOR: Duration = Duration::from_secs(20);
+/// For this long after a rebuild has been ordered or has got a leader, the rounds follow each other
+/// without waiting for a trigger, because new pods wait meanwhile.
+const HURRY_FOR: Duration = Duration::from_secs(60);
+/// The most steps that follow each other without a pause.
+const STEPS_AT_ONCE: usize = 10;
+
+pub struct Controller<'a> {
+    apis: &'a Apis,
+    berth: &'a Client,
+    runner: &'a Runner,
+    may_rebuild: bool,
+    nodes: Cache<Node>,
+    operators: Cache<Pod>,
+    survey: Survey,
+    ages: Ages,
+    started_at: Instant,
+    running_machines: Option<(Instant, Vec<String>)>,
+    retained: Option<(Instant, Vec<RetainedVolume>)>,
+    /// Sending on this channel triggers the next round.
+    next_round: watch::Sender<()>,
+    /// True while the servers have a leader that this operator cannot reach.
+    pub is_cut_off: watch::Sender<bool>,
+}
+
+impl<'a> Controller<'a> {
+    pub fn new(apis: &'a Apis, berth: &'a Client, runner: &'a Runner, may_rebuild: bool) -> Self {
+        Self {
+            apis,
+            berth,
+            runner,
+            may_rebuild,
+            nodes: Cache::start(runner, apis.nodes.clone(), Config::default(), nodes::trim),
+            operators: follow_pods(apis, runner, OPERATORS),
+            survey: Survey::default(),
+            ages: Ages::default(),
+            started_at: Instant::now(),
+            running_machines: None,
+            retained: None,
+            next_round: watch::Sender::default(),
+            is_cut_off: watch::Sender::default(),
+        }
+    }
+
+    /// Runs until this operator should give way to another one.
+    pub async fn run(mut self, servers: &Cache<Pod>) {
+        let task = self.runner.task("match the servers to the cluster's nodes");
+        let task = task.at_most_every(DEBOUNCE).on(servers.changes());
+        let task = task
+            .on(self.nodes.changes())
+            .on(self.next_round.subscribe());
+        let gives_way = Notify::new();
+        let rounds = task.run(async || -> Result<(), TaskError> {
+            let mut previous = None;
+            // Waiting for a leader that does not exist takes seconds, so it is not repeated between
+            // the steps of one batch.
+            let mut may_have_leader = true;
+            for _ in 0..STEPS_AT_ONCE {
+                let step = self.round(previous.as_ref(), &mut may_have_leader).await?;
+                if step == Some(Step::GiveWay) {
+                    gives_way.notify_one();
+                }
+                if step.is_none() {
+                    break;
+                }
+                self.next_round.send_replace(());
+                previous = step;
+            }
+            Ok(())
+        });
+        tokio::select! {
+            never = rounds => match never {},
+            () = gives_way.notified() => {}
+        }
+    }
+
+    /// Takes one step and returns it. A step that equals the `previous` one is left for later,
+    /// because Kubernetes has yet to react.
+    async fn round(
+        &mut self,
+        previous: Option<&Step>,
+        may_have_leader: &mut bool,
+    ) -> Result<Option<Step>, TaskError> {
+        let cached = self.nodes.store().await?.state();
+        let Some(mut round) = self.decide(cached, may_have_leader).await? else {
+            return Ok(None);
+        };
+        // The cache may lack a Node, so steps that give data up are decided again with a fresh list.
+        if let Some(
+            Step::Rebuild { .. } | Step::Discard { .. } | Step::Remove { .. } | Step::ConfirmNodes,
+        ) = round.decision.step
+        {
+            let fresh = nodes::list(&self.apis.nodes).await?;
+            round = self.decide(fresh, may_have_leader).await?.unwrap_or(round);
+        }
+        let Round {
+            facts, decision, ..
+        } = &round;
+        self.is_cut_off.send_replace(decision.is_cut_off);
+        let is_rebuilding =
+            matches!(facts.lock, Lock::Operator(_)) && facts.cluster_age < HURRY_FOR;
+        if !facts.has_begun && facts.cluster_age < HURRY_FOR
+            || is_rebuilding
+            || decision.step.is_some()
+        {
+            self.next_round.send_replace(());
+        }
+        // The servers must know which data are replaced before any step relies on that.
+        record::publish(self.apis, &facts.record).await?;
+        let step = decision.step.clone().filter(|step| previous != Some(step));
+        let taken = match &step {
+            Some(step) => self.take(&round, step).await,
+            None => Ok(()),
+        };
+        let failure = taken.as_ref().err().map(|error| chain(&**error));
+        // The finding is incomplete until the result of a probe is known.
+        if step != Some(Step::Probe) || failure.is_some() {
+            report::publish(self.apis, self.runner, &round, failure).await?;
+        }
+        taken.map(|()| step)
+    }
+
+    async fn take(&mut self, round: &Round, step: &Step) -> Result<(), TaskError> {
+        if *step == Step::Probe {
+            let machines = probe::find_running_machines(self.apis, round).await?;
+            self.running_machines = Some((Instant::now(), machines));
+            return Ok(());
+        }
+        steps::take(self.apis, self.berth, &round.objects, &round.facts, step).await?;
+        match step {
+            Step::Record(new) => {
+                info!(voters = ?new.voters, learners = ?new.learners, "recorded the cluster's members")
+            }
+            _ => info!(?step, "took a step for the servers"),
+        }
+        Ok(())
+    }
+
+    async fn decide(
+        &mut self,
+        nodes: Vec<Arc<Node>>,
+        may_have_leader: &mut bool,
+    ) -> Result<Option<Round>, TaskError> {
+        // After a failed round, nobody knows how long any state has lasted.
+        let mut ages = std::mem::take(&mut self.ages);
+        let Some(objects) = Objects::read(self.apis, nodes).await? else {
+            return Ok(None);
+        };
+        let operators = self.operators.list().await?;
+        let mut facts = objects
+            .describe(self.apis, &operators, self.may_rebuild)
+            .await?;
+        let ask_leader = async {
+            if *may_have_leader {
+                answers::ask_leader(self.berth).await
+            } else {
+                None
+            }
+        };
+        let (leader, ()) = tokio::join!(ask_leader, answers::ask_servers(self.berth, &mut facts));
+        *may_have_leader = leader.is_some();
+        facts.leader = leader;
+        answers::ask_recovery(self.apis, self.berth, &objects, &mut facts).await?;
+        self.retained
+            .take_if(|(at, _)| at.elapsed() > KEPT_FOR || facts.has_begun);
+        if self.retained.is_none() && !facts.has_begun {
+            self.retained = Some((
+                Instant::now(),
+                volumes::list_retained(self.apis, &objects.nodes).await?,
+            ));
+        }
+        facts
+            .retained
+            .extend(self.retained.iter().flat_map(|(_, all)| all.clone()));
+        self.running_machines
+            .take_if(|(at, _)| at.elapsed() > KEPT_FOR);
+        facts.running_machines = self.running_machines.as_ref().map(|(_, all)| all.clone());
+        self.survey.add_reports(self.apis, &mut facts).await?;
+        ages.measure(&mut facts, self.started_at.elapsed());
+        self.ages = ages;
+        let decision = plan(&facts);
+        Ok(Some(Round {
+            objects,
+            facts,
+            decision,
+        }))
+    }
+}
