@@ -81,6 +81,8 @@ kind: ConfigMap
 metadata:
   name: berth-network
   namespace: berth
+  annotations:
+    berth.io/max-cluster-version: "11"
 data:
   subnets.json: |
     [
@@ -115,6 +117,8 @@ kind: ConfigMap
 metadata:
   name: berth-server
   namespace: berth
+  annotations:
+    berth.io/max-cluster-version: "11"
 data:
   BERTH_INITIAL_CLUSTER_STATE: new
   BERTH_ALLOW_FLOWS_EXPORT: "false"
@@ -136,6 +140,7 @@ metadata:
   name: bgppeers.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    berth.io/max-cluster-version: "11"
 spec:
   group: berth.io
   scope: Cluster
@@ -402,6 +407,7 @@ metadata:
   name: ipclaims.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    berth.io/max-cluster-version: "11"
 spec:
   group: berth.io
   scope: Namespaced
@@ -632,6 +638,7 @@ metadata:
   name: ipclaimtemplates.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    berth.io/max-cluster-version: "11"
 spec:
   group: berth.io
   scope: Namespaced
@@ -816,6 +823,7 @@ metadata:
   name: ipquotas.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    berth.io/max-cluster-version: "11"
 spec:
   group: berth.io
   scope: Namespaced
@@ -896,6 +904,7 @@ metadata:
   name: nodepools.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    berth.io/max-cluster-version: "11"
 spec:
   group: berth.io
   scope: Cluster
@@ -1056,6 +1065,7 @@ metadata:
   name: podnetworkings.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    berth.io/max-cluster-version: "11"
 spec:
   group: berth.io
   scope: Cluster
@@ -1307,6 +1317,7 @@ metadata:
   name: vswitches.berth.io
   annotations:
     helm.sh/resource-policy: keep
+    berth.io/max-cluster-version: "11"
 spec:
   group: berth.io
   scope: Cluster
@@ -1513,6 +1524,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-agent
+  annotations:
+    berth.io/max-cluster-version: "11"
 rules:
   - apiGroups: [certificates.k8s.io]
     resources: [certificatesigningrequests]
@@ -1532,6 +1545,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: berth-operator
+  annotations:
+    berth.io/max-cluster-version: "11"
 rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
@@ -1683,6 +1698,8 @@ kind: Role
 metadata:
   name: berth-agent
   namespace: berth
+  annotations:
+    berth.io/max-cluster-version: "11"
 rules:
   - apiGroups: [""]
     resources: [configmaps]
@@ -1695,6 +1712,8 @@ kind: Role
 metadata:
   name: berth-operator
   namespace: berth
+  annotations:
+    berth.io/max-cluster-version: "11"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1739,6 +1758,8 @@ rules:
       - berth-copy-c-7
     verbs: [get, update]
   - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy, berth-disks], verbs: [get, update]}
+  # The cluster version, for the policy that refuses a late rollback.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-version], verbs: [get, update]}
   # A rebuild's lock, the nodes' objections to it, and their folders.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-rebuild], verbs: [get, update, delete]}
   - {apiGroups: [events.k8s.io], resources: [events], verbs: [get, list]}
@@ -1900,6 +1921,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: agent
   annotations:
+    berth.io/max-cluster-version: "11"
     "berth.io/replicas": "3"
 spec:
   selector:
@@ -1913,6 +1935,8 @@ spec:
       labels:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: agent
+      annotations:
+        berth.io/max-cluster-version: "11"
     spec:
       serviceAccountName: berth-agent
       # Only the two containers that speak with Kubernetes have a token.
@@ -1926,6 +1950,7 @@ spec:
       terminationGracePeriodSeconds: 10
       tolerations:
         - {operator: Exists}
+        - {key: berth.io/rollback-guard, operator: Exists, effect: NoSchedule}
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -2123,6 +2148,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: operator
   annotations:
+    berth.io/max-cluster-version: "11"
     "berth.io/replicas": "3"
 spec:
   # The operator sets its own replicas: a second pod without a node would block every rollout.
@@ -2139,6 +2165,8 @@ spec:
       labels:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: operator
+      annotations:
+        berth.io/max-cluster-version: "11"
     spec:
       serviceAccountName: berth-operator
       priorityClassName: "system-cluster-critical"
@@ -2154,6 +2182,7 @@ spec:
         - {key: CriticalAddonsOnly, operator: Exists}
         # Failovers wait for an operator, so it must not stay on a dead node for the usual five minutes.
         - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
+        - {key: berth.io/rollback-guard, operator: Exists, effect: NoSchedule}
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -2198,6 +2227,8 @@ spec:
               value: /var/lib/berth-operator/hosts
             - name: BERTH_SERVERS
               value: app.kubernetes.io/name=berth,app.kubernetes.io/component=server
+            - name: BERTH_PUBLISH_VERSION
+              value: "true"
             - name: BERTH_AUTO_REBUILD
               value: "true"
             - name: BERTH_AUTHORITY_FOR
@@ -2245,6 +2276,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: server
   annotations:
+    berth.io/max-cluster-version: "11"
     "berth.io/replicas": "3"
 spec:
   serviceName: berth
@@ -2262,6 +2294,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
       annotations:
+        berth.io/max-cluster-version: "11"
         "berth.io/config": "572372ce93a4ecb8"
     spec:
       serviceAccountName: berth
@@ -2277,8 +2310,9 @@ spec:
         - {key: node.cloudprovider.kubernetes.io/uninitialized, operator: Exists}
         - {key: node-role.kubernetes.io/control-plane, operator: Exists}
         - {key: CriticalAddonsOnly, operator: Exists}
-        # Its data are on its node: nothing is won by leaving it.
-        - {key: node.kubernetes.io/unreachable, operator: Exists}
+        # Its data are on its node: nothing is won by leaving it. A new pod avoids such a node, where it could never be deleted again.
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute}
+        - {key: berth.io/rollback-guard, operator: Exists, effect: NoSchedule}
       affinity:
         nodeAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -2555,7 +2589,32 @@ spec:
         key in dyn(object)[part] && key in dyn(oldObject)[part] && dyn(object)[part][key] == dyn(oldObject)[part][key])))
       message: berth-operator may only remove podIP and podIPs from a pod's status; use another account for other changes
 ---
+# Nodes report their disks to the operator in events, and such a report can stop the servers. So a node may speak only for itself.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-reports.berth
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "berth"}
+    objectSelector:
+      matchExpressions:
+        - {key: berth.io/disk-survey, operator: Exists}
+    resourceRules:
+      - {apiGroups: [events.k8s.io], apiVersions: [v1], operations: [CREATE], resources: [events]}
+  matchConditions:
+    - name: by-a-pod
+      expression: "has(request.userInfo.extra) && 'authentication.kubernetes.io/node-name' in request.userInfo.extra"
+  validations:
+    - expression: >-
+        ['berth.io/disk-survey', 'berth.io/disk-report'].all(key, !object.metadata.?annotations[?key].hasValue() ||
+        object.metadata.annotations[key].startsWith('{"' + request.userInfo.extra['authentication.kubernetes.io/node-name'][0] + '":'))
+      message: a pod may report only the disk of its own node; set BERTH_NODE to the name of the pod's Node
+---
 # A StatefulSet ignores disruption budgets, and restarts one server while another is down. This makes it wait.
+# It also leaves a rollout to the operator if that changes the servers' nodes, because a new pod may be unable to return to its data.
 # Both objects outlive the release: once the last binding is deleted, an API server stops watching the parameters until it restarts.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -2573,8 +2632,6 @@ spec:
       matchLabels:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
-      matchExpressions:
-        - {key: berth.io/no-redundancy, operator: NotIn, values: ["true"]}
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
   matchConditions:
@@ -2583,14 +2640,129 @@ spec:
   variables:
     - name: isRollout
       expression: >-
-        params.spec.replicas > 1 && !has(params.metadata.deletionTimestamp) &&
+        !has(params.metadata.deletionTimestamp) &&
         oldObject.metadata.ownerReferences.exists(owner, owner.uid == params.metadata.uid) &&
         int(oldObject.metadata.name.split('-')[1]) < params.spec.replicas
     - name: isReady
       expression: oldObject.status.?conditions.orValue([]).exists(condition, condition.type == 'Ready' && condition.status == 'True')
+    - name: isVoteAtRisk
+      expression: variables.isReady && params.spec.replicas > 1 && oldObject.metadata.?labels[?'berth.io/no-redundancy'].orValue('') != 'true'
+    - name: keepsItsNodes
+      expression: >-
+        oldObject.spec.?nodeSelector.orValue({}) == params.spec.template.spec.?nodeSelector.orValue({}) &&
+        oldObject.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution ==
+        params.spec.template.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution &&
+        oldObject.spec.?tolerations.orValue([]).all(own, own.?key.orValue('').matches('^(node[.]kubernetes|berth)[.]io/') ||
+        params.spec.template.spec.?tolerations.orValue([]).exists(other, other == own))
   validations:
-    - expression: "!variables.isRollout || !variables.isReady || params.status.?readyReplicas.orValue(0) >= params.spec.replicas"
+    - expression: "!variables.isRollout || !has(oldObject.spec.nodeName) || variables.keepsItsNodes"
+      message: the new template changes which nodes may run Berth's servers, so Berth's operator replaces this pod once its data are safe. If that takes long, see `kubectl berth check`
+    - expression: "!variables.isRollout || !variables.isVoteAtRisk || params.status.?readyReplicas.orValue(0) >= params.spec.replicas"
       message: another Berth server is not ready, and restarting this one would cost the majority. The rollout continues when that server is ready; see its pod's events and log
+---
+# Refuses a rollback to a release that cannot read the servers' data. The operator writes their cluster version to the ConfigMap
+# berth-version. Tools apply the other objects after a refusal, so the policy also covers those that the running release depends on.
+# The policy and its binding outlive the release, because older releases lack them, and a revert must not prune them.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-version.berth
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: v1, kind: ConfigMap}
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "berth"}
+    resourceRules:
+      - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [statefulsets], resourceNames: [berth]}
+      - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [daemonsets], resourceNames: [berth-agent]}
+      - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [deployments], resourceNames: [berth-operator]}
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [configmaps], resourceNames: [berth-network, berth-server]}
+      - apiGroups: [rbac.authorization.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [roles, clusterroles]
+        resourceNames: [berth-agent, berth-operator]
+      - apiGroups: [apiextensions.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE]
+        resources: [customresourcedefinitions]
+        resourceNames: ["bgppeers.berth.io","ipclaims.berth.io","ipclaimtemplates.berth.io","ipquotas.berth.io","nodepools.berth.io","podnetworkings.berth.io","vswitches.berth.io"]
+  matchConditions:
+    # Cluster roles and definitions have no namespace, and a Berth in another namespace may have taken them over.
+    - name: of-this-release
+      expression: object.metadata.?annotations[?'meta.helm.sh/release-namespace'].orValue('berth') == 'berth'
+  # Each list has two items: one for the new object, and one for the object that it replaces.
+  variables:
+    - name: needed
+      expression: int(params.data.clusterVersion)
+    - name: isAllowed
+      expression: params.metadata.?annotations[?'berth.io/allow-rollback'].orValue('').trim().lowerAscii() == 'true'
+    - name: isWorkload
+      expression: request.resource.group == 'apps'
+    - name: objects
+      expression: "[dyn(object), dyn(oldObject)]"
+    # The highest cluster version that the object's chart states. Charts before 0.9.0 state none, which gives 0.
+    - name: stated
+      expression: >-
+        variables.objects.map(o,
+          int((variables.isWorkload ? o.spec.template : o).metadata.?annotations[?'berth.io/max-cluster-version'].orValue('0')))
+    # Recognises the charts before 0.8.0 by something that 0.8.0 added. Other objects are the same in 0.7.0 and 0.8.0, or nearly so.
+    - name: isBefore080
+      expression: >-
+        variables.objects.map(o,
+          o.kind == 'StatefulSet' ? o.spec.volumeClaimTemplates[0].spec.?storageClassName.orValue('') == 'berth' &&
+            !o.spec.template.spec.volumes.exists(v, v.name == 'berth-volumes') :
+          o.kind == 'DaemonSet' ? !o.spec.template.spec.containers.exists(c, c.name == 'install') :
+          o.kind in ['Role', 'ClusterRole'] ? o.metadata.name == 'berth-operator' &&
+            !o.rules.exists(r, r.?resourceNames.orValue([]).exists(name, name in ['berth-disks', 'cilium-config'])) :
+          o.metadata.name in ['vswitches.berth.io', 'ipclaims.berth.io'] &&
+            !o.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties.exists(field, field in ['autoAssign', 'egress']))
+    - name: byChart
+      expression: "[0, 1].map(i, variables.stated[i] > 0 ? variables.stated[i] : variables.isBefore080[i] ? 10 : 11)"
+    - name: isChartTooOld
+      expression: >-
+        variables.byChart[0] < variables.needed &&
+        (variables.byChart[0] < variables.byChart[1] || variables.stated[0] < variables.stated[1])
+    - name: hasToleration
+      expression: >-
+        variables.objects.map(o, variables.isWorkload &&
+          o.spec.template.spec.?tolerations.orValue([]).exists(t, t.?key.orValue('') == 'berth.io/rollback-guard'))
+    # When Helm 3 repeats a refused rollback, it keeps the newer chart's annotation, but removes its toleration.
+    - name: isRepeated
+      expression: >-
+        variables.stated[0] > 0 && variables.hasToleration == [false, true] &&
+        dyn(request.options).?fieldManager.orValue('').startsWith('helm')
+    # The release in the image's tag, such as 0.8 for v0.8.1-quick. It is empty for other tags.
+    - name: releases
+      expression: >-
+        variables.objects.map(o, variables.isWorkload
+          ? o.spec.template.spec.containers[0].image.find(':v?[0-9]+[.][0-9]+[.][0-9]+[^/]*$').find('[0-9]+[.][0-9]+')
+          : '')
+    # An image of an unknown release is assumed to support every cluster version.
+    - name: byImage
+      expression: >-
+        variables.releases.map(release, {"0.1":4,"0.2":5,"0.3":6,"0.4":7,"0.5":8,"0.6":9,"0.7":10,"0.8":11,"0.9":11}[?release].orValue(1000))
+    - name: isImageTooOld
+      expression: >-
+        variables.byImage[0] < variables.needed &&
+        variables.releases[0] != variables.releases[1] && variables.byImage[0] <= variables.byImage[1]
+  validations:
+    - expression: variables.isAllowed || !(variables.isChartTooOld || variables.isImageTooOld || variables.isRepeated)
+      messageExpression: >-
+        'this release of Berth cannot read the data, which have cluster version ' + string(variables.needed) + (
+          request.resource.resource != 'statefulsets' ? '. Keep the newer release; see "Go back" in docs/upgrades.md' :
+          '. The servers keep running. Other objects may have changed, so apply the newer release again: with Helm, run ' +
+          '`helm rollback berth REVISION --namespace berth` with the last revision in `helm history` that did not fail ' +
+          '(Helm 3 may need this twice). ' +
+          'The only way back is to restore a backup from before the upgrade, which loses all later changes. For that, run ' +
+          '`kubectl --namespace berth annotate configmap berth-version berth.io/allow-rollback=true`, ' +
+          'and follow "Go back by a backup" in docs/upgrades.md')
 ---
 # The operator replaces a released volume to give its folder to another claim. Its role cannot name such volumes, so this does.
 apiVersion: admissionregistration.k8s.io/v1
@@ -2631,12 +2803,34 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
+  name: berth-reports.berth
+spec:
+  policyName: berth-reports.berth
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
   name: berth-rollout.berth
   annotations:
     helm.sh/resource-policy: keep
 spec:
   policyName: berth-rollout.berth
   paramRef: {name: berth, namespace: berth, parameterNotFoundAction: Allow}
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: berth-version.berth
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled
+spec:
+  policyName: berth-version.berth
+  paramRef: {name: berth-version, namespace: berth, parameterNotFoundAction: Allow}
   validationActions: [Deny]
 ---
 apiVersion: admissionregistration.k8s.io/v1

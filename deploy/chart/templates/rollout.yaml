@@ -44,8 +44,8 @@ spec:
         oldObject.spec.?nodeSelector.orValue({}) == params.spec.template.spec.?nodeSelector.orValue({}) &&
         oldObject.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution ==
         params.spec.template.spec.?affinity.?nodeAffinity.?requiredDuringSchedulingIgnoredDuringExecution &&
-        oldObject.spec.?tolerations.orValue([]).all(own, own.?key.orValue('').startsWith('node.kubernetes.io/') ||
-        params.spec.template.spec.?tolerations.orValue([]).exists(other, other.?key == own.?key))
+        oldObject.spec.?tolerations.orValue([]).all(own, own.?key.orValue('').matches('^(node[.]kubernetes|berth)[.]io/') ||
+        params.spec.template.spec.?tolerations.orValue([]).exists(other, other == own))
   validations:
     - expression: "!variables.isRollout || !has(oldObject.spec.nodeName) || variables.keepsItsNodes"
       message: the new template changes which nodes may run Berth's servers, so Berth's operator replaces this pod once its data are safe. If that takes long, see `kubectl berth check`

@@ -31,7 +31,7 @@ pub struct Summary {
     pub changed_wall_ms: u64,
     pub has_whole_history: bool,
     pub member_id: u64,
-    /// The name of the server that last ran on this data.
+    /// The name of the server that must run on these data for its peers to find it.
     pub server: String,
     pub voters: Vec<u64>,
     /// The previous set of voters while a membership change is in progress (raft's joint

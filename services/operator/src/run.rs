@@ -107,6 +107,7 @@ async fn wait_and_lead(
     let mut feed = Feed::start(kubernetes, runner, mode, candidate.restores(), arguments);
     let objects = feed.objects();
     let synced = feed.synced();
+    let restores = candidate.restores();
     let tasks_with_berth = async {
         if let Some(certificates) = &certificates {
             certificates.issue_own_certificate(runner).await;
@@ -118,7 +119,7 @@ async fn wait_and_lead(
             never = scheduling.publish_resources(berth, objects) => match never {},
             never = clear_addresses(kubernetes, &arguments.cluster, berth, runner) => match never {},
             never = Box::pin(version_guard::publish(kubernetes, namespace, berth, runner)), if arguments.chart.publish_version => match never {},
-            cut_off = Box::pin(servers::manage(arguments, kubernetes, berth, runner)) => Err(cut_off),
+            cut_off = Box::pin(servers::manage(arguments, kubernetes, berth, runner, restores)) => Err(cut_off),
             never = Box::pin(configure(arguments, kubernetes, berth, runner, synced)) => match never {},
         }
     };

@@ -28,6 +28,7 @@ use std::time::Duration;
 use berth_client::Client;
 use k8s_openapi::api::core::v1::Pod;
 use kube::runtime::watcher::Config;
+use tokio::sync::watch;
 
 use crate::Error;
 use crate::arguments::Arguments;
@@ -60,20 +61,22 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runn
     }
 }
 
-/// Runs the tasks that call Berth's servers: managing them and copying the ledger. Returns only if
-/// this operator cannot reach the servers and another one should take over.
+/// Runs the tasks that call Berth's servers: managing them and copying the ledger. `restores` is
+/// notified when etcd was restored. Returns only if this operator cannot reach the servers and
+/// another one should take over.
 pub async fn manage(
     arguments: &Arguments,
     kubernetes: &kube::Client,
     berth: &Client,
     runner: &Runner,
+    restores: watch::Receiver<()>,
 ) -> Error {
     let Some(selector) = &arguments.chart.servers else {
         return pending().await;
     };
     let apis = &Apis::new(arguments, kubernetes);
     let pods = follow_pods(apis, runner, selector);
-    let controller = Controller::new(apis, berth, runner, arguments.chart.auto_rebuild);
+    let controller = Controller::new(apis, berth, runner, arguments.chart.auto_rebuild, restores);
     let copy = copy::keep(apis, berth, runner, controller.is_cut_off.subscribe());
     tokio::select! {
         () = controller.run(&pods) => Error::CutOff,

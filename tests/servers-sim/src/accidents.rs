@@ -31,10 +31,14 @@ pub enum Accident {
     /// Mounts the data disk again, which hides what was written meanwhile.
     BootWithDisk,
     DamageDisk,
+    /// Damages only the folder that was written last.
+    DamageFolder,
     MakeReadOnly,
     MakeWritable,
     SnapshotDisk,
     RevertDisk,
+    /// Reverts the whole machine, so its agent also forgets what it has seen since.
+    RevertMachine,
     SetReplicas(usize),
     /// Labels the node, and sets `server.nodeSelector` to that label.
     SelectNode,
@@ -78,7 +82,7 @@ impl Accident {
                 return machine.boots_at_s = Some(now_s);
             }
             Self::SelectNode => return machine.has_label = true,
-            Self::SnapshotDisk => return machine.snapshot = Some(machine.disk.clone()),
+            Self::SnapshotDisk => return machine.snapshot = Some(Box::new(machine.clone())),
             Self::MakeWritable => return machine.is_read_only = false,
             Self::PowerOff => {}
             Self::Destroy | Self::Reimage => {
@@ -96,8 +100,22 @@ impl Accident {
             Self::BootWithDisk if machine.unmounted.is_some() => {
                 machine.disk = machine.unmounted.take().unwrap_or_default()
             }
-            Self::RevertDisk if machine.snapshot.is_some() => {
-                machine.disk = machine.snapshot.take().unwrap_or_default()
+            Self::RevertDisk | Self::RevertMachine => {
+                let Some(snapshot) = machine.snapshot.take() else {
+                    return;
+                };
+                machine.disk = snapshot.disk;
+                if self == Self::RevertMachine {
+                    machine.agent = snapshot.agent;
+                    machine.memory = snapshot.memory;
+                }
+            }
+            Self::DamageFolder => {
+                let newest = machine
+                    .disk
+                    .values_mut()
+                    .max_by_key(|own| own.summary.changed_wall_ms);
+                newest.into_iter().for_each(|data| data.is_corrupt = true);
             }
             Self::DamageDisk => machine
                 .disk
@@ -272,7 +290,10 @@ fn restore_etcd(world: &mut World) {
             world.deleted_s.entry(node.clone()).or_insert(world.now_s);
         }
     }
-    operator::restart(world);
+    // The operator's process survives if its pod is older than the backup.
+    if world.random.chance(500) {
+        operator::restart(world);
+    }
 }
 
 fn restore_namespace(world: &mut World) {

@@ -31,6 +31,9 @@ pub fn apply(run: &mut Run, fix: &Fix) -> Result<(), String> {
         Fix::Node(node, Obstacle::Tainted(_)) => Accident::Untaint.happen(world, node),
         Fix::Node(node, Obstacle::Unselected { .. }) => Accident::SelectNode.happen(world, node),
         Fix::Node(node, Obstacle::ReadOnly(_)) => Accident::MakeWritable.happen(world, node),
+        Fix::Node(_, Obstacle::Condition(_)) => {
+            return Err("a command fails: the model has no conditions".to_owned());
+        }
         Fix::RestartKubelet(node) => Accident::RestartKubelet.happen(world, node),
         Fix::AddNode => accidents::add_machine(world),
         Fix::Scale(size) => world.etcd.berth.size = *size,

@@ -329,7 +329,8 @@ fn run_kubelet(world: &mut World, at: usize) {
             ..Process::default()
         });
     }
-    // The pod's status stays as it was until the kubelet reports, or Kubernetes notices its silence.
+    // The pod's status stays as it was until the kubelet reports, or Kubernetes notices its
+    // silence.
     let is_reporting = world.is_up(node);
     let is_silent = world.etcd.nodes.get(node).is_some_and(|own| own.is_silent);
     let is_running = world.processes[at].is_some();

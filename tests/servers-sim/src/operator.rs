@@ -11,7 +11,7 @@ use berth_operator_planner::{
 };
 use clap::ValueEnum;
 
-use crate::world::{Storage, Volume, World};
+use crate::world::{RELEASE, Storage, Volume, World};
 use crate::{berthd, kubernetes, safety};
 
 /// How long after an operator's start the nodes have answered its question about their disks.
@@ -84,7 +84,7 @@ impl Operator {
                 world.note(|| {
                     format!(
                         "finding: {:?}",
-                        decision.finding.as_ref().map(|own| own.text("berth"))
+                        decision.finding.as_ref().map(|own| own.text(&RELEASE))
                     )
                 });
             }

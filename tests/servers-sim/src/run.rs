@@ -8,7 +8,7 @@ use crate::accidents::{self, Accident};
 use crate::clock::Run;
 use crate::operator::Planted;
 use crate::script::{Script, Target};
-use crate::world::{Machine, Pod, Storage, Template, World};
+use crate::world::{Machine, Pod, RELEASE, Storage, Template, World};
 use crate::{administrator, berthd};
 
 /// Without a leader, a finding must name a command within this time, if one is needed.
@@ -216,10 +216,10 @@ impl Run {
         self.wait(LEADER_WITHIN_S, |world| world.operator_node.is_some())
     }
 
-    /// Runs a finding's commands. Returns true if they uncover something that the operator could not
-    /// know, such as the contents of a disk, so that another finding may follow.
+    /// Runs a finding's commands. Returns true if they uncover something that the operator could
+    /// not know, such as the contents of a disk, so that another finding may follow.
     fn obey(&mut self, finding: &Finding) -> Result<bool, String> {
-        let text = finding.text("berth");
+        let text = finding.text(&RELEASE);
         let is_about_volumes = finding.fixes.contains(&Fix::ContinueOtherLedger);
         if !is_about_volumes && !text.contains("berth-")
             || !text.contains('`') && !finding.fixes.contains(&Fix::AddNode)

@@ -89,7 +89,8 @@ fn intact_data(world: &World) -> impl Iterator<Item = (&String, &String, &Data)>
     all.filter(|(_, _, data)| !data.is_corrupt)
 }
 
-/// Fails if the step would destroy the only copy of some data, or give up a cluster that could go on.
+/// Fails if the step would destroy the only copy of some data, or give up a cluster that could go
+/// on.
 pub fn check_step(world: &World, step: &Step) -> Result<(), String> {
     match step {
         Step::Discard { server, .. } => check_discard(world, ordinal(server).unwrap_or_default()),

@@ -4,13 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use berth_disks::{State, Summary};
-use berth_operator_planner::{Finding, LedgerCopy, Lock, Marks, Record};
+use berth_operator_planner::{Finding, LedgerCopy, Lock, Marks, Record, Release};
 use berth_testkit_core::random::Random;
 
 /// The wall clock at the start of every run, in seconds since 1970.
 const EPOCH_S: u64 = 1_800_000_000;
 /// How long after power-on a machine's kubelet and agent work.
 const BOOT_S: u64 = 10;
+
+/// The Helm release that the findings refer to.
+pub const RELEASE: Release = Release {
+    name: "berth",
+    namespace: "berth",
+};
 
 /// The kind of the servers' volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,7 +69,7 @@ pub struct Machine {
     pub disk: Disk,
     /// The data disk, while it is not mounted.
     pub unmounted: Option<Disk>,
-    pub snapshot: Option<Disk>,
+    pub snapshot: Option<Box<Machine>>,
     pub is_read_only: bool,
     /// The operator's record, as this node remembers it.
     pub memory: Record,

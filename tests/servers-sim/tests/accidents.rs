@@ -5,7 +5,7 @@ use berth_servers_sim::accidents::Accident::{self, *};
 use berth_servers_sim::operator::Planted;
 use berth_servers_sim::run::{Outcome, play};
 use berth_servers_sim::script::{Episode, Script, Target};
-use berth_servers_sim::world::Storage;
+use berth_servers_sim::world::{RELEASE, Storage};
 use berth_testkit_core::repetitions;
 
 /// Plays the accidents on a default install, each at its time in seconds, on the node of a voter.
@@ -213,7 +213,7 @@ fn the_finding_says_what_to_do() {
     let [Fix::Node(node, Obstacle::Cordoned)] = &finding.fixes[..] else {
         panic!("{finding:?}");
     };
-    let text = finding.text("berth");
+    let text = finding.text(&RELEASE);
     assert!(
         text.starts_with(&format!("berth-0 on node {node} does not run")),
         "{text}"

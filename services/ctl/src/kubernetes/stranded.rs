@@ -1,5 +1,5 @@
-//! Explains why the cluster has no leader. The operator publishes that finding in a ConfigMap, so it
-//! can be read while no server answers.
+//! Explains why the cluster has no leader. The operator publishes that finding in a ConfigMap, so
+//! it can be read while no server answers.
 
 use berth_disks::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;

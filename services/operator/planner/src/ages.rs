@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use crate::data::Inventory;
-use crate::facts::{Facts, Lock};
+use crate::facts::{Facts, Lock, Server};
 
 /// Remembers since when each observed state has lasted.
 #[derive(Default)]
@@ -64,6 +64,8 @@ impl Ages {
             Lock::Person(progress) => Some(progress),
         };
         facts.cluster_age = round.age_of(("cluster", voters, holder));
+        let has_ready_server = facts.servers.iter().any(Server::is_ready);
+        facts.lock_age = round.age_of(("lock", holder, has_ready_server));
         let inventory = Inventory::of(facts);
         let places = inventory.data.iter();
         let places = places.map(|data| (data.node, data.folder, data.damage.is_some()));

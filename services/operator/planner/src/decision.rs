@@ -60,7 +60,8 @@ pub enum Step {
     },
     /// Checks whether machines without a Node still run.
     Probe,
-    /// Takes the lock and stores the order to rebuild. The notes name newer data that it cannot use.
+    /// Takes the lock and stores the order to rebuild. The notes name newer data that it cannot
+    /// use.
     Rebuild {
         order: Order,
         notes: Vec<String>,

@@ -38,6 +38,8 @@ pub struct Facts {
     pub running_machines: Option<Vec<String>>,
     /// How long the presence of a leader, the voters and the lock have been unchanged.
     pub cluster_age: Duration,
+    /// How long the lock has been unchanged, and some server has either been ready or not.
+    pub lock_age: Duration,
     /// How long the cluster has had no leader, with the same data known on the same nodes.
     pub loss_age: Duration,
 }
@@ -65,7 +67,7 @@ pub struct Node {
     /// Everything that keeps a server's pod from starting on this node.
     pub obstacles: Vec<Obstacle>,
     pub is_ready: bool,
-    /// True if the agents' DaemonSet selects this node.
+    /// True if the agents' DaemonSet selects this node. Set only during an unfinished rebuild.
     pub has_agent: bool,
     pub addresses: Vec<String>,
     /// The node's answer to the operator's last question about its disk.
@@ -289,7 +291,7 @@ impl Facts {
         self.decided.contains(&ledger_id(summary))
     }
 
-    /// Returns true if the node's word that the cluster was replaced counts. A node that may not run
+    /// Returns true if this node's report of a newer cluster is trusted. A node that may not run
     /// servers cannot stop working ones, so that `server.nodeSelector` protects them from it.
     pub(crate) fn is_believed(&self, node: &Node) -> bool {
         node.is_selected() || self.leader.is_none() && !self.servers.iter().any(Server::is_ready)
@@ -322,7 +324,8 @@ impl Facts {
         server.pod_node().filter(is_silent)
     }
 
-    /// Returns the order that a server has to carry out now. The record names the new cluster first.
+    /// Returns the order that a server has to carry out now. The record names the new cluster
+    /// first.
     pub(crate) fn pending_order(&self) -> Option<&Order> {
         let recorded = self
             .record

@@ -1,5 +1,8 @@
 //! Defines the one finding that says why the servers wait, and which commands end the wait.
 
+/// The number of fixes after which a finding names no further nodes.
+const NODES_MAX: usize = 12;
+
 /// Explains a wait. If it has no fixes, the wait ends by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
@@ -7,6 +10,12 @@ pub struct Finding {
     pub cause: String,
     /// Everything that an administrator must do, in order.
     pub fixes: Vec<Fix>,
+}
+
+/// The Helm release that a finding's commands refer to.
+pub struct Release<'a> {
+    pub name: &'a str,
+    pub namespace: &'a str,
 }
 
 /// The reason why a server's pod cannot start on a node.
@@ -17,6 +26,8 @@ pub enum Obstacle {
     Cordoned,
     /// The node has a taint with this key, which the servers do not tolerate.
     Tainted(String),
+    /// The node has a condition that no command removes, such as disk pressure.
+    Condition(String),
     /// The servers' node selector or affinity excludes the node. `labels` are those that it lacks,
     /// as `KEY=VALUE`. The list is empty if no label can simply be added.
     Unselected {
@@ -60,7 +71,10 @@ impl Finding {
     pub(crate) fn new(cause: impl Into<String>, fixes: impl IntoIterator<Item = Fix>) -> Self {
         let mut distinct = Vec::new();
         for fix in fixes {
-            if !distinct.contains(&fix) {
+            // A large cluster can have thousands of silent nodes. Later findings name the rest.
+            let is_too_many = distinct.len() >= NODES_MAX
+                && matches!(fix, Fix::Node(..) | Fix::RestartKubelet(_));
+            if !is_too_many && !distinct.contains(&fix) {
                 distinct.push(fix);
             }
         }
@@ -70,25 +84,27 @@ impl Finding {
         }
     }
 
-    /// Returns the message for administrators. `namespace` is Berth's namespace.
-    pub fn text(&self, namespace: &str) -> String {
+    /// Returns the message for administrators.
+    pub fn text(&self, release: &Release) -> String {
         let mut text = self.cause.clone();
         for (at, fix) in self.fixes.iter().enumerate() {
             text += if at == 0 { ". " } else { ". Also: " };
-            text += &fix.text(namespace);
+            text += &fix.text(release);
         }
         text
     }
 }
 
 impl Fix {
-    fn text(&self, namespace: &str) -> String {
+    fn text(&self, release: &Release) -> String {
+        let Release { name, namespace } = release;
         let kubectl = format!("kubectl --namespace {namespace}");
-        let roll_back = format!("`helm rollback berth --namespace {namespace}`");
+        let roll_back = format!("`helm rollback {name} --namespace {namespace}`");
         match self {
             Self::Node(node, Obstacle::Silent) => format!(
                 "Node {node} does not answer: bring it back. If it is gone for good, switch it off and run `kubectl delete node {node}`"
             ),
+            Self::Node(node, Obstacle::Condition(condition)) => format!("Node {node} takes no pods because of {condition}: see `kubectl describe node {node}`"),
             Self::Node(node, Obstacle::Cordoned) => {
                 format!("Node {node} is cordoned: run `kubectl uncordon {node}`")
             }
@@ -111,7 +127,7 @@ impl Fix {
             Self::AddNode => "Add a node that can run a server".to_owned(),
             Self::Scale(size) => format!("Run `{kubectl} scale statefulset berth --replicas={size}`"),
             Self::RaiseReplicas => format!(
-                "The Helm value replicas leaves a voter out: run `helm upgrade berth CHART --namespace {namespace} --reuse-values --set replicas=3`"
+                "The Helm value replicas leaves a voter out: run `helm upgrade {name} CHART --namespace {namespace} --reuse-values --set replicas=3`"
             ),
             Self::FreeVolume(volume) => format!(
                 "The PersistentVolume {volume} belongs to an earlier claim: run `kubectl patch persistentvolume {volume} --patch '{{\"spec\":{{\"claimRef\":{{\"uid\":null}}}}}}'`"
@@ -133,7 +149,7 @@ impl Fix {
                 .to_owned(),
             Self::BeginAnew => format!(
                 "If you have a backup, run `kubectl berth restore`. To begin anew, run `{kubectl} delete configmap --ignore-not-found \
-                 berth-cluster berth-members berth-copy berth-rebuild && {kubectl} delete pods --selector app.kubernetes.io/component=server`"
+                 berth-cluster berth-members berth-copy berth-rebuild && {kubectl} delete pods --selector app.kubernetes.io/name=berth,app.kubernetes.io/component=server`"
             ),
         }
     }

@@ -61,7 +61,7 @@ fn wait_for(facts: &Facts, founder: &Server) -> Goal<'static> {
     );
     Goal::waiting(Finding::new(
         cause,
-        obstacles::of_server(facts, founder, founder.node()),
+        obstacles::fixes_for_server(facts, founder, founder.node()),
     ))
     .with(step)
 }

@@ -73,7 +73,7 @@ pub fn start_any_server(facts: &Facts, may_delete: bool) -> Goal<'static> {
         if can_build(facts, own) {
             Vec::new()
         } else {
-            obstacles::of_server(facts, own, own.node())
+            obstacles::fixes_for_server(facts, own, own.node())
         }
     };
     if let Some(server) = candidates.min_by_key(|own| fixes(own).len()) {
@@ -82,11 +82,11 @@ pub fn start_any_server(facts: &Facts, may_delete: bool) -> Goal<'static> {
     let Some(server) = facts
         .servers
         .iter()
-        .min_by_key(|own| obstacles::of_name(facts, own).len())
+        .min_by_key(|own| obstacles::fixes_for_pod_name(facts, own).len())
     else {
         return Goal::waiting(Finding::default());
     };
-    let mut fixes = obstacles::of_name(facts, server);
+    let mut fixes = obstacles::fixes_for_pod_name(facts, server);
     let has_usable_node = facts.nodes.values().any(Node::is_usable);
     if !has_usable_node {
         fixes.extend(obstacles::before_a_command(facts, std::iter::empty()));

@@ -30,6 +30,6 @@ pub use facts::{
     Claim, Facts, Leader, LedgerCopy, Lock, Member, Node, Operators, Pod, Recovery, Report,
     RetainedVolume, Server, Settings, Volume,
 };
-pub use finding::{Finding, Fix, Obstacle};
+pub use finding::{Finding, Fix, Obstacle, Release};
 pub use plan::plan;
 pub use record::{Host, Order, Record, SERVERS, ordinal};

@@ -16,14 +16,14 @@ pub fn has_failed(server: &Server) -> bool {
 }
 
 /// Returns the fix for a pod template with which a server has failed to start.
-pub fn of_template(facts: &Facts) -> Option<Fix> {
+pub fn fixes_for_template(facts: &Facts) -> Option<Fix> {
     let mut pods = facts.servers.iter().filter_map(Server::live_pod);
     pods.any(|pod| pod.has_failed && !pod.is_outdated)
         .then_some(Fix::RollBack)
 }
 
 /// Returns the fixes for all obstacles of the named node.
-pub fn of_node(facts: &Facts, name: &str) -> Vec<Fix> {
+pub fn fixes_for_node(facts: &Facts, name: &str) -> Vec<Fix> {
     let obstacles = facts
         .nodes
         .get(name)
@@ -35,15 +35,15 @@ pub fn of_node(facts: &Facts, name: &str) -> Vec<Fix> {
 }
 
 /// Returns the fewest fixes after which one of the nodes without a server is usable.
-pub fn of_any_free_node(facts: &Facts) -> Vec<Fix> {
+pub fn fixes_for_any_free_node(facts: &Facts) -> Vec<Fix> {
     let is_free = |name: &str| facts.servers.iter().all(|own| own.pod_node() != Some(name));
     let free = facts.nodes.iter().filter(|(name, _)| is_free(name));
     let best = free.min_by_key(|(_, node)| (node.is_silent(), node.obstacles.len()));
-    best.map_or(vec![Fix::AddNode], |(name, _)| of_node(facts, name))
+    best.map_or(vec![Fix::AddNode], |(name, _)| fixes_for_node(facts, name))
 }
 
 /// Returns the fixes after which the StatefulSet can create a new pod for this server.
-pub fn of_name(facts: &Facts, server: &Server) -> Vec<Fix> {
+pub fn fixes_for_pod_name(facts: &Facts, server: &Server) -> Vec<Fix> {
     let settings = &facts.settings;
     let silent = facts.silent_node_of(server);
     let mut fixes = Vec::from_iter(silent.map(|node| Fix::Node(node.to_owned(), Obstacle::Silent)));
@@ -58,12 +58,12 @@ pub fn of_name(facts: &Facts, server: &Server) -> Vec<Fix> {
 
 /// Returns the fixes after which the server can run on `node`, or on any node if that is `None`.
 /// The list is empty if the server runs there, or will start by itself.
-pub fn of_server(facts: &Facts, server: &Server, node: Option<&str>) -> Vec<Fix> {
-    let mut fixes = of_name(facts, server);
+pub fn fixes_for_server(facts: &Facts, server: &Server, node: Option<&str>) -> Vec<Fix> {
+    let mut fixes = fixes_for_pod_name(facts, server);
     let is_there = server.pod_node().is_some() && server.pod_node() == node;
     match node {
-        Some(node) => fixes.extend(of_node(facts, node)),
-        None => fixes.extend(of_any_free_node(facts)),
+        Some(node) => fixes.extend(fixes_for_node(facts, node)),
+        None => fixes.extend(fixes_for_any_free_node(facts)),
     }
     // A pod that already has its node is not kept from running by the scheduler's rules.
     fixes.retain(|fix| match fix {
@@ -84,7 +84,7 @@ pub fn of_server(facts: &Facts, server: &Server, node: Option<&str>) -> Vec<Fix>
         fixes.push(Fix::InspectServer(server.name.clone()));
     }
     if !server.is_running() {
-        fixes.splice(0..0, of_template(facts));
+        fixes.splice(0..0, fixes_for_template(facts));
     }
     fixes
 }
@@ -111,14 +111,14 @@ pub fn describe(server: &Server) -> String {
 }
 
 /// Returns the fixes after which the server can run on these data.
-pub fn of_data(facts: &Facts, server: &Server, data: &Data) -> Vec<Fix> {
-    let mut fixes = of_server(facts, server, Some(data.node));
+pub fn fixes_for_data(facts: &Facts, server: &Server, data: &Data) -> Vec<Fix> {
+    let mut fixes = fixes_for_server(facts, server, Some(data.node));
     if !data.placement(server).is_met() {
         // The server needs a new pod, even if its present one is on the same node.
         fixes.extend(
-            of_node(facts, data.node)
+            fixes_for_node(facts, data.node)
                 .into_iter()
-                .chain(of_template(facts)),
+                .chain(fixes_for_template(facts)),
         );
     }
     fixes
@@ -127,23 +127,23 @@ pub fn of_data(facts: &Facts, server: &Server, data: &Data) -> Vec<Fix> {
 /// Returns the fixes that `kubectl berth recover` and `restore` need first. They stop all servers,
 /// read the data on the nodes `sources`, and wait for a report from every node.
 pub fn before_a_command<'a>(facts: &'a Facts, sources: impl Iterator<Item = &'a str>) -> Vec<Fix> {
-    let mut fixes = Vec::from_iter(silent_nodes(facts).chain(of_template(facts)));
+    let mut fixes = Vec::from_iter(silent_nodes(facts).chain(fixes_for_template(facts)));
     let mut sources = sources.peekable();
     if sources.peek().is_none() {
         let nodes = facts.nodes.iter();
         let best = nodes.min_by_key(|(_, node)| (node.is_silent(), node.obstacles.len()));
-        fixes.extend(best.map_or(vec![Fix::AddNode], |(name, _)| of_node(facts, name)));
+        fixes.extend(best.map_or(vec![Fix::AddNode], |(name, _)| fixes_for_node(facts, name)));
     }
-    fixes.extend(sources.flat_map(|node| of_node(facts, node)));
+    fixes.extend(sources.flat_map(|node| fixes_for_node(facts, node)));
     let with_pods = facts.servers.iter().filter_map(Server::pod_node);
-    let obstacles = with_pods.flat_map(|node| of_node(facts, node));
+    let obstacles = with_pods.flat_map(|node| fixes_for_node(facts, node));
     fixes.extend(obstacles.filter(|fix| matches!(fix, Fix::Node(_, Obstacle::Cordoned))));
     fixes.extend(
         facts
             .servers
             .first()
             .into_iter()
-            .flat_map(|own| of_name(facts, own)),
+            .flat_map(|own| fixes_for_pod_name(facts, own)),
     );
     fixes
 }

@@ -10,13 +10,13 @@ use crate::obstacles::{self, STARTED_WITHIN, silent_nodes};
 use crate::record::Record;
 use crate::recording;
 
-/// Half of the least number of revisions that a recovery skips. Adding it gives a revision between
-/// those of a cluster and of its successor.
+/// A recovery raises the revision by at least 2^40. Adding half of that sorts the ordered cluster
+/// between the old cluster and the real new one.
 const HALF_A_JUMP: u64 = 1 << 39;
 
 /// Records the ordered cluster as the newest, before any server gets the order. From then on, no
 /// server runs on older data. Withdraws an order that is no longer allowed or no longer applies.
-pub fn follow(facts: &Facts, inventory: &Inventory) -> Option<Step> {
+pub fn record_order(facts: &Facts, inventory: &Inventory) -> Option<Step> {
     let order = facts.order()?;
     let newest = inventory.newest.filter(|_| facts.settings.may_rebuild);
     if newest.is_some_and(|own| own.cluster_id == order.cluster) {

@@ -35,7 +35,7 @@ pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
         let Finding { cause, fixes } = goal.finding;
         goal.finding = Finding::new(cause, obstacles::silent_nodes(facts).chain(fixes));
     }
-    goal.step = order::follow(facts, inventory).or(goal.step);
+    goal.step = order::record_order(facts, inventory).or(goal.step);
     pursue(facts, goal)
 }
 
@@ -45,8 +45,13 @@ fn cut_off(facts: &Facts, server: &Server) -> Decision {
         "{} is ready, but the operator reaches no leader. If this lasts, open TCP 7400 between the nodes",
         obstacles::place(server)
     );
+    let size = facts.settings.size;
+    let step = (facts.operators.working > 1)
+        .then_some(Step::GiveWay)
+        .or_else(|| volumes::unblock(facts))
+        .or_else(|| volumes::provision_empty(facts, &[], size));
     Decision {
-        step: (is_cut_off && facts.operators.working > 1).then_some(Step::GiveWay),
+        step: step.filter(|_| is_cut_off),
         finding: Some(Finding::new(cause, [])),
         is_outage: false,
         is_cut_off,
@@ -61,8 +66,8 @@ struct Voter<'a> {
     fixes: Vec<Fix>,
 }
 
-/// Chooses the majority that needs the fewest fixes, and then the fewest new PVCs. A placement moves
-/// no data and changes no vote, so raft alone decides whether these servers form a cluster.
+/// Chooses the majority that needs the fewest fixes, and then the fewest new PVCs. A placement
+/// moves no data and changes no vote, so raft alone decides whether these servers form a cluster.
 fn restart_majority<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Option<Goal<'a>> {
     let newest = inventory.newest?;
     let voters = voters(facts, inventory, newest);
@@ -146,7 +151,7 @@ fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> V
                 data,
                 summary,
                 placement: data.placement(server),
-                fixes: obstacles::of_data(facts, server, data),
+                fixes: obstacles::fixes_for_data(facts, server, data),
             });
         }
     }
@@ -186,14 +191,22 @@ fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a
         let host = record.hosts.get(&server.name);
         if is_member && is_awaited {
             let node = server.node().filter(|name| facts.nodes.contains_key(*name));
+            if let Some(node) = node.filter(|node| placements.iter().all(|own| own.node != *node)) {
+                let folder = server.folder();
+                placements.push(Placement {
+                    server,
+                    node,
+                    folder,
+                });
+            }
             causes.push(obstacles::describe(server));
-            fixes.extend(obstacles::of_server(facts, server, node));
+            fixes.extend(obstacles::fixes_for_server(facts, server, node));
         } else if let Some(host) =
             host.filter(|own| !own.folder.is_empty() && is_unread(&own.node, &own.folder))
         {
             causes.push(format!("{} last ran on node {}", server.name, host.node));
             if facts.nodes[&host.node].is_silent() {
-                fixes.extend(obstacles::of_node(facts, &host.node));
+                fixes.extend(obstacles::fixes_for_node(facts, &host.node));
             } else if has_reported(facts, &host.node) {
                 // The folder has no summary, so a server must read it.
                 let Host { node, folder, .. } = host;
@@ -203,7 +216,7 @@ fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a
                     node,
                     folder,
                 });
-                fixes.extend(obstacles::of_server(facts, server, Some(node)));
+                fixes.extend(obstacles::fixes_for_server(facts, server, Some(node)));
             } else if facts.loss_age > STARTED_WITHIN {
                 fixes.push(Fix::InspectAgent(host.node.clone()));
             }

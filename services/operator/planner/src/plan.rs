@@ -12,8 +12,8 @@ use crate::{founding, outage, recording, serving, upkeep, volumes};
 
 /// An administrator's lock is released if berthctl records no progress within this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// A manual rebuild counts as finished if it has had a leader, but no progress, for this long. After
-/// the first server, berthctl waits at most five minutes for each of the other two.
+/// A manual rebuild counts as finished if it has had a leader, but no progress, for this long.
+/// After the first server, berthctl waits at most five minutes for each of the other two.
 const FINISHED_AFTER: Duration = Duration::from_secs(600);
 
 /// Returns the operator's next step, and the reason why the servers wait.
@@ -22,7 +22,7 @@ pub fn plan(facts: &Facts) -> Decision {
     let leader = facts.leader.as_ref();
     let leader = leader.filter(|leader| is_current(facts, inventory, leader));
     if let Lock::Person(progress) = &facts.lock
-        && (leader.is_none() || facts.cluster_age < FINISHED_AFTER)
+        && (leader.is_none() || facts.lock_age < FINISHED_AFTER)
     {
         return assist(facts, leader, progress);
     }
@@ -51,10 +51,10 @@ fn is_current(facts: &Facts, inventory: &Inventory, leader: &Leader) -> bool {
 
 /// Does only what `kubectl berth restore` and `recover` need from the operator.
 fn assist(facts: &Facts, leader: Option<&Leader>, progress: &str) -> Decision {
-    let is_abandoned = progress.is_empty() && facts.cluster_age > ABANDONED_AFTER;
+    let is_abandoned = progress.is_empty() && facts.lock_age > ABANDONED_AFTER;
     let step = is_abandoned
         .then_some(Step::Unlock)
-        .or_else(|| recording::follow(facts, leader?, None))
+        .or_else(|| recording::record_members(facts, leader?, None))
         .or_else(|| upkeep::mark(facts, None))
         .or_else(|| volumes::provision_empty(facts, &[], SERVERS.len()))
         .or_else(|| volumes::unblock(facts));

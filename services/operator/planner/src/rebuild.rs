@@ -99,7 +99,7 @@ fn wait_for_builder(facts: &Facts) -> Option<Goal<'static>> {
 }
 
 /// Returns the best readable data of this installation, and notes about newer data that are not
-/// used. It is worth waiting for a member's data, but not for data that were retired anyway.
+/// used. A member's data are chosen even on an unusable node, where other data are skipped.
 fn choose_source<'a>(
     facts: &Facts,
     inventory: &'a Inventory,
@@ -159,7 +159,7 @@ fn command_to_run(
     inventory: &Inventory,
     source: Option<&Data>,
 ) -> Option<(String, Fix)> {
-    let mut mounted = inventory.data.iter().filter(|data| data.server.is_some());
+    let mounted = inventory.data.iter().filter(|data| data.server.is_some());
     let undecided = inventory.undecided();
     let is_undecided = |id: String| undecided.iter().any(|(other, _)| *other == id);
     if let Some(data) = mounted
@@ -182,17 +182,19 @@ fn command_to_run(
     };
     // Unreadable data may be repairable. They are given up without asking only if another member
     // has everything, or if an administrator has deleted their PVC.
+    let mut damaged = mounted.filter(|data| data.damage.is_some());
     let has_everything = source.and_then(|data| data.summary).is_some_and(|own| {
-        own.has_whole_history
-            && inventory
-                .newest
-                .is_some_and(|newest| newest.has_member(own))
+        let mut lost = damaged.clone().flat_map(|data| data.summary);
+        let is_member = inventory
+            .newest
+            .is_some_and(|newest| newest.has_member(own));
+        is_member && own.has_whole_history && lost.all(|other| other.revision <= own.revision)
     });
     let reason = if !facts.settings.may_rebuild {
         "the Helm value server.autoRebuild is false"
     } else if facts.record.is_unconfirmed || facts.record.hosts.is_empty() {
         "Kubernetes may have forgotten nodes with newer data, as after a restore. If you know of any, bring them back"
-    } else if !has_everything && mounted.any(|data| data.damage.is_some()) {
+    } else if !has_everything && damaged.next().is_some() {
         "the unreadable data may be repairable"
     } else {
         match copy {
@@ -205,12 +207,13 @@ fn command_to_run(
 
 /// Starts a server on the source. Also returns that server once it can take the order.
 fn start_on<'a>(facts: &'a Facts, source: &Data<'a>) -> (Goal<'a>, Option<&'a Server>) {
-    let servers = source.server.into_iter().chain(&facts.servers);
-    let best = servers.min_by_key(|own| obstacles::of_name(facts, own).len());
+    let owner = source.summary.and_then(|own| facts.server(&own.server));
+    let servers = source.server.into_iter().chain(owner).chain(&facts.servers);
+    let best = servers.min_by_key(|own| obstacles::fixes_for_pod_name(facts, own).len());
     let placements = Vec::from_iter(best.map(|server| source.placement(server)));
     let fixes = best
         .into_iter()
-        .flat_map(|own| obstacles::of_data(facts, own, source));
+        .flat_map(|own| obstacles::fixes_for_data(facts, own, source));
     let is_there = placements.iter().all(|own| own.is_met());
     let goal = Goal {
         placements,

@@ -71,7 +71,7 @@ pub fn correct(facts: &Facts, inventory: &Inventory, has_leader: bool) -> Option
 
 /// Returns a step that records the leader's members, unless the record has them. `leaving` is a
 /// server that is about to be removed. Raft has no demotion, so it must later join without data.
-pub fn follow(facts: &Facts, leader: &Leader, leaving: Option<&Server>) -> Option<Step> {
+pub fn record_members(facts: &Facts, leader: &Leader, leaving: Option<&Server>) -> Option<Step> {
     let before = &facts.record;
     let names = |is_voter: bool| {
         let all = leader.members.iter();
@@ -103,7 +103,8 @@ pub fn follow(facts: &Facts, leader: &Leader, leaving: Option<&Server>) -> Optio
             let host = host.or_else(|| before.hosts.get(name).cloned());
             record.hosts.extend(host.map(|host| (name.clone(), host)));
         }
-        // After a restore, the PVC of a server that is no member may lead to a former member's data.
+        // After a restore, the PVC of a server that is no member may lead to a former member's
+        // data.
         let may_be_stale = was_restored && !record.has_member(name) && server.volume().is_some();
         let is_leaving = leaving.is_some_and(|own| own.name == *name);
         let is_retiring =

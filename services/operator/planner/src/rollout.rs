@@ -1,7 +1,7 @@
 //! Replaces outdated server pods that the StatefulSet controller would not replace by itself.
 //!
-//! The chart's admission policy holds the controller while a server is not ready, and whenever a new
-//! template changes the nodes that the servers may use. The controller also waits forever for a
+//! The chart's admission policy holds the controller while a server is not ready, and whenever a
+//! new template changes the nodes that the servers may use. The controller also waits forever for a
 //! spare server that has no node.
 
 use std::time::Duration;

@@ -32,7 +32,7 @@ pub fn plan(facts: &Facts, inventory: &Inventory, leader: &Leader) -> Decision {
     // eviction right after the change would find them out of date.
     let step = (!facts.has_begun)
         .then_some(Step::Begin)
-        .or_else(|| recording::follow(facts, leader, leaving))
+        .or_else(|| recording::record_members(facts, leader, leaving))
         .or_else(|| upkeep::mark(facts, Some(&votes)))
         .or_else(|| servers.find_map(|own| discard_outdated(facts, inventory, leader, own)))
         .or(finish)
@@ -115,7 +115,7 @@ fn explain(facts: &Facts, server: &Server) -> Option<Finding> {
     }
     if server.is_ready() {
         let node = server.node()?;
-        let fixes = obstacles::of_node(facts, node);
+        let fixes = obstacles::fixes_for_node(facts, node);
         let name = &server.name;
         let cause = format!(
             "{name} keeps its old settings, because a new pod could not return to its data on node {node}"
@@ -124,7 +124,7 @@ fn explain(facts: &Facts, server: &Server) -> Option<Finding> {
             .then(|| Finding::new(cause, fixes));
     }
     let node = server.node().filter(|name| facts.nodes.contains_key(*name));
-    let mut fixes = obstacles::of_server(facts, server, node);
+    let mut fixes = obstacles::fixes_for_server(facts, server, node);
     if server.has_state(State::Retired) || server.has_state(State::Unreadable) {
         fixes.push(Fix::Rejoin(server.name.clone()));
     } else if fixes.is_empty() {

@@ -59,7 +59,8 @@ fn server_nodes(facts: &Facts) -> usize {
 }
 
 /// Returns the size that the StatefulSet should have. A pod that cannot be scheduled would block
-/// every rollout and `helm --wait`. A StatefulSet that an administrator has scaled to zero stays so.
+/// every rollout and `helm --wait`. A StatefulSet that an administrator has scaled to zero stays
+/// so.
 pub fn size(facts: &Facts, placements: &[Placement]) -> usize {
     let settings = &facts.settings;
     if !settings.follows_nodes || settings.size == 0 {

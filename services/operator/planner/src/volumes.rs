@@ -112,7 +112,9 @@ pub fn provision_empty(facts: &Facts, placements: &[Placement], size: usize) -> 
         let selected = claim.selected_node.as_ref()?;
         let free = facts.free_nodes().filter(|(name, _)| !is_needed(name));
         let (node, _) = free.min_by_key(|(name, node)| {
-            let is_avoided = facts.record.avoided_node.as_ref() == Some(*name);
+            // Without a leader nobody joins, and berthctl's helper pod needs the selected node.
+            let is_avoided =
+                facts.leader.is_some() && facts.record.avoided_node.as_ref() == Some(*name);
             (is_avoided, *name != selected, !node.is_ready)
         })?;
         Some(Step::Provision {

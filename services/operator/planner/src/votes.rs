@@ -293,15 +293,32 @@ impl<'a> Votes<'a> {
         }
     }
 
+    /// Removes a silent learner that has the name of a working voter. It is left over if a server
+    /// goes back to the voter's data, and it can never start again.
+    fn remove_namesake(&self, voter: &Server) -> Option<Step> {
+        let mut members = self
+            .leader
+            .members
+            .iter()
+            .filter(|own| own.name == voter.name);
+        let works = members.clone().any(|own| own.is_voter && own.is_in_contact);
+        let learner = members.find(|own| !own.is_voter && !own.is_in_contact)?;
+        (works && voter.is_ready() && voter.age > GRACE).then(|| Step::Remove {
+            server: voter.name.clone(),
+            member_id: learner.id,
+        })
+    }
+
     /// Returns a step for a server without a vote that cannot return to its node. It first leaves
     /// the cluster, and then loses its PVC.
     fn clean_up(&self, replica: &Replica) -> Option<Step> {
         let is_stranded =
             replica.has_left() && (replica.place == Place::Gone || self.has_spare_node);
+        if replica.is_voter {
+            return self.remove_namesake(replica.server);
+        }
         if replica.is_member {
-            return self
-                .remove(replica)
-                .filter(|_| is_stranded && !replica.is_voter);
+            return self.remove(replica).filter(|_| is_stranded);
         }
         let mut uids = replica.server.claim_uid().into_iter();
         if uids.any(|uid| self.facts.record.retiring.contains(uid)) {

@@ -63,8 +63,8 @@ impl Apis {
             .pop())
     }
 
-    /// Fetches the named object. Returns `None` if it does not exist, or if RBAC forbids reading it.
-    /// The latter happens when the operator runs with the role of an earlier release.
+    /// Fetches the named object. Returns `None` if it does not exist, or if RBAC forbids reading
+    /// it. The latter happens when the operator runs with the role of an earlier release.
     pub async fn get_if_allowed<K>(&self, api: &Api<K>, name: &str) -> Result<Option<K>, Failure>
     where
         K: Clone + Debug + DeserializeOwned,

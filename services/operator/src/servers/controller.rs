@@ -15,6 +15,7 @@ use tracing::info;
 use super::apis::Apis;
 use super::folder_search::Survey;
 use super::observe::{Objects, Round};
+use super::probe::Probe;
 use super::{DEBOUNCE, answers, follow_pods, nodes, probe, record, report, steps, volumes};
 use crate::cache::Cache;
 use crate::chain;
@@ -28,18 +29,21 @@ const KEPT_FOR: Duration = Duration::from_secs(20);
 const HURRY_FOR: Duration = Duration::from_secs(60);
 /// The most steps that follow each other without a pause.
 const STEPS_AT_ONCE: usize = 10;
+const LACKS_SECRETS: &str = "the Secrets of Kubernetes' copy are missing. Restore them, or else delete the ConfigMap berth-copy";
 
 pub struct Controller<'a> {
     apis: &'a Apis,
     berth: &'a Client,
     runner: &'a Runner,
     may_rebuild: bool,
+    /// Changes when this operator notices that etcd was restored.
+    restores: watch::Receiver<()>,
     nodes: Cache<Node>,
     operators: Cache<Pod>,
     survey: Survey,
     ages: Ages,
     started_at: Instant,
-    running_machines: Option<(Instant, Vec<String>)>,
+    probe: Option<(Instant, Probe)>,
     retained: Option<(Instant, Vec<RetainedVolume>)>,
     /// Sending on this channel triggers the next round.
     next_round: watch::Sender<()>,
@@ -48,18 +52,25 @@ pub struct Controller<'a> {
 }
 
 impl<'a> Controller<'a> {
-    pub fn new(apis: &'a Apis, berth: &'a Client, runner: &'a Runner, may_rebuild: bool) -> Self {
+    pub fn new(
+        apis: &'a Apis,
+        berth: &'a Client,
+        runner: &'a Runner,
+        may_rebuild: bool,
+        restores: watch::Receiver<()>,
+    ) -> Self {
         Self {
             apis,
             berth,
             runner,
             may_rebuild,
+            restores,
             nodes: Cache::start(runner, apis.nodes.clone(), Config::default(), nodes::trim),
             operators: follow_pods(apis, runner, OPERATORS),
             survey: Survey::default(),
             ages: Ages::default(),
             started_at: Instant::now(),
-            running_machines: None,
+            probe: None,
             retained: None,
             next_round: watch::Sender::default(),
             is_cut_off: watch::Sender::default(),
@@ -87,7 +98,6 @@ impl<'a> Controller<'a> {
                 if step.is_none() {
                     break;
                 }
-                self.next_round.send_replace(());
                 previous = step;
             }
             Ok(())
@@ -109,7 +119,8 @@ impl<'a> Controller<'a> {
         let Some(mut round) = self.decide(cached, may_have_leader).await? else {
             return Ok(None);
         };
-        // The cache may lack a Node, so steps that give data up are decided again with a fresh list.
+        // The cache may lack a Node, so steps that give data up are decided again with a fresh
+        // list.
         if let Some(
             Step::Rebuild { .. } | Step::Discard { .. } | Step::Remove { .. } | Step::ConfirmNodes,
         ) = round.decision.step
@@ -146,13 +157,14 @@ impl<'a> Controller<'a> {
 
     async fn take(&mut self, round: &Round, step: &Step) -> Result<(), TaskError> {
         if *step == Step::Probe {
-            let machines = probe::find_running_machines(self.apis, round).await?;
-            self.running_machines = Some((Instant::now(), machines));
+            let result = probe::run(self.apis, round).await?;
+            self.probe = Some((Instant::now(), result));
             return Ok(());
         }
         steps::take(self.apis, self.berth, &round.objects, &round.facts, step).await?;
         match step {
             Step::Record(new) => {
+                self.restores.mark_unchanged();
                 info!(voters = ?new.voters, learners = ?new.learners, "recorded the cluster's members")
             }
             _ => info!(?step, "took a step for the servers"),
@@ -174,6 +186,9 @@ impl<'a> Controller<'a> {
         let mut facts = objects
             .describe(self.apis, &operators, self.may_rebuild)
             .await?;
+        facts.record.is_unconfirmed |= self.restores.has_changed().unwrap_or(false);
+        let mut pods = facts.servers.iter().flat_map(|server| &server.pod);
+        *may_have_leader &= pods.any(|pod| pod.failure.is_none());
         let ask_leader = async {
             if *may_have_leader {
                 answers::ask_leader(self.berth).await
@@ -196,9 +211,13 @@ impl<'a> Controller<'a> {
         facts
             .retained
             .extend(self.retained.iter().flat_map(|(_, all)| all.clone()));
-        self.running_machines
-            .take_if(|(at, _)| at.elapsed() > KEPT_FOR);
-        facts.running_machines = self.running_machines.as_ref().map(|(_, all)| all.clone());
+        self.probe.take_if(|(at, _)| at.elapsed() > KEPT_FOR);
+        if let Some((_, probe)) = &self.probe {
+            facts.running_machines = Some(probe.running_machines.clone());
+            if let Some(copy) = facts.copy.as_mut().filter(|_| probe.lacks_secrets) {
+                copy.objection = Some(LACKS_SECRETS.to_owned());
+            }
+        }
         self.survey.add_reports(self.apis, &mut facts).await?;
         ages.measure(&mut facts, self.started_at.elapsed());
         self.ages = ages;

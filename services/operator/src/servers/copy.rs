@@ -292,17 +292,16 @@ fn encode_nodes(nodes: &[CopiedNode]) -> ByteString {
 }
 
 /// Reads the last known addresses of the ledger's nodes from the stored copy, keyed by node name.
+/// Returns `None` if the copy's first Secret is missing.
 pub async fn nodes(
     apis: &Apis,
     copy: &LedgerCopy,
-) -> Result<BTreeMap<String, Vec<String>>, TaskError> {
-    let mut part = with_timeout(apis.namespaced::<Secret>().get(&secret_name(copy, 0)))
-        .await?
-        .data
-        .unwrap_or_default();
-    Ok(serde_json::from_slice(
-        &part.remove(NODES).unwrap_or_default().0,
-    )?)
+) -> Result<Option<BTreeMap<String, Vec<String>>>, TaskError> {
+    let secret = with_timeout(apis.namespaced::<Secret>().get_opt(&secret_name(copy, 0))).await?;
+    let bytes = secret.and_then(|own| own.data?.remove(NODES));
+    Ok(bytes
+        .map(|own| serde_json::from_slice(&own.0))
+        .transpose()?)
 }
 
 #[cfg(test)]

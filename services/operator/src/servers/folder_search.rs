@@ -42,7 +42,8 @@ const NAMED: &str = "berth.io/disk-survey-nodes";
 /// An annotation on the event with which a node answers the question about its disk. It holds the
 /// node's whole report, of which release 0.8.0 knows only the folders.
 const REPORT: &str = "berth.io/disk-report";
-/// The id of a question starts with this while the operator reaches no leader.
+/// The id of a question starts with this if the operator has reached no leader since the previous
+/// one. Only then do the nodes ask their agents for a leader, so a mere election causes no events.
 const OUTAGE: &str = "outage-";
 /// How often the nodes are asked again, and their answers read, while there is no leader.
 const ASK_EVERY: Duration = Duration::from_secs(40);
@@ -61,7 +62,8 @@ type Reports = BTreeMap<String, Report>;
 #[derive(Default)]
 pub struct Survey {
     id: String,
-    named: String,
+    /// True if a leader has answered since the last question.
+    has_seen_leader: bool,
     asked_at: Option<Instant>,
     read_at: Option<Instant>,
     /// The answers to the previous question. They stay in use until the nodes have had time to
@@ -75,6 +77,7 @@ impl Survey {
     pub async fn add_reports(&mut self, apis: &Apis, facts: &mut Facts) -> Result<(), Failure> {
         let is_older = |since: Option<Instant>, age| since.is_none_or(|own| own.elapsed() > age);
         let is_outage = facts.leader.is_none();
+        self.has_seen_leader |= !is_outage;
         let is_settled = is_older(self.asked_at, ASK_EVERY);
         let read_every = if is_settled && !is_outage {
             CHECK_EVERY
@@ -96,26 +99,30 @@ impl Survey {
         let in_use = facts.servers.iter().filter_map(|server| server.node());
         let named =
             Vec::from_iter(BTreeSet::from_iter(hosts.chain(retained).chain(in_use))).join(" ");
-        let is_due = is_settled && (is_outage || self.id.starts_with(OUTAGE))
+        let mut map = apis.map(CONFIG_MAP).await?;
+        // A restore of etcd or of the namespace brings an earlier question back.
+        let is_due = map.annotations().get(SURVEY) != Some(&self.id)
+            || is_settled && (is_outage || self.id.starts_with(OUTAGE))
             || is_older(self.asked_at, RENEW_EVERY);
-        if is_due || named != self.named {
-            let prefix = if is_outage { OUTAGE } else { "" };
+        if is_due || map.annotations().get(NAMED) != Some(&named) {
+            let prefix = if is_outage && !self.has_seen_leader {
+                OUTAGE
+            } else {
+                ""
+            };
             let id = if is_due {
                 format!("{prefix}{}", berth_client::request_id())
             } else {
                 self.id.clone()
             };
-            let mut map = apis.map(CONFIG_MAP).await?;
-            map.annotations_mut().extend([
-                (SURVEY.to_owned(), id.clone()),
-                (NAMED.to_owned(), named.clone()),
-            ]);
+            map.annotations_mut()
+                .extend([(SURVEY.to_owned(), id.clone()), (NAMED.to_owned(), named)]);
             save(&apis.maps, CONFIG_MAP, map).await?;
             self.id = id;
-            self.named = named;
         }
         if is_due {
             self.asked_at = Some(Instant::now());
+            self.has_seen_leader = !is_outage;
             self.previous = std::mem::take(&mut self.current);
         }
         let parent = apis.volumes_folder.clone().unwrap_or_default();

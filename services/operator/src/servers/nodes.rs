@@ -79,10 +79,12 @@ pub fn is_unreachable(node: &Node) -> bool {
 
 /// Describes the node for the planner. `pod` is the template of the servers' pods.
 pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
-    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
-        || node.metadata.deletion_timestamp.is_some();
+    let is_cordoned = node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true);
     let mut obstacles = Vec::from_iter(is_unreachable(node).then_some(Obstacle::Silent));
     obstacles.extend(is_cordoned.then_some(Obstacle::Cordoned));
+    if node.metadata.deletion_timestamp.is_some() {
+        obstacles.push(Obstacle::Condition("its deletion".to_owned()));
+    }
     for taint in taints(node) {
         let mut tolerations = pod.tolerations.iter().flatten();
         let is_tolerated =
@@ -90,7 +92,13 @@ pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
         if !is_tolerated && !IMPLIED_TAINTS.contains(&taint.key.as_str())
             || REMOVAL_TAINTS.contains(&taint.key.as_str())
         {
-            obstacles.push(Obstacle::Tainted(taint.key.clone()));
+            // Kubernetes would add its own taints again.
+            obstacles.push(match taint.key.strip_prefix("node.kubernetes.io/") {
+                Some(condition) if condition != "out-of-service" => {
+                    Obstacle::Condition(condition.to_owned())
+                }
+                _ => Obstacle::Tainted(taint.key.clone()),
+            });
         }
     }
     if !is_selected(node, pod) {

@@ -180,8 +180,12 @@ impl Objects {
         let objection = if !self.copy.problem().is_empty() {
             Some("Kubernetes' copy of the claims and settings is out of date".to_owned())
         } else {
-            (!copy.shared_with.is_empty())
-                .then(|| format!("only a person can answer for {}", copy.shared_with))
+            (!copy.shared_with.is_empty()).then(|| {
+                format!(
+                    "the ledger also serves {}, which the operator cannot check",
+                    copy.shared_with
+                )
+            })
         };
         Some(LedgerCopy {
             summary: Lineage::from(copy.position?).summary,

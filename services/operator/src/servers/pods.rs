@@ -32,8 +32,8 @@ pub fn is_ready(pod: &Pod) -> bool {
         .any(|own| own.type_ == "Ready" && own.status == "True")
 }
 
-/// Describes the pod. `should_be_pinned` is reported as its state if the user has taken all
-/// annotations for autoscalers out of the operator's hands.
+/// Describes the pod. If the template sets both annotations for autoscalers, the operator cannot
+/// change them. `is_pinned` is then set to `should_be_pinned`, so that no patch is planned.
 pub fn describe(pod: &Pod, set: &StatefulSet, should_be_pinned: bool) -> planner::Pod {
     // The StatefulSet's status names the new revision only once it has caught up with the spec.
     let status = set.status.as_ref();

@@ -28,21 +28,35 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The most probes that run concurrently.
 const PROBES_AT_ONCE: usize = 512;
 
-/// Returns the names of the ledger's and the servers' machines that run although their Nodes were
-/// deleted.
-pub async fn find_running_machines(apis: &Apis, round: &Round) -> Result<Vec<String>, TaskError> {
-    let mut machines = match round.objects.copy.copy(CURRENT) {
+/// What the operator checks before a rebuild, outside of its usual rounds.
+pub struct Probe {
+    /// The ledger's and the servers' machines that run although their Nodes were deleted.
+    pub running_machines: Vec<String>,
+    /// True if the ConfigMap `berth-copy` describes Secrets that do not exist.
+    pub lacks_secrets: bool,
+}
+
+pub async fn run(apis: &Apis, round: &Round) -> Result<Probe, TaskError> {
+    let copied = match round.objects.copy.copy(CURRENT) {
         Some(copy) => copy::nodes(apis, &copy).await?,
-        None => BTreeMap::new(),
+        None => Some(BTreeMap::new()),
     };
+    let lacks_secrets = copied.is_none();
+    let mut machines = copied.unwrap_or_default();
     let hosts = round.facts.record.hosts.values();
     machines.extend(hosts.map(|host| (host.node.clone(), host.addresses.clone())));
-    Ok(probe(machines, &round.objects.nodes).await)
+    Ok(Probe {
+        running_machines: find_running(machines, &round.objects.nodes).await,
+        lacks_secrets,
+    })
 }
 
 /// Returns those of `machines` that have no Node, but answer with their own TLS certificate.
 /// Addresses that now belong to existing Nodes are skipped.
-async fn probe(machines: BTreeMap<String, Vec<String>>, existing: &[Arc<Node>]) -> Vec<String> {
+async fn find_running(
+    machines: BTreeMap<String, Vec<String>>,
+    existing: &[Arc<Node>],
+) -> Vec<String> {
     let taken = BTreeSet::from_iter(existing.iter().flat_map(|node| nodes::addresses(node)));
     let names = BTreeSet::from_iter(
         existing

@@ -40,6 +40,10 @@ pub fn read(map: &ConfigMap) -> Record {
 /// Stores the record. Fails if `map` has changed since it was read, so two operators can never
 /// choose different servers to create the cluster.
 pub async fn write(apis: &Apis, mut map: ConfigMap, record: &Record) -> Result<(), Failure> {
+    if map.uid().is_none() {
+        // The data include the ConfigMap's uid, so the ConfigMap must exist first.
+        map = save(&apis.maps, MEMBERS, map).await?;
+    }
     let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
     // The other keys are for people, for the chart's admission policy, and for earlier releases.
     let data = [

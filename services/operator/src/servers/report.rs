@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use berth_conventions::reason::Reason;
 use berth_disks::published::{CONFIG_MAP, FOLDERS, Location, UNDECIDED, WAITING};
-use berth_operator_planner::{Facts, Inventory, Lock};
-use kube::Resource;
+use berth_operator_planner::{Facts, Inventory, Lock, Release};
+use kube::{Resource, ResourceExt};
 use serde_json::json;
 
 use super::apis::{Apis, save};
 use super::observe::Round;
-use crate::failure::Failure;
+use crate::failure::{CONFLICT, Failure};
 use crate::runner::Runner;
 
 /// The most data folders to publish. The number is limited because berthctl starts a pod for each.
@@ -32,17 +32,19 @@ pub async fn publish(
         facts,
         decision,
     } = round;
+    let name = objects.set.annotations().get("meta.helm.sh/release-name");
+    let release = Release {
+        name: name.map_or("berth", String::as_str),
+        namespace: &apis.namespace,
+    };
     let inventory = Inventory::of(facts);
     let other_ledger = inventory.other_ledger_finding();
     runner.set_finding(
         Reason::OtherLedgerFound,
         "servers",
-        other_ledger.map(|own| own.text(&apis.namespace)),
+        other_ledger.map(|own| own.text(&release)),
     );
-    let mut text = decision
-        .finding
-        .as_ref()
-        .map(|own| own.text(&apis.namespace));
+    let mut text = decision.finding.as_ref().map(|own| own.text(&release));
     if let Some((text, failure)) = text.as_mut().zip(failure) {
         *text += &format!(". The operator's next step fails: {failure}");
     }
@@ -73,7 +75,7 @@ pub async fn publish(
     let data = map.data.get_or_insert_default();
     data.insert(WAITING.to_owned(), text.unwrap_or_default());
     // An interrupted run of berthctl needs the same lists when it is repeated.
-    if !matches!(facts.lock, Lock::Person(_)) {
+    if facts.leader.is_some() || !matches!(facts.lock, Lock::Person(_)) {
         let undecided = BTreeSet::from_iter(inventory.undecided().into_iter().map(|(id, _)| id));
         data.insert(UNDECIDED.to_owned(), Vec::from_iter(undecided).join(" "));
         data.insert(
@@ -81,10 +83,14 @@ pub async fn publish(
             json!(locations(apis, facts, &inventory)).to_string(),
         );
     }
-    if map != objects.disks {
-        save(&apis.maps, CONFIG_MAP, map).await?;
+    if map == objects.disks {
+        return Ok(());
     }
-    Ok(())
+    match save(&apis.maps, CONFIG_MAP, map).await {
+        // berthctl has changed the ConfigMap, or the role of an earlier release hides it.
+        Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
+        _ => Ok(()),
+    }
 }
 
 fn is_stranded_voter(facts: &Facts, server: &berth_operator_planner::Server) -> bool {

@@ -133,9 +133,10 @@ pub async fn list_retained(
         let claim = volume.spec.as_ref()?.claim_ref.as_ref()?.name.as_ref()?;
         let was_a_servers =
             claim.strip_prefix("data-").and_then(ordinal).is_some() && is_released(volume);
-        let node = node_of(volume, nodes);
+        let is_retained = was_a_servers || claim == "berth-survivor";
+        let node = is_retained.then(|| node_of(volume, nodes))?;
         let exists = node.is_none() || nodes.iter().any(|own| own.metadata.name == node);
-        (exists && (was_a_servers || claim == "berth-survivor")).then(|| RetainedVolume {
+        exists.then(|| RetainedVolume {
             name: volume.name_any(),
             reported_by: folder_of(volume, apis).and(node),
         })

@@ -59,8 +59,9 @@ impl LocalDisk {
         }
     }
 
-    /// Sets the state of the data directory. A failure to read it is also noted in its summary file,
-    /// so that the operator does not give these data to a server again after their PVC is deleted.
+    /// Sets the state of the data directory. A failure to read it is also noted in its summary
+    /// file, so that the operator does not give these data to a server again after their PVC is
+    /// deleted.
     pub fn set_state(&self, state: State, cause: String) {
         let mut summary =
             folder::read_summary(&self.data_directory).filter(|_| state != State::Empty);

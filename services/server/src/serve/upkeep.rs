@@ -48,7 +48,11 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
         if summary.revision == 0 || is_behind {
             continue;
         }
-        summary.server.clone_from(&disk.known.borrow().server);
+        // Peers know a member by the name in the ledger, so only a member without peers takes the
+        // name of the server that runs on its data.
+        if summary.server.is_empty() || summary.voters.len() + summary.learners.len() == 1 {
+            summary.server.clone_from(&disk.known.borrow().server);
+        }
         summary.has_whole_history = reads.history().complete_through().0 > 0;
         disk.known
             .send_modify(|known| known.own.summary = Some(summary.clone()));

@@ -42,6 +42,9 @@ impl Node {
             "--tick-ms=50",
         ]);
         command.arg("--bootstrap-file").arg(file);
+        let hosts = self.volumes.path().join("hosts");
+        fs::write(&hosts, "").expect("written");
+        command.arg("--hosts-file").arg(hosts);
         Berthd::start(command.arg("--volumes-dir").arg(self.volumes.path()))
     }
 
@@ -69,7 +72,7 @@ impl Node {
     }
 }
 
-/// Promise: an empty server names its node's other data, also those without a summary. Damaged data are not empty, and data that a
+/// Promise: an empty server names its node's other data, also those without a summary. Damaged data are marked, and data that a
 /// rebuild has replaced do not serve.
 #[tokio::test]
 async fn a_server_without_a_cluster_answers() {
@@ -101,17 +104,59 @@ async fn a_server_without_a_cluster_answers() {
         fs::copy(node.volume(1).join(file), node.volume(2).join(file)).expect("copied");
     }
     let damaged = node.spawn(0, 2, "existing");
-    node.until(0, State::Unreadable).await;
+    let cause = node.until(0, State::Unreadable).await.cause;
     damaged.kill();
+    assert_eq!(
+        folder::read_summary(&node.volume(2))
+            .expect("a note")
+            .damage,
+        cause
+    );
 
     let rebuilt = Summary {
         cluster_id: "rebuilt".into(),
-        revision: 1_000_000,
+        restored_wall_ms: Some(1),
         ..written
     };
     folder::write_summary(&node.volume(2), &rebuilt).expect("written");
     let _replaced = node.spawn(0, 1, "existing");
     node.until(0, State::Retired).await;
+}
+
+/// Promise: a server stops once the operator's record names a successor of its cluster, and does not start on those data again. A
+/// record of its own cluster changes nothing (the control), and a successful start clears a note of damage.
+#[tokio::test]
+async fn replaced_data_do_not_serve() {
+    let node = Node::new();
+    let record = |cluster: &Summary| {
+        let text = serde_json::json!({"cluster": cluster}).to_string();
+        fs::write(node.volumes.path().join("record"), text).expect("written");
+    };
+    let first = node.start(0, 1, "new");
+    let own = node.summary(1).await;
+    first.kill();
+    let marked = Summary {
+        damage: "the disk was full".into(),
+        ..own.clone()
+    };
+    folder::write_summary(&node.volume(1), &marked).expect("written");
+    record(&own);
+    let mut running = node.start(0, 1, "existing");
+    assert_eq!(node.summary(1).await.damage, "");
+
+    record(&Summary {
+        cluster_id: "rebuilt".into(),
+        restored_wall_ms: Some(1),
+        ..own
+    });
+    let (is_clean, log) = running.ended();
+    assert!(
+        is_clean && log.contains("has replaced this server's data"),
+        "{log}"
+    );
+    let _restarted = node.spawn(0, 1, "existing");
+    let cause = node.until(0, State::Retired).await.cause;
+    assert!(cause.contains("rebuilt has replaced"), "{cause}");
 }
 
 /// Promise: another server can take over the only voter's data. A removed member stays up as retired, and of two such folders only the

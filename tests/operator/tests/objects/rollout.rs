@@ -1,6 +1,7 @@
 //! The admission policies that keep a rollout or a lower `replicas` from costing the servers' majority.
 
 use berth_testkit::polling::eventually;
+use serde_json::{Value, json};
 
 use crate::world::{Api, DEPLOY, repeated_releases};
 
@@ -17,8 +18,12 @@ fn add_server(api: &Api, name: &str, ready: &str) {
     let uid =
         api.kubectl("--namespace=berth get statefulset/berth --output=jsonpath={.metadata.uid}");
     let labels = "app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
+    let template = api
+        .kubectl("--namespace=berth get statefulset/berth --output=jsonpath={.spec.template.spec}");
+    let template: Value = serde_json::from_str(&template).expect("a pod's spec");
+    let spec = json!({"spec": {"nodeName": "n1", "affinity": template["affinity"], "tolerations": template["tolerations"]}});
     api.kubectl(&format!(
-        "--namespace=berth run {name} --image=berth --labels={labels}"
+        "--namespace=berth run {name} --image=berth --labels={labels} --overrides={spec}"
     ));
     let owner =
         format!(r#"{{"apiVersion":"apps/v1","kind":"StatefulSet","name":"berth","uid":"{uid}"}}"#);
@@ -44,7 +49,7 @@ fn delete(api: &Api, user: &str, pod: &str) -> Result<String, String> {
     api.run("kubectl", &Vec::from_iter(words.split(' ')), "")
 }
 
-/// Promise: while one server is down, the StatefulSet cannot restart another. Controls: it can replace the one that is down, scale
+/// Promise: while one server is down, the StatefulSet cannot restart another, and never one whose nodes change. Controls: it can replace the one that is down, scale
 /// down, and go on when all are ready; an administrator is never held up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollout_waits_for_a_server_that_is_down() {
@@ -61,6 +66,16 @@ async fn a_rollout_waits_for_a_server_that_is_down() {
         delete(&api, ADMINISTRATOR, "berth-2").expect("not a rollout");
         set_ready(&api, 3);
         eventually("the rollout goes on", goes_on).await;
+        let select = |nodes: &str| {
+            let template =
+                format!(r#"{{"spec":{{"template":{{"spec":{{"nodeSelector":{nodes}}}}}}}}}"#);
+            patch(&api, "statefulset/berth", &template);
+        };
+        select(r#"{"pool":"system"}"#);
+        let refusal = eventually("new nodes hold the rollout", is_held).await;
+        assert!(refusal.contains("changes which nodes"), "{refusal}");
+        select("null");
+        eventually("the old nodes do not", goes_on).await;
         set_ready(&api, 2);
         eventually("it is held again", is_held).await;
         patch(&api, "statefulset/berth", r#"{"spec":{"replicas":0}}"#);
@@ -130,5 +145,47 @@ async fn too_few_replicas_are_refused() {
             r#"{"data":{"minReplicas":"1"}}"#,
         );
         eventually("one replica is accepted", async || apply().ok()).await;
+    }
+}
+
+/// Promise: a node's pod can report only its own node's disk to the operator.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_reports_only_for_itself() {
+    for release in repeated_releases() {
+        let api = Api::start_with(&release, &[]).await;
+        let spec = json!({"spec": {"nodeName": "n1", "serviceAccountName": "berth-agent"}});
+        api.kubectl(&format!(
+            "--namespace=berth run agent --image=berth --overrides={spec}"
+        ));
+        let token = api.kubectl("--namespace=berth create token berth-agent --bound-object-kind=Pod --bound-object-name=agent");
+        let report_of = |node: &str| {
+            let event = json!({
+                "apiVersion": "events.k8s.io/v1", "kind": "Event", "type": "Normal", "action": "Survey", "reason": "DataFound",
+                "eventTime": "2027-01-01T00:00:00.000000Z", "reportingController": "berth.io/operator", "reportingInstance": "test",
+                "regarding": {"namespace": "berth"},
+                "metadata": {
+                    "name": "report", "namespace": "berth", "labels": {"berth.io/disk-survey": "1"},
+                    "annotations": {"berth.io/disk-report": json!({node: {}}).to_string()},
+                },
+            });
+            let words = format!(
+                "create --dry-run=server --filename=- --token={}",
+                token.trim()
+            );
+            api.run(
+                "kubectl",
+                &Vec::from_iter(words.split(' ')),
+                &event.to_string(),
+            )
+        };
+        let refusal = eventually("a report for another node is refused", async || {
+            report_of("n2").err()
+        })
+        .await;
+        assert!(
+            refusal.contains("only the disk of its own node"),
+            "{refusal}"
+        );
+        report_of("n1").expect("its own node");
     }
 }
