@@ -253,10 +253,10 @@ pub fn install(world: &mut World, template: Template) {
     operator::restart(world);
 }
 
-/// Runs `helm upgrade`, which refuses a number of replicas that would stop a member.
+/// Runs `helm upgrade`, which refuses to lower the replicas if that would stop a member.
 pub fn upgrade(world: &mut World, template: Template) {
     let berth = &mut world.etcd.berth;
-    if template.replicas < berth.record.min_replicas() {
+    if template.replicas < berth.template.replicas.min(berth.record.min_replicas()) {
         return;
     }
     let may_follow = world.can_count_nodes && berth.size == 1 && world.etcd.nodes.len() < 3;

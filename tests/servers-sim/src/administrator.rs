@@ -85,6 +85,14 @@ pub fn wait_for_nodes(run: &mut Run) -> Result<(), String> {
     run.wait(NOTICED_WITHIN_S, |_| false).map(drop)
 }
 
+fn has_unknown_damage(world: &World) -> bool {
+    let mut all = world
+        .machines
+        .values()
+        .flat_map(|machine| machine.disk.values());
+    all.any(|data| data.is_corrupt && data.summary.damage.is_empty())
+}
+
 fn decide(world: &mut World) {
     let berth = &mut world.etcd.berth;
     berth.decided.append(&mut berth.undecided);
@@ -121,6 +129,11 @@ fn rebuild(run: &mut Run, command: &Fix) -> Result<(), String> {
     }
     let source = match choose_source(world, command) {
         Ok(source) => source,
+        // Replaced data are never opened, so only berthctl finds their damage. It then names
+        // `restore`.
+        Err(_) if *command == Fix::Recover && has_unknown_damage(world) => {
+            return rebuild(run, &Fix::Restore);
+        }
         Err(reason) => return fail(reason),
     };
     let berth = &mut world.etcd.berth;

@@ -296,7 +296,11 @@ fn run_kubelet(world: &mut World, at: usize) {
     let now_s = world.now_s;
     let is_stopped = |process: &mut Process| {
         let pod = world.etcd.berth.pods[at].as_ref();
-        let is_wanted = pod.is_some_and(|pod| pod.uid == process.pod_uid && !pod.is_deleting);
+        let is_wanted = pod.is_some_and(|pod| {
+            pod.uid == process.pod_uid
+                && pod.node.as_ref() == Some(&process.node)
+                && !pod.is_deleting
+        });
         !is_wanted || !world.machines[&process.node].is_on
     };
     world.processes[at].take_if(is_stopped);

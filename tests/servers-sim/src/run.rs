@@ -248,8 +248,10 @@ impl Run {
         if uncovers {
             administrator::wait_for_nodes(self)?;
         }
-        Ok(uncovers
-            || self.world.storage != Storage::Folders && finding.fixes.contains(&Fix::RollBack))
+        // Only a running server can tell what a volume of another class contains.
+        let is_unread =
+            self.world.storage != Storage::Folders && finding.cause.ends_with("may be there");
+        Ok(uncovers || is_unread)
     }
 
     /// Checks that the operator rests only if the servers are as they should be, or a finding says
@@ -261,6 +263,7 @@ impl Run {
             let is_read_only = world.machines[*name].is_read_only;
             world.is_schedulable(name, &berth.template) && !is_read_only
         });
+        let are_all_usable = usable.clone().count() == world.etcd.nodes.len();
         let wanted = usable.count().min(berth.template.replicas);
         let pods = berth.pods.iter().flatten();
         let ready = pods
@@ -268,8 +271,11 @@ impl Run {
             .filter(|pod| pod.is_ready && pod.template == berth.template)
             .count();
         let is_explained = berth.finding.is_some() || world.operator_node.is_none();
-        let is_pending =
-            berth.follows_nodes && world.storage == Storage::Folders && pods.count() > ready;
+        // A spare server may wait for a node that is cordoned or tainted.
+        let is_pending = are_all_usable
+            && berth.follows_nodes
+            && world.storage == Storage::Folders
+            && pods.count() > ready;
         if (ready < wanted || is_pending) && !is_explained {
             return Err(format!(
                 "a silent standstill: {ready} of {} servers work, on {wanted} usable nodes",

@@ -74,7 +74,8 @@ pub fn finish(facts: &Facts, leader: &Leader) -> (Option<Step>, Option<Finding>)
         .filter(|name| !recovery.registered.contains(*name));
     let mut missing = recovery.waiting.iter().chain(unknown);
     let Some(first) = missing.clone().next() else {
-        return (Some(Step::ConfirmNodes), None);
+        let cause = "all nodes have reported their pods, and the rebuild is about to end";
+        return (Some(Step::ConfirmNodes), Some(Finding::new(cause, [])));
     };
     let is_late = |name: &&String| {
         let node = facts.nodes.get(*name);

@@ -84,13 +84,20 @@ pub fn plan<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Goal<'a> {
     goal
 }
 
-/// Waits for the server that has the order to rebuild, for as long as it runs.
+/// Waits for the server that has the order to rebuild, while it runs and has not finished.
 fn wait_for_builder(facts: &Facts) -> Option<Goal<'static>> {
-    let claim_uid = facts.pending_order()?.builder.claim_uid.as_ref();
+    let order = facts.pending_order()?;
+    let claim_uid = order.builder.claim_uid.as_ref();
     let server = facts
         .servers
         .iter()
         .find(|own| can_build(facts, own) && own.claim_uid() == claim_uid)?;
+    if server
+        .summary()
+        .is_some_and(|own| own.cluster_id == order.cluster)
+    {
+        return None;
+    }
     let inspect =
         (facts.cluster_age > STARTED_WITHIN).then(|| Fix::InspectServer(server.name.clone()));
     let place = obstacles::place(server);

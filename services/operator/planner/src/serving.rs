@@ -45,11 +45,24 @@ pub fn plan(facts: &Facts, inventory: &Inventory, leader: &Leader) -> Decision {
         .or_else(|| upkeep::adjust_operators(facts, Some(&votes)))
         .or_else(|| rollout::next_step(facts));
     Decision {
-        step,
+        step: step.filter(|own| !would_lose_data(facts, leader, own)),
         is_outage: unfinished.is_some(),
         finding: unfinished.or_else(|| facts.active_servers().find_map(|own| explain(facts, own))),
         is_cut_off: false,
     }
+}
+
+/// Returns true if the step deletes a volume that is newer than the leader's data, as after the
+/// leader's disk was set back.
+fn would_lose_data(facts: &Facts, leader: &Leader, step: &Step) -> bool {
+    let Step::Discard { server, .. } = step else {
+        return false;
+    };
+    let own = facts.server(server).and_then(Server::summary);
+    let summaries = own.zip(recording::summary_of(facts, leader));
+    let is_ahead = summaries
+        .is_some_and(|(own, led)| own.cluster_id == led.cluster_id && own.revision > led.revision);
+    is_ahead && !facts.settings.makes_volumes
 }
 
 /// Discards a server's data if a newer cluster has replaced them, or a newer member with the same

@@ -312,8 +312,13 @@ impl<'a> Votes<'a> {
     /// Returns a step for a server without a vote that cannot return to its node. It first leaves
     /// the cluster, and then loses its PVC.
     fn clean_up(&self, replica: &Replica) -> Option<Step> {
-        let is_stranded =
-            replica.has_left() && (replica.place == Place::Gone || self.has_spare_node);
+        // The server's data may soon be needed if the voters have nowhere to go, or no Node.
+        let has_node = |own: &Replica| self.facts.node_of(own.server).is_some();
+        let is_safe =
+            |own: &&Replica| own.place == Place::Usable || self.has_spare_node && has_node(own);
+        let is_needed = has_node(replica) && !self.voters().iter().any(is_safe);
+        let has_no_future = replica.place == Place::Gone || self.has_spare_node;
+        let is_stranded = replica.has_left() && has_no_future && !is_needed;
         if replica.is_voter {
             return self.remove_namesake(replica.server);
         }
