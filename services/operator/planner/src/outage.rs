@@ -45,14 +45,16 @@ fn cut_off(facts: &Facts, server: &Server) -> Decision {
         "{} is ready, but the operator reaches no leader. If this lasts, open TCP 7400 between the nodes",
         obstacles::place(server)
     );
-    let size = facts.settings.size;
-    let step = (facts.operators.working > 1)
-        .then_some(Step::GiveWay)
-        .or_else(|| volumes::unblock(facts))
-        .or_else(|| volumes::provision_empty(facts, &[], size));
+    // The usual steps go on, because a second operator on a new server's node may reach the leader.
+    let goal = Goal {
+        placements: volumes::recorded_placements(facts),
+        finding: Finding::new(cause, []),
+        step: (facts.operators.working > 1).then_some(Step::GiveWay),
+    };
+    let decision = pursue(facts, goal);
     Decision {
-        step: step.filter(|_| is_cut_off),
-        finding: Some(Finding::new(cause, [])),
+        step: decision.step.filter(|_| is_cut_off),
+        finding: decision.finding,
         is_outage: false,
         is_cut_off,
     }
@@ -227,4 +229,60 @@ fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a
         placements,
         ..Goal::waiting(Finding::new(cause, fixes))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decision::Marks;
+    use crate::facts::{Node, Operators, Pod, Settings};
+    use crate::plan::plan;
+
+    /// Promise: an operator that cannot reach a ready server for a minute gives way to another, or else adds the server beside which
+    /// another can start. It does nothing during a shorter interruption (the control).
+    #[test]
+    fn an_operator_that_is_cut_off_gets_help() {
+        let step = |working, age_s| {
+            let age = Duration::from_secs(age_s);
+            let pod = Pod {
+                node: Some("n1".into()),
+                is_ready: true,
+                marks: Marks {
+                    start: Some("existing".into()),
+                    ..Marks::default()
+                },
+                ..Pod::default()
+            };
+            let server = Server {
+                name: "berth-0".into(),
+                pod: Some(pod),
+                age,
+                ..Server::default()
+            };
+            let facts = Facts {
+                settings: Settings {
+                    wanted: 3,
+                    size: 1,
+                    follows_nodes: true,
+                    ..Settings::default()
+                },
+                nodes: ["n1", "n2"]
+                    .map(|name| (name.to_owned(), Node::default()))
+                    .into(),
+                servers: vec![server],
+                operators: Operators {
+                    size: working,
+                    working,
+                    ..Operators::default()
+                },
+                has_begun: true,
+                cluster_age: age,
+                ..Facts::default()
+            };
+            plan(&facts).step
+        };
+        assert_eq!(step(2, 61), Some(Step::GiveWay));
+        assert_eq!(step(1, 61), Some(Step::ScaleServers(2)));
+        assert_eq!(step(2, 59), None);
+    }
 }
