@@ -72,11 +72,13 @@ symptom NotReady kubectl get node n1
 remedy "A server or a node does not get ready" on cp
 works second
 
+# The operator would bring the voter back to its folder, so that must go too.
+on cp sh -c 'rm -r /var/lib/berth/pvc-*'
 own delete persistentvolumeclaims --all --wait=false >/dev/null
 own delete pods --selector app.kubernetes.io/component=server >/dev/null
-for server in berth-0 berth-1; do symptom 'cannot join the cluster' own logs "$server"; done
+symptom 'there is no leader.*berth-0 last ran on node cp' berthctl check
 remedy "The servers wait after their volumes were deleted"
-# The nodes still have the old folders, so the page's last step applies.
+# The second node still has its old folder, so the page's last step applies.
 symptom 'other-ledger dismiss' own get events --field-selector reason=RebuildWaiting
 berthctl recover --other-ledger dismiss >/dev/null
 works third
