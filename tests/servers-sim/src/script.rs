@@ -40,7 +40,7 @@ pub struct Script {
     pub episodes: Vec<Episode>,
 }
 
-/// What people and tools do, step by step. Any step after the first may never come.
+/// The sequences of accidents that a seed draws from. A sequence may end after any step.
 const STORIES: &[&[Accident]] = {
     use Accident::*;
     &[

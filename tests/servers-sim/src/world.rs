@@ -198,7 +198,7 @@ pub struct World {
     /// Maps the names of deleted Nodes to the time of their deletion.
     pub deleted_s: BTreeMap<String, u64>,
     pub last_id: u64,
-    /// What has happened so far. `None` if nobody will read it.
+    /// The run's log, or `None` if no log was asked for.
     pub log: Option<Vec<String>>,
 }
 

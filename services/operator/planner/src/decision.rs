@@ -5,7 +5,7 @@ use berth_conventions::rebuild::RebuildOrder;
 use crate::finding::Finding;
 use crate::record::{Order, Record};
 
-/// What the operator does and reports in one round.
+/// The step that the operator takes in one round, and the finding that it reports.
 #[derive(Debug, Default)]
 pub struct Decision {
     pub step: Option<Step>,

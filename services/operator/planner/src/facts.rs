@@ -76,7 +76,7 @@ pub struct Node {
     pub age: Duration,
 }
 
-/// What a node says about its disk and its agent. It is sent as JSON.
+/// A node's report about its disk and its agent. It is sent as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {

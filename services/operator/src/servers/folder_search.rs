@@ -48,7 +48,8 @@ const OUTAGE: &str = "outage-";
 /// How often the nodes are asked again, and their answers read, while there is no leader.
 const ASK_EVERY: Duration = Duration::from_secs(40);
 const READ_EVERY: Duration = Duration::from_secs(4);
-/// The same intervals while there is a leader. The answers are events, which expire after an hour.
+/// How often the nodes are asked again, and their answers read, while there is a leader. The
+/// answers are events, which expire after an hour.
 /// A node answers again by itself when it starts, or when its folders change.
 const RENEW_EVERY: Duration = Duration::from_secs(1_800);
 const CHECK_EVERY: Duration = Duration::from_secs(20);

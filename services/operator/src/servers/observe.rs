@@ -43,7 +43,7 @@ pub struct Objects {
     pub budget: Option<PodDisruptionBudget>,
 }
 
-/// What one round has read, and what the planner has made of it.
+/// The objects that one round has read, their description, and the planner's decision.
 pub struct Round {
     pub objects: Objects,
     pub facts: Facts,

@@ -28,7 +28,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// The most probes that run concurrently.
 const PROBES_AT_ONCE: usize = 512;
 
-/// What the operator checks before a rebuild, outside of its usual rounds.
+/// The result of the slow checks that the operator makes only before a rebuild.
 pub struct Probe {
     /// The ledger's and the servers' machines that run although their Nodes were deleted.
     pub running_machines: Vec<String>,
