@@ -533,6 +533,9 @@ reasons! {
         InstallUndecided(Operator: Error) alert "BerthCheckFails",
             "a first install without `subnets` could not decide by itself, and has changed no node",
             "set the Helm values that the message names";
+        ValuesRefused(Operator: Error) alert "BerthCheckFails",
+            "Berth cannot apply a Helm value, and keeps the earlier setting",
+            "correct the value that the message names, and run `helm upgrade`";
         WebhookBlocksStart(Operator: Error) alert "BerthCheckFails",
             "an admission webhook fails closed for what Berth writes, and needs Berth's network itself",
             "add [the exemption](../troubleshooting.md#admission-webhooks) that the message has";
