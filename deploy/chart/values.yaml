@@ -1,8 +1,13 @@
 # Only the image is required, and on Alibaba Cloud `cloud.vSwitches`. See ../docs/kubernetes.md for the manual.
 
-# The subnets that pods get their addresses from. Each becomes a VSwitch object. If you remove one
+# Settings for the subnet that Berth chooses. It takes any key of an entry of `subnets`, and every other decision stays automatic.
+#   defaultSubnet: {cidr: 10.200.0.0/16, fencing: Lease}
+defaultSubnet: {}
+
+# Subnets that you define yourself. Each becomes a VSwitch object. If you remove one
 # from this list, its object remains until you run `kubectl delete vswitch NAME`.
-# Empty: a first install chooses a range, a tunnel port and network.beside by itself. An upgrade cannot empty the list.
+# Empty: a first install chooses a range, a tunnel port and network.beside by itself. It keeps those when you add subnets later.
+# A first install with subnets and without defaultSubnet decides nothing: it takes ALL new pods, unless you set network.beside.
 #   subnets:
 #     - cidr: 10.144.0.0/16
 #       name: pods                 # the default; must be unique
@@ -74,6 +79,7 @@ network:
   # Name of the CNI network.
   name: pods
   # File name of the CNI configuration. It must sort before every other plugin's file.
+  # Beside a network whose file sorts before this default, such as minikube's, the nodes use 00-berth.conflist.
   file: 10-berth.conflist
   # If `mode` is set: extra settings for its CNI plugin, such as {uplink: eth1}; ../docs/reference/node-network.md lists those of berth-cni.
   # If `mode` is empty: a main plugin of your choice, such as {type: macvlan, master: eth1}. The default type is bridge.

@@ -28,8 +28,8 @@
   {{- end }}
   {{- toJson $beside }}
 {{- else if or $values.serve $beside.namespaces $beside.optInNamespaces }}
-  {{- if not (include "berth.isAutomatic" .) }}
-    {{- fail "network.beside.cidrs is empty; set it to the other network's pod ranges, for example with --set network.beside.cidrs=10.244.0.0/16, or upgrade with --reset-then-reuse-values" }}
+  {{- if not (include "berth.mayHaveDecision" .) }}
+    {{- fail "network.beside.cidrs is empty; set it to the other network's pod ranges, for example with --set network.beside.cidrs=10.244.0.0/16, or upgrade with --reset-then-reuse-values. To let Berth find the ranges, set defaultSubnet.name=pods, and give each entry of subnets another name" }}
   {{- end }}
   {{- toJson $beside }}
 {{- end }}
@@ -77,13 +77,13 @@
       {{- fail "network.chained would also run for the other network's pods, so it may have only bandwidth; remove it with --set network.chained=null, or set network.beside.serve=all" }}
     {{- end }}
   {{- end }}
-  {{- range $index, $subnet := $.Values.subnets }}
+  {{- range $path, $subnet := include "berth.subnetsByPath" $ | fromJson }}
     {{- range $key, $cidr := pick $subnet "cidr" "ipv6Cidr" }}
       {{- $ours := include "berth.prefixBits" $cidr }}
       {{- range $beside.cidrs }}
         {{- $theirs := include "berth.prefixBits" . }}
         {{- if and $ours $theirs (or (hasPrefix $ours $theirs) (hasPrefix $theirs $ours)) }}
-          {{- fail (printf "subnets[%d].%s %s overlaps %s of network.beside.cidrs, which the other network hands out; give Berth a range of its own. %s" $index $key $cidr . $orEnd) }}
+          {{- fail (printf "%s.%s %s overlaps %s of network.beside.cidrs, which the other network hands out; give Berth a range of its own. %s" $path $key $cidr . $orEnd) }}
         {{- end }}
       {{- end }}
     {{- end }}

@@ -15,20 +15,20 @@
 {{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
 {{- $type := dig "plugin" "type" "berth-cni" (include "berth.choice" . | fromJson | default $recorded) | toString }}
 {{- $used := list }}
-{{- range $index, $subnet := .Values.subnets }}
+{{- range $path, $subnet := include "berth.subnetsByPath" . | fromJson }}
   {{- $announce := .announce | default "none" | trim | lower }}
   {{- if not (has $announce (list "none" "link" "bgp")) }}
-    {{- fail (printf "subnets[%d].announce cannot be %q; set it to none, link or bgp" $index .announce) }}
+    {{- fail (printf "%s.announce cannot be %q; set it to none, link or bgp" $path .announce) }}
   {{- end }}
   {{- if and .interface (ne $announce "link") }}
-    {{- fail (printf "subnets[%d].interface has no effect without announce=link; set that, or remove it" $index) }}
+    {{- fail (printf "%s.interface has no effect without announce=link; set that, or remove it" $path) }}
   {{- end }}
   {{- if and .routers (eq $announce "none") }}
-    {{- fail (printf "subnets[%d].routers has no effect without announce; set that to link or bgp, or remove the routers" $index) }}
+    {{- fail (printf "%s.routers has no effect without announce; set that to link or bgp, or remove the routers" $path) }}
   {{- end }}
   {{- range $key, $isSet := dict "announce" (ne $announce "none") "masquerade" (hasKey . "masquerade") "masqueradeExempt" .masqueradeExempt }}
     {{- if $isSet }}
-      {{- $used = append $used (printf "subnets[%d].%s" $index $key) }}
+      {{- $used = append $used (printf "%s.%s" $path $key) }}
     {{- end }}
   {{- end }}
 {{- end }}

@@ -33,6 +33,13 @@ data:
   {{- if include "berth.isAutomatic" . }}
   automatic: "true"
   {{- end }}
+  {{- with .Values.defaultSubnet }}
+  defaultSubnet.json: |
+    {{- toPrettyJson . | nindent 4 }}
+  {{- end }}
+  {{- if not (hasKey .Values.network "routes") }}
+  defaultRoutes: "true"
+  {{- end }}
   {{- if include "berth.hasCloud" . }}
   pools.json: |
     {{- include "berth.pools" . | fromJsonArray | toPrettyJson | nindent 4 }}

@@ -35,18 +35,16 @@ rules:
     resources: [networkpolicies]
     verbs: [list, watch]
   # A first install reads the other network's ranges and settings.
-  - {apiGroups: [crd.projectcalico.org], resources: [ippools], verbs: [list]}
+  - {apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [ippools, felixconfigurations], verbs: [list]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config], verbs: [get]}
   # `check` names the webhooks that would keep Berth from starting.
   - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list]}
   # Their Services, and that of the traces' collector.
   - {apiGroups: [""], resources: [services], verbs: [get]}
-  {{- if or (include "berth.effectiveBeside" .) (include "berth.isAutomatic" .) }}
   # These policies stop covering a pod that moves to Berth, so `check` warns if there are any.
-  - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
+  - {apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
   - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
-  - {apiGroups: [policy.networking.k8s.io], resources: [adminnetworkpolicies, baselineadminnetworkpolicies], verbs: [list]}
-  {{- end }}
+  - {apiGroups: [policy.networking.k8s.io], resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies], verbs: [list]}
   {{- /* The recorded network does not count, or an upgrade with the same values would change the role. */}}
   {{- $isUndecided := not (include "berth.choice" . | fromJson) }}
   {{- if or $isUndecided (include "berth.needsServices" .) }}

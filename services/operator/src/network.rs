@@ -6,12 +6,14 @@
 //! record.
 
 mod beside;
+mod calico;
 pub mod failed_sandboxes;
 pub mod first_install;
 mod other_network;
 mod plan;
 mod policy_mode;
 mod service_cidrs;
+mod subnet_values;
 pub mod surroundings;
 
 use std::convert::Infallible;
@@ -34,6 +36,7 @@ use first_install::FirstInstall;
 use plan::{Data, NetworkChoice, Values};
 pub use plan::{recorded_scheduling, recorded_subnets};
 pub use policy_mode::PolicyMode;
+pub use subnet_values::SubnetValues;
 
 /// The name of the ConfigMap in which the operator records the chosen network settings and the
 /// nodes' configuration.
@@ -47,6 +50,8 @@ const EARLIER_RUN_MARKERS: [&str; 2] = [certificates::PUBLIC, subnets::CLUSTER_C
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
 const TASK: &str = "write the network configuration for nodes";
 const SUBJECT: &str = "install";
+/// The subject of the finding about a value below `network` that cannot be applied.
+const VALUES: &str = "network";
 /// How often the cluster's Service CIDRs are looked up again.
 const SERVICE_CIDRS_EVERY: Duration = Duration::from_secs(60);
 
@@ -120,15 +125,19 @@ impl Network {
     /// Runs forever, updating the network configuration when the Helm values or the Service CIDRs
     /// change.
     pub async fn keep_updated(&mut self, runner: &Runner) -> Infallible {
-        runner
-            .task(TASK)
-            .run(async || self.update(Some(runner)).await)
-            .await
+        let update = async || {
+            let outcome = self.update(Some(runner)).await;
+            if let Err(refusal @ Trouble::Beside(_)) = &outcome {
+                runner.set_finding(Reason::ValuesRefused, VALUES, Some(refusal.to_string()));
+            }
+            outcome
+        };
+        runner.task(TASK).run(update).await
     }
 
     /// Recomputes the nodes' network configuration, and writes it to `berth-node` if it changed.
     /// `leader` is set only on the leading operator, which also chooses the subnets if the Helm
-    /// values have none.
+    /// values ask for that.
     async fn update(&mut self, leader: Option<&Runner>) -> Result<(), Trouble> {
         let maps = Api::<ConfigMap>::namespaced(self.kubernetes.clone(), &self.namespace);
         // Check for signs of an earlier run before reading `berth-node`. In the other order, a
@@ -156,28 +165,26 @@ impl Network {
             recorded => recorded.ok().flatten(),
         };
         let choice = values.choose(recorded, has_run);
+        // A decision still counts after the user has added `subnets` to the Helm values.
+        let known = first_install::read(&maps).await?;
         let mut decided = None;
-        if values.is_automatic {
-            let known = first_install::read(&maps).await?;
-            if let (None, Some(runner)) = (&known, leader) {
-                decided = self.decide(&values, &before, runner).await?;
-            }
-            match known.as_ref().or(decided.as_ref()) {
-                Some(decision) => {
-                    values.apply_decision(decision);
-                    // Copy the automatically chosen subnets and settings into `before`, the
-                    // previous configuration. This is needed in two cases. A decision that was just
-                    // made must override what an earlier install recorded. And if `berth-node` was
-                    // lost, the stored decision takes its place.
-                    if decided.is_some() || before.is_empty() {
-                        before.extend(decision.clone());
-                    }
-                }
-                // The subnets have not been chosen yet, and only the leading operator can choose
-                // them. So a standby operator leaves `berth-node` unchanged, because agents of an
-                // earlier install may still be using it.
-                None if stored.is_some() && leader.is_none() => return Ok(()),
+        if values.subnets.is_automatic && known.is_none() {
+            match leader {
+                Some(runner) => decided = self.decide(&values, &before, runner).await?,
+                // Only the leading operator can choose the subnets. So a standby operator leaves
+                // `berth-node` unchanged, because agents of an earlier install may still use it.
+                None if stored.is_some() => return Ok(()),
                 None => {}
+            }
+        }
+        if let Some(decision) = known.as_ref().or(decided.as_ref()) {
+            values.apply_decision(decision);
+            // Copy the automatically chosen subnets and settings into `before`, the previous
+            // configuration. This is needed in two cases. A decision that was just made must
+            // override what an earlier install recorded. And if `berth-node` was lost, the stored
+            // decision takes its place.
+            if decided.is_some() || before.is_empty() {
+                before.extend(decision.clone());
             }
         }
         if let Some(runner) = leader.filter(|_| !values.is_undecided()) {
@@ -210,14 +217,18 @@ impl Network {
         self.last = Some(data);
         self.is_decided = true;
         self.publish(policy);
-        if let Some(note) = values.unused_value_warning(&choice) {
+        let unused = values.unused_value_warning(&choice);
+        if let Some(runner) = leader {
+            runner.set_finding(Reason::ValuesRefused, VALUES, unused.clone());
+        }
+        if let Some(note) = unused {
             let event = warning(source.object_ref(&()), "Configure", "ValuesUnused", &note);
             warn_once(&self.kubernetes, event).await;
         }
         Ok(())
     }
 
-    /// Tries to choose the subnets and network settings when the Helm values list no subnets.
+    /// Tries to choose the subnets and network settings.
     /// Returns them as entries for the ConfigMap `berth-node`. If no choice is possible yet, it
     /// reports the reason to the servers and returns `None`.
     async fn decide(

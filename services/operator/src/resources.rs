@@ -20,7 +20,7 @@ mod tenants;
 mod terway;
 mod vswitch;
 
-pub(crate) use api::{Kind, Resources};
+pub(crate) use api::{FIELD_MANAGER, Kind, Resources};
 pub(crate) use controller::is_paused;
 pub(crate) use outside::is_announced;
 
@@ -28,10 +28,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
+use futures::StreamExt;
 use tokio::sync::mpsc;
 
 use crate::arguments::Arguments;
-use crate::failure::{Failure, NOT_FOUND};
+use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 use crate::feed::Feed;
 use crate::follower::FollowerUpdate;
 use crate::runner::Runner;
@@ -42,6 +43,8 @@ use queue::Queue;
 /// How long to wait after an object changes before reconciling. One `kubectl apply` changes many
 /// objects, and this delay lets a single round handle them all.
 const DEBOUNCE: Duration = Duration::from_millis(200);
+/// How many finalizers are removed at the same time when Berth is uninstalled.
+const PARALLEL_REQUESTS: usize = 16;
 
 /// The clients and settings that the controllers of all custom resources share.
 struct Context<'a> {
@@ -112,15 +115,29 @@ pub(crate) fn follow(
 /// stopped, because the finalizer would otherwise block namespace deletion forever.
 pub async fn remove_finalizers(arguments: &Arguments) -> Result<(), Error> {
     let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
-    let failed = |failure: Failure| Error::Finalizers(Box::new(failure));
+    let removed = remove_all_finalizers(&kubernetes).await;
+    removed.map_err(|failure| Error::Finalizers(Box::new(failure)))
+}
+
+/// Removes the finalizers with several requests at a time, because a stopping operator has only
+/// seconds for this.
+pub(crate) async fn remove_all_finalizers(kubernetes: &kube::Client) -> Result<(), Failure> {
     for kind in Kind::BERTH_KINDS {
-        let resources = Resources::new(&kubernetes, kind);
-        let list = resources.list().await.map_err(failed)?;
-        for mut object in list.into_iter().flatten() {
-            match resources.set_finalizer(&mut object, false).await {
-                // The object is gone, or its namespace is. In both cases it blocks no namespace.
-                Err(failure) if failure.has_status(NOT_FOUND) => {}
-                removed => removed.map_err(failed)?,
+        let resources = &Resources::new(kubernetes, kind);
+        // Repeat after a conflict, which is usual while Kubernetes is deleting the objects.
+        let mut has_conflict = true;
+        while std::mem::take(&mut has_conflict) {
+            let objects = resources.list().await?.into_iter().flatten();
+            let mut outcomes = futures::stream::iter(objects)
+                .map(|mut object| async move { resources.set_finalizer(&mut object, false).await })
+                .buffer_unordered(PARALLEL_REQUESTS);
+            while let Some(outcome) = outcomes.next().await {
+                match outcome {
+                    // The object is gone, or its namespace is. In both cases it blocks nothing.
+                    Err(failure) if failure.has_status(NOT_FOUND) => {}
+                    Err(failure) if failure.has_status(CONFLICT) => has_conflict = true,
+                    removed => removed?,
+                }
             }
         }
     }

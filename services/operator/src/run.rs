@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::time::Duration;
 
 use berth_client::{Client, FactsSource};
 use tokio::signal::unix::{SignalKind, signal};
@@ -43,11 +44,18 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     // Keep the servers' addresses current on standby operators too, because they also serve the
     // admission webhook.
     let mirror = servers::mirror(arguments, Some(&arguments.lease.lease_namespace), |_| {});
-    tokio::select! {
-        ended = wait_and_lead(arguments, &kubernetes, &runner, &scheduling) => ended?,
+    let departure = uninstall::Departure::new(arguments, &kubernetes);
+    let ended = tokio::select! {
+        ended = wait_and_lead(arguments, &kubernetes, &runner, &scheduling) => ended,
+        never = Box::pin(departure.prepare(&runner)), if arguments.chart.servers.is_some() => match never {},
         never = scheduling.admit_pods() => match never {},
         never = mirror, if arguments.chart.servers.is_some() => match never {},
-    }
+    };
+    // An operator whose roles were deleted may lose its Lease before the signal comes. After an
+    // error it must exit soon, so it waits less for the API server.
+    let limit = Duration::from_secs(if ended.is_ok() { 10 } else { 1 });
+    Box::pin(departure.finish_if_removed(limit)).await;
+    ended?;
     scheduling.linger().await;
     Ok(())
 }
@@ -172,13 +180,13 @@ async fn configure(
         return optional(arguments.objects.enabled.then_some(objects)).await;
     };
     subnets::begin(kubernetes, namespace, berth, runner).await;
+    let source = arguments.chart.network.as_deref();
     let pools = arguments.chart.pools.as_ref();
     let keep_pools =
         pools.map(|file| subnets::keep(kubernetes, berth, runner, Kind::NODE_POOL, file));
     tokio::select! {
         never = objects => never,
-        never = subnets::keep(kubernetes, berth, runner, Kind::VSWITCH, file) => never,
-        never = subnets::keep_chosen(kubernetes, namespace, runner), if arguments.chart.network.is_some() => never,
+        never = subnets::keep_subnets(kubernetes, berth, runner, file, namespace, source) => never,
         never = optional(keep_pools) => never,
         never = remaining_enis::keep_annotation_updated(kubernetes, namespace, berth, runner), if pools.is_some() => never,
     }

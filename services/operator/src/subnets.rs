@@ -8,11 +8,16 @@
 //! This is why the ConfigMap is created before any subnet. Until a subnet exists, no address is
 //! assigned, so a second cluster would do no harm.
 
+mod chosen;
+
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_client::Client;
+use berth_conventions::annotations::VALUES_REFUSED;
+use berth_conventions::reason::Reason;
 use berth_proto::v1::ListVSwitchesRequest;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::PostParams;
@@ -22,9 +27,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::failure::{CONFLICT, Failure, with_timeout};
-use crate::network::{RECORD, recorded_subnets};
-use crate::resources::{Kind, Resources, is_announced, is_paused};
+use crate::resources::{FIELD_MANAGER, Kind, Resources, is_announced, is_paused};
 use crate::runner::Runner;
+use chosen::Chosen;
 
 /// The name of the ConfigMap that records that the cluster has been created. The servers read it at
 /// every start.
@@ -47,6 +52,13 @@ struct Declared {
     name: String,
     #[serde(flatten)]
     spec: Value,
+    /// The field manager under which the spec is applied.
+    #[serde(skip, default = "field_manager")]
+    manager: &'static str,
+}
+
+fn field_manager() -> &'static str {
+    FIELD_MANAGER
 }
 
 /// The reason why the cluster's creation cannot be recorded, or the objects from the Helm values
@@ -102,40 +114,6 @@ pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
     }
 }
 
-/// Runs forever, creating a VSwitch object for each subnet that the operator chose automatically.
-/// An existing object may come from an earlier install, and is left unchanged.
-pub async fn keep_chosen(
-    kubernetes: &kube::Client,
-    namespace: &str,
-    runner: &Runner,
-) -> Infallible {
-    let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
-    let objects = Resources::new(kubernetes, Kind::VSWITCH);
-    let create = async || -> Result<(), Failure> {
-        let record = with_timeout(maps.get_opt(RECORD))
-            .await?
-            .and_then(|record| record.data);
-        for subnet in record
-            .as_ref()
-            .and_then(recorded_subnets)
-            .unwrap_or_default()
-        {
-            if objects.get(&subnet.name).await?.is_none() {
-                let mut spec = json!(subnet);
-                spec.as_object_mut().and_then(|spec| spec.remove("name"));
-                objects
-                    .apply(&subnet.name, json!({MANAGED_BY: OPERATOR}), spec)
-                    .await?;
-            }
-        }
-        Ok(())
-    };
-    runner
-        .task("create the VSwitch object of the chosen subnet")
-        .run(create)
-        .await
-}
-
 /// Returns true if the operator created the object, from the Helm values or from its automatic
 /// choice of subnets.
 pub fn is_managed(object: &DynamicObject) -> bool {
@@ -143,6 +121,40 @@ pub fn is_managed(object: &DynamicObject) -> bool {
         .labels()
         .get(MANAGED_BY)
         .is_some_and(|by| by == OPERATOR)
+}
+
+/// Runs forever, applying a VSwitch object for each entry in `file`, and for each subnet that Berth
+/// chose. `source` is the name of the chart's ConfigMap in `namespace`, if there is one.
+pub async fn keep_subnets(
+    kubernetes: &kube::Client,
+    berth: &Client,
+    runner: &Runner,
+    file: &Path,
+    namespace: &str,
+    source: Option<&str>,
+) -> Infallible {
+    let Some(source) = source else {
+        return keep(kubernetes, berth, runner, Kind::VSWITCH, file).await;
+    };
+    let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
+    let task = runner.task("wait for the choice of a subnet");
+    task.every(BEGIN_EVERY)
+        .until(async || {
+            Chosen::read(&maps, source)
+                .await
+                .map(|chosen| !chosen.is_pending())
+        })
+        .await;
+    let objects = Resources::new(kubernetes, Kind::VSWITCH);
+    let apply_all = async || -> Result<(), Trouble> {
+        let chosen = Chosen::read(&maps, source).await?;
+        runner.set_finding(Reason::ValuesRefused, "defaultSubnet", chosen.refusal());
+        let mut declared = read(file)?;
+        declared.extend(chosen.changes(&objects).await?);
+        apply(&objects, berth, runner, Kind::VSWITCH, declared).await
+    };
+    let task = runner.task("create VSwitch objects from the Helm values");
+    task.every(APPLY_EVERY).run(apply_all).await
 }
 
 /// Runs forever, applying an object of the given kind for each entry in `file`. The file is read
@@ -157,50 +169,83 @@ pub async fn keep(
     let objects = Resources::new(kubernetes, kind);
     let task = runner.task(format!("create {} objects from the Helm values", kind.name));
     task.every(APPLY_EVERY)
-        .run(async || apply(&objects, berth, kind, file).await)
+        .run(async || apply(&objects, berth, runner, kind, read(file)?).await)
         .await
 }
 
+fn read(file: &Path) -> Result<Vec<Declared>, Trouble> {
+    let text = berth_conventions::input::text_file(file)
+        .map_err(|error| Trouble::File(file.into(), error))?;
+    serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))
+}
+
+/// Applies each entry. Those that Kubernetes refuses become a finding, and their objects get an
+/// annotation, so that they do not claim to match the Helm values.
 async fn apply(
     objects: &Resources,
     berth: &Client,
+    runner: &Runner,
     kind: Kind,
-    file: &Path,
+    mut declared: Vec<Declared>,
 ) -> Result<(), Trouble> {
-    let text = berth_conventions::input::text_file(file)
-        .map_err(|error| Trouble::File(file.into(), error))?;
-    let mut declared: Vec<Declared> =
-        serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))?;
     declared.sort_by_key(|entry| is_announced(&entry.spec));
-    for Declared { name, spec } in declared {
-        let labels = json!({MANAGED_BY: OPERATOR});
-        let status = match objects.apply(&name, labels, spec).await {
-            Ok(()) => continue,
-            Err(Failure::Refused(status)) => status,
-            Err(failure) => return Err(failure.into()),
-        };
-        let mut note = format!(
-            "Kubernetes rejected the {} {name} from the Helm values: {}; correct the value, and run `helm upgrade`",
-            kind.name, status.message
-        );
-        match objects.get(&name).await? {
-            Some(object) if status.message.contains(IMMUTABLE) => {
-                if is_replaceable(&object, berth).await? {
-                    // Delete the object, so that the next round recreates it from the Helm values.
-                    objects.delete(&object).await?;
-                    continue;
-                }
-                note += &format!(
-                    ". To replace it, cordon the nodes, delete its pods and claims, run `kubectl delete vswitch {name}`, and uncordon the \
-                     nodes when the operator has created it again"
-                );
-                objects.warn(&object, "ValuesRefused", &note).await;
-            }
-            Some(object) => objects.warn(&object, "ValuesRefused", &note).await,
-            None => objects.warn_of_definition("ValuesRefused", &note).await,
+    let mut refusals = BTreeMap::new();
+    for entry in declared {
+        let name = entry.name.clone();
+        if let Some(note) = try_apply(objects, berth, kind, entry).await? {
+            refusals.insert(name, note);
+        }
+    }
+    let message = Vec::from_iter(refusals.values().map(String::as_str)).join(". ");
+    let message = Some(message).filter(|message| !message.is_empty());
+    runner.set_finding(Reason::ValuesRefused, kind.plural, message);
+    for object in objects.list().await?.unwrap_or_default() {
+        let note = refusals.get(&object.name_any());
+        if object.annotations().get(VALUES_REFUSED) != note {
+            let note = note.map(String::as_str);
+            objects.annotate(&object, VALUES_REFUSED, note).await?;
         }
     }
     Ok(())
+}
+
+/// Applies one entry. Returns an explanation for the user if Kubernetes refuses it.
+async fn try_apply(
+    objects: &Resources,
+    berth: &Client,
+    kind: Kind,
+    entry: Declared,
+) -> Result<Option<String>, Trouble> {
+    let name = &entry.name;
+    let labels = json!({MANAGED_BY: OPERATOR});
+    let status = match objects.apply(entry.manager, name, labels, entry.spec).await {
+        Ok(()) => return Ok(None),
+        // A status from 500 on is an outage, and says nothing about the values.
+        Err(Failure::Refused(status)) if status.code < 500 => status,
+        Err(failure) => return Err(failure.into()),
+    };
+    let mut note = format!(
+        "Kubernetes rejected the {} {name} from the Helm values: {}; correct the value, and run `helm upgrade`",
+        kind.name, status.message
+    );
+    let reason = Reason::ValuesRefused.name();
+    let Some(object) = objects.get(name).await? else {
+        objects.warn_of_definition(reason, &note).await;
+        return Ok(Some(note));
+    };
+    if status.message.contains(IMMUTABLE) {
+        if is_replaceable(&object, berth).await? {
+            // Delete the object, so that the next round recreates it from the Helm values.
+            objects.delete(&object).await?;
+            return Ok(None);
+        }
+        note += &format!(
+            ". To replace it, cordon the nodes, delete its pods and claims, run `kubectl delete vswitch {name}`, and uncordon the \
+             nodes when the operator has created it again"
+        );
+    }
+    objects.warn(&object, reason, &note).await;
+    Ok(Some(note))
 }
 
 /// Returns true if a VSwitch object from the Helm values can safely be deleted and recreated. That

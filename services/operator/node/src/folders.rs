@@ -15,13 +15,15 @@ const BIN_DIR: &str = "/opt/cni/bin";
 /// The file that lists the files Berth has installed on this node, one path per line.
 /// `berth-agent clean-up` reads it to know what to remove. No container that has a Kubernetes token
 /// can write to it.
-const INSTALLED: &str = "/var/lib/cni/berth-files";
+pub(crate) const INSTALLED: &str = "/var/lib/cni/berth-files";
 
 /// The folders from which the container runtime loads CNI configurations and plugins.
 pub struct Folders {
     pub conf_dir: PathBuf,
     pub bin_dirs: Vec<PathBuf>,
     pub source: Source,
+    /// True if containerd creates a CNI configuration from its setting `conf_template`.
+    pub has_template: bool,
 }
 
 /// Where the CNI folder paths came from: the container runtime, the user's flags, or the defaults.
@@ -41,10 +43,12 @@ impl Folders {
                 conf_dir: runtime.conf_dir.clone(),
                 bin_dirs: runtime.bin_dirs.clone(),
                 source: Source::Runtime,
+                has_template: runtime.has_template,
             },
             None => Self {
                 conf_dir: node.conf_dir.clone().unwrap_or(CONF_DIR.into()),
                 bin_dirs: vec![node.bin_dir.clone().unwrap_or(BIN_DIR.into())],
+                has_template: false,
                 source: if node.bin_dir.is_some() {
                     Source::User
                 } else {

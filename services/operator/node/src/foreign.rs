@@ -52,20 +52,42 @@ pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
         ));
     }
     let beside = Beside::parse(&ours["plugins"][0]["beside"]).ok()?;
-    let has_other = all
-        .iter()
-        .any(|other| other != file && conflist::is_cluster_network(&read_json(other)));
     let other_advice = if loaded.is_some() {
         "network.beside.serve=all"
     } else {
         "network.confDir and network.binDir to the runtime's folders"
     };
-    (beside.serve != Serve::All && !has_other).then(|| {
+    (beside.serve != Serve::All && !has_other_network(file)).then(|| {
         format!(
             "network.beside is set, but {} has no other network; start that network, or set the Helm value {other_advice}",
             folder.display()
         )
     })
+}
+
+/// Returns true if the folder of Berth's `file` also has another pod network's configuration.
+pub fn has_other_network(file: &Path) -> bool {
+    let all = configurations(file.parent().unwrap_or(file));
+    all.iter()
+        .any(|other| other != file && conflist::is_cluster_network(&read_json(other)))
+}
+
+/// Returns true if the other pod network's configuration sorts before Berth's `file`, and Berth may
+/// go before it.
+///
+/// Berth must not if there are several such configurations, because the first one may then wrap the
+/// next, as those of Multus and Istio do. Cilium needs the user's decision.
+pub fn sorts_before(file: &Path) -> bool {
+    let mut others = configurations(file.parent().unwrap_or(file));
+    others.retain(|other| !uses_berth(other) && conflist::is_cluster_network(&read_json(other)));
+    let [other] = &others[..] else {
+        return false;
+    };
+    let network = read_json(other);
+    let plugin = conflist::main_plugin(&network)["type"]
+        .as_str()
+        .unwrap_or_default();
+    other.as_path() < file && !plugin.starts_with("multus") && plugin != "cilium-cni"
 }
 
 /// Checks whether installing `ours` at `target` would take new pods away from another pod network.

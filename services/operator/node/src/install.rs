@@ -15,7 +15,7 @@ use tracing::info;
 use super::Node;
 use super::conflist::{self, PLUGIN};
 use super::folders::Folders;
-use super::foreign::{check_order, displaced};
+use super::foreign::{check_order, displaced, has_other_network, sorts_before};
 use crate::files::{read_json, replace};
 
 /// The name of a file next to berth-cni that holds the cluster's name. berth-cni reads it if its
@@ -24,6 +24,10 @@ const CLUSTER_FILE: &str = "berth-cni.cluster";
 /// The name of the loopback plugin, which containerd runs for every pod. berth-cni can act as this
 /// plugin if it is missing.
 const LOOPBACK: &str = "loopback";
+/// The default name of Berth's CNI configuration, and the name that replaces it if the other pod
+/// network's file sorts before it, as minikube's `1-k8s.conflist` does.
+const DEFAULT_FILE: &str = "10-berth.conflist";
+const EARLIER_FILE: &str = "00-berth.conflist";
 /// The timeout of a status request to the agent.
 const STATUS_WITHIN: Duration = Duration::from_secs(5);
 const PROGRAM_MODE: u32 = 0o755;
@@ -66,7 +70,13 @@ impl Installation {
     /// Returns the path at which the CNI configuration is installed in `conf_dir`, or `None` if
     /// there is no configuration to install.
     pub fn target(&self, conf_dir: &Path) -> Option<PathBuf> {
-        let name = self.node.conflist.as_ref()?.file_name()?;
+        let mut name = self.node.conflist.as_ref()?.file_name()?;
+        if name == DEFAULT_FILE
+            && self.node.beside_cidrs.is_some()
+            && sorts_before(&conf_dir.join(name))
+        {
+            name = EARLIER_FILE.as_ref();
+        }
         (!self.node.secondary_only).then(|| conf_dir.join(name))
     }
 
@@ -211,6 +221,7 @@ impl Installation {
         let mut ours: Value = serde_json::from_slice(&content)
             .map_err(|error| format!("{} is not valid JSON: {error}", source.display()))?;
         self.check_beside(&ours)?;
+        check_template(&ours, target, folders)?;
         if self.is_on_node
             && let Some(Value::Object(beside)) = ours.pointer_mut("/plugins/0/beside")
         {
@@ -315,6 +326,22 @@ impl Installation {
         request.node.clone_from(&self.node.name);
         Client::new(options)?.status(request).await
     }
+}
+
+/// Returns an error if containerd has yet to create the other pod network's configuration from its
+/// `conf_template`. It does that only while it finds no configuration, so Berth's file would leave
+/// the other pods without a network for good.
+fn check_template(network: &Value, target: &Path, folders: &Folders) -> Result<(), String> {
+    let beside = &network["plugins"][0]["beside"];
+    if folders.has_template
+        && beside.is_object()
+        && beside["serve"] != "all"
+        && !has_other_network(target)
+    {
+        return Err("containerd has not yet created the other network from its conf_template; check that this Node has a \
+            podCIDR, or set the Helm value network.beside.serve=all".to_owned());
+    }
+    Ok(())
 }
 
 /// Reads the CNI configuration at `target`, where Berth installs its file.

@@ -9,11 +9,13 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod data_path;
+pub mod declared_ranges;
 pub mod files;
 pub mod folders;
 pub mod install;
 pub mod installer;
 pub mod network_probe;
+pub mod removal;
 pub mod runtime;
 
 mod conflist;

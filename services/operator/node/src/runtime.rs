@@ -28,6 +28,8 @@ pub struct Runtime {
     pub bin_dirs: Vec<PathBuf>,
     /// The CNI configuration that new pods get, or `Null` if the runtime has loaded none.
     pub network: Value,
+    /// True if containerd creates a CNI configuration from its setting `conf_template`.
+    pub has_template: bool,
 }
 
 /// The `StatusRequest` message of the Container Runtime Interface (CRI).
@@ -85,10 +87,12 @@ pub async fn query(socket: &str) -> Result<Option<Runtime>, Box<dyn Error>> {
         Ok::<StatusResponse, Box<dyn Error>>(answer.into_inner())
     };
     let status = timeout(ANSWER_WITHIN, call).await??;
-    Ok(status.info.get("cniconfig").and_then(|text| parse(text)))
+    let info = |key: &str| status.info.get(key).map_or("", String::as_str);
+    Ok(parse(info("cniconfig"), info("config")))
 }
 
-fn parse(cniconfig: &str) -> Option<Runtime> {
+fn parse(cniconfig: &str, config: &str) -> Option<Runtime> {
+    let config: Value = serde_json::from_str(config).unwrap_or_default();
     let settings: Value = serde_json::from_str(cniconfig).ok()?;
     let folder =
         |path: &Value| Some(PathBuf::from(path.as_str()?)).filter(|path| path.is_absolute());
@@ -101,6 +105,9 @@ fn parse(cniconfig: &str) -> Option<Runtime> {
         conf_dir: folder(&settings["PluginConfDir"])?,
         bin_dirs,
         network: network.unwrap_or_default(),
+        has_template: config["cni"]["confTemplate"]
+            .as_str()
+            .is_some_and(|path| !path.is_empty()),
     };
     (!runtime.bin_dirs.is_empty()).then_some(runtime)
 }
@@ -137,9 +144,11 @@ mod tests {
             "PluginConfDir": "/etc/cni/net.d",
             "Networks": [loaded("loopback"), loaded("flannel")],
         });
-        let runtime = parse(&status.to_string()).expect("it has folders");
+        let runtime =
+            parse(&status.to_string(), r#"{"cni": {"confTemplate": ""}}"#).expect("it has folders");
+        assert!(!runtime.has_template);
         assert_eq!(runtime.bin_dirs.len(), 2);
         assert_eq!(runtime.network, network("flannel"));
-        assert_eq!(parse("{}"), None);
+        assert_eq!(parse("{}", ""), None);
     }
 }

@@ -45,9 +45,14 @@ pub fn read(text: Option<&String>) -> Result<Option<Beside>, String> {
 }
 
 /// Parses the user's `network.beside` setting from `given`. Lists that the user left empty are
-/// filled from `chosen`, which the operator chose automatically during the install. Returns `None`
-/// if neither setting lists the other network's CIDRs.
-pub fn complete(given: &str, chosen: Option<&String>) -> Result<Option<Beside>, String> {
+/// filled from `chosen`, which the operator chose automatically during the install. The
+/// namespaces that may opt in are filled only if `fills_opt_in` is true. Returns `None` if neither
+/// setting lists the other network's CIDRs.
+pub fn complete(
+    given: &str,
+    chosen: Option<&String>,
+    fills_opt_in: bool,
+) -> Result<Option<Beside>, String> {
     let Ok(mut beside) = Beside::parse(&serde_json::from_str(given).unwrap_or_default()) else {
         return read(Some(&given.to_owned()));
     };
@@ -55,7 +60,7 @@ pub fn complete(given: &str, chosen: Option<&String>) -> Result<Option<Beside>, 
     if beside.cidrs.is_empty() {
         beside.cidrs = chosen.cidrs;
     }
-    if beside.opt_in_namespaces.is_empty() {
+    if fills_opt_in && beside.opt_in_namespaces.is_empty() {
         beside.opt_in_namespaces = chosen.opt_in_namespaces;
     }
     if beside.cidrs.is_empty() {

@@ -1,4 +1,4 @@
-//! Handles an install whose Helm values have no subnets. It inspects the cluster, lets [`decide`]
+//! Handles an install in which Berth chooses its own subnet. It inspects the cluster, lets [`decide`]
 //! choose the subnets and network settings, and stores the result in the ConfigMap [`DECISION`].
 //!
 //! The agents' pods wait for that ConfigMap, so no node is changed before the choice is made. Its
@@ -8,6 +8,8 @@
 mod cluster;
 mod decide;
 mod neighbours;
+mod ranges;
+mod subnet;
 #[cfg(test)]
 mod tests;
 
@@ -16,7 +18,6 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, Resource};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -25,7 +26,8 @@ use super::plan::{self, Data, Values};
 use crate::failure::{Failure, with_timeout};
 use cluster::Cluster;
 pub use decide::Decision;
-use decide::UndecidedReason;
+use decide::{Given, UndecidedReason};
+pub use subnet::{DefaultSubnet, Subnet};
 
 pub const DECISION: &str = "berth-decision";
 const AGENTS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=agent";
@@ -36,18 +38,6 @@ const MAX_INSPECTION_PAUSE: Duration = Duration::from_secs(20);
 /// of each agent pod, so repeating it means deleting all pending agent pods. That is costly, so the
 /// pause starts short and grows to this value.
 const SURVEY_EVERY: Duration = Duration::from_secs(300);
-
-/// A subnet that Berth has chosen automatically, with the same keys as in the Helm values.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Subnet {
-    pub name: String,
-    pub zone: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub cidr: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ipv6_cidr: Option<String>,
-}
 
 /// Tracks the attempts to choose the subnets for an install that has none, so that retries can back
 /// off.
@@ -79,11 +69,17 @@ impl FirstInstall {
             return Ok(Err(last.message.clone()));
         }
         let cluster = Cluster::read(kubernetes, namespace).await?;
-        let doubt =
-            match decide::decide(&cluster, values.given_cidrs(), plan::recorded_port(record)) {
-                Ok(decision) => return Ok(Ok(decision)),
-                Err(doubt) => doubt,
-            };
+        let given = Given {
+            other_cidrs: values.given_cidrs().to_vec(),
+            default_subnet: values.subnets.default_subnet.clone(),
+            listed_names: values.subnets.listed_names(),
+            listed_cidrs: values.subnets.listed_cidrs(),
+            last_port: plan::recorded_port(record),
+        };
+        let doubt = match decide::decide(&cluster, &given) {
+            Ok(decision) => return Ok(Ok(decision)),
+            Err(doubt) => doubt,
+        };
         let now = Instant::now();
         let state = self.undecided.get_or_insert(Undecided {
             message: String::new(),
@@ -97,7 +93,11 @@ impl FirstInstall {
             warn!("{}", state.message);
         }
         let pause = (state.since.elapsed() / 4).clamp(MAX_INSPECTION_PAUSE, SURVEY_EVERY);
-        if matches!(doubt, UndecidedReason::Unsure(_)) && state.surveyed_at.elapsed() >= pause {
+        if matches!(
+            doubt,
+            UndecidedReason::Unsure(_) | UndecidedReason::Range(_)
+        ) && state.surveyed_at.elapsed() >= pause
+        {
             let pods = Api::<Pod>::namespaced(kubernetes.clone(), namespace);
             let waiting = ListParams::default()
                 .labels(AGENTS)
@@ -138,28 +138,9 @@ pub async fn store(
 /// Returns the automatically chosen settings as arguments for Helm's `--set`, with which the user
 /// can reproduce the install.
 pub fn chosen_values(record: &Data) -> Vec<String> {
-    let Some(subnets) = plan::recorded_subnets(record) else {
+    let Some(mut values) = plan::recorded_subnet_values(record) else {
         return Vec::new();
     };
-    let mut values = Vec::new();
-    for (index, subnet) in subnets.iter().enumerate() {
-        let keys = [
-            (
-                "name",
-                Some(&subnet.name).filter(|name| *name != decide::NAME),
-            ),
-            (
-                "zone",
-                Some(&subnet.zone).filter(|zone| *zone != decide::ZONE),
-            ),
-            ("cidr", subnet.cidr.as_ref()),
-            ("ipv6Cidr", subnet.ipv6_cidr.as_ref()),
-        ];
-        values.extend(
-            keys.iter()
-                .filter_map(|(key, value)| Some(format!("subnets[{index}].{key}={}", (*value)?))),
-        );
-    }
     values.extend(plan::recorded_port(record).map(|port| format!("network.vxlanPort={port}")));
     if let Ok(Some(beside)) = beside::read(record.get(beside::KEY)) {
         values.push(format!("network.beside.serve={}", beside.serve.as_str()));

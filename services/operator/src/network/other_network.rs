@@ -9,17 +9,18 @@ use kube::Api;
 use kube::api::{ListParams, ObjectMeta};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 
+use super::calico;
 use crate::failure::{Failure, NOT_FOUND, with_timeout};
 
-/// The API group, version and resource name of each policy kind that Calico or Cilium enforces but
-/// Berth does not.
-const POLICY_KINDS: [[&str; 3]; 6] = [
-    ["crd.projectcalico.org", "v1", "networkpolicies"],
-    ["crd.projectcalico.org", "v1", "globalnetworkpolicies"],
+/// The resource names of the policy kinds that Calico enforces but Berth does not.
+const CALICO_POLICY_KINDS: [&str; 2] = ["networkpolicies", "globalnetworkpolicies"];
+/// The API group, version and resource name of each other policy kind that Berth does not enforce.
+const POLICY_KINDS: [[&str; 3]; 5] = [
     ["cilium.io", "v2", "ciliumnetworkpolicies"],
     ["cilium.io", "v2", "ciliumclusterwidenetworkpolicies"],
     [ADMIN_GROUP, "v1alpha1", "adminnetworkpolicies"],
     [ADMIN_GROUP, "v1alpha1", "baselineadminnetworkpolicies"],
+    [ADMIN_GROUP, "v1alpha2", "clusternetworkpolicies"],
 ];
 const ADMIN_GROUP: &str = "policy.networking.k8s.io";
 /// The number of Nodes to inspect. A network has the same settings on most nodes, so a sample is
@@ -52,10 +53,14 @@ pub async fn describe(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     fact
 }
 
-/// Checks each kind in `POLICY_KINDS`. The result for a kind is its kubectl name if at least one
-/// such object exists, and otherwise `None`.
+/// Checks each kind of policy that Berth does not enforce. The result for a kind is its kubectl
+/// name if the administrator has written such a policy, and otherwise `None`.
 pub async fn policy_kinds(kubernetes: &kube::Client) -> Vec<Result<Option<String>, Failure>> {
-    let kinds = POLICY_KINDS.map(async |[group, version, plural]| {
+    let of_calico = CALICO_POLICY_KINDS.map(async |plural| {
+        let found = calico::find(kubernetes, plural, calico::is_user_policy, 1).await?;
+        Ok((!found.objects.is_empty()).then_some(found.kind))
+    });
+    let others = POLICY_KINDS.map(async |[group, version, plural]| {
         let kind =
             ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, ""), plural);
         let objects = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
@@ -64,7 +69,9 @@ pub async fn policy_kinds(kubernetes: &kube::Client) -> Vec<Result<Option<String
             first => Ok((!first?.items.is_empty()).then(|| format!("{plural}.{group}"))),
         }
     });
-    join_all(kinds).await
+    let (mut kinds, others) = tokio::join!(join_all(of_calico), join_all(others));
+    kinds.extend(others);
+    kinds
 }
 
 /// Returns true if the Node's annotations show that Flannel or Calico encrypts pod traffic.

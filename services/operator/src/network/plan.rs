@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::first_install::{Decision, Subnet};
-use super::{PolicyMode, beside};
+use super::{PolicyMode, SubnetValues, beside};
 
 /// The `data` field of a ConfigMap.
 pub type Data = BTreeMap<String, String>;
@@ -46,12 +46,15 @@ const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
 /// automatically, which it does when Berth is installed without subnets. The agents default
 /// to 4789.
 const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
-/// The key for a JSON list of subnets. It appears in three ConfigMaps:
-/// - In the chart's ConfigMap, it holds the subnets from the Helm values.
-/// - In `berth-decision`, it holds the subnets that the operator chose automatically.
-/// - In `berth-node`, it also holds the automatically chosen subnets, but only while the Helm
-///   values list none.
+/// The key for the JSON list of the subnets that the operator chose automatically, in the
+/// ConfigMap `berth-decision`.
 const SUBNETS: &str = "subnets.json";
+/// The `berth-node` key for the arguments of Helm's `--set` that describe the chosen subnets, one
+/// on each line. It is absent if the operator chose none, or if the Helm values now list them all.
+const SUBNET_VALUES: &str = "chosenSubnetValues";
+/// The `berth-node` key that is present while `network.beside.optInNamespaces` comes from the
+/// operator's decision, and not from the Helm values.
+const OPT_IN_IS_CHOSEN: &str = "optInIsChosen";
 const OUR_PLUGIN: &str = "berth-cni";
 /// The plugin type that stands for `network.mode=secondary`, in which another project provides the
 /// main CNI plugin.
@@ -94,9 +97,6 @@ pub struct Values {
     mtu: Option<u32>,
     vxlan_port: Option<u16>,
     policy: Option<PolicyMode>,
-    /// The CIDRs of all pod subnets, read from `subnets.json`.
-    #[serde(skip)]
-    pod_cidrs: Vec<String>,
     #[serde(skip)]
     scheduling: Option<String>,
     /// The data path from the Helm values. It has its own key in the chart's ConfigMap, because an
@@ -107,9 +107,11 @@ pub struct Values {
     flows: Option<String>,
     #[serde(skip)]
     beside: Option<Beside>,
-    /// True if the Helm values have no subnets, so the operator must choose them.
     #[serde(skip)]
-    pub is_automatic: bool,
+    pub subnets: SubnetValues,
+    /// The CIDRs of all pod subnets: those in the Helm values, and those that the operator chose.
+    #[serde(skip)]
+    pod_cidrs: Vec<String>,
     /// The subnets that the operator chose automatically, or `None` if it has not chosen any.
     #[serde(skip)]
     chosen: Option<Vec<Subnet>>,
@@ -119,11 +121,20 @@ pub struct Values {
     /// automatically. It supplies the keys that the Helm values omit.
     #[serde(skip)]
     chosen_beside: Option<String>,
+    #[serde(skip)]
+    is_opt_in_chosen: bool,
 }
 
-/// Returns the automatically chosen subnets that are stored in `record`, if there are any.
-pub fn recorded_subnets(record: &Data) -> Option<Vec<Subnet>> {
-    read_key(record, SUBNETS).ok()
+/// Returns the automatically chosen subnets that are stored in `decision`, if there are any.
+pub fn recorded_subnets(decision: &Data) -> Option<Vec<Subnet>> {
+    read_key(decision, SUBNETS).ok()
+}
+
+/// Returns the arguments of Helm's `--set` that describe the chosen subnets, or `None` if `record`
+/// has none.
+pub fn recorded_subnet_values(record: &Data) -> Option<Vec<String>> {
+    let lines = record.get(SUBNET_VALUES)?.lines();
+    Some(lines.map(str::to_owned).collect())
 }
 
 pub fn recorded_port(record: &Data) -> Option<u16> {
@@ -158,7 +169,7 @@ pub fn recorded_scheduling(record: &Data) -> Option<bool> {
     record.get(SCHEDULING)?.parse().ok()
 }
 
-fn read_key<T: DeserializeOwned>(data: &Data, key: &str) -> Result<T, String> {
+pub fn read_key<T: DeserializeOwned>(data: &Data, key: &str) -> Result<T, String> {
     let text = data.get(key).ok_or_else(|| format!("{key} is missing"))?;
     serde_json::from_str(text).map_err(|error| format!("{key}: {error}"))
 }
@@ -259,17 +270,14 @@ impl fmt::Display for NetworkChoice {
 impl Values {
     /// Parses the values from the data of the chart's ConfigMap.
     pub fn read(data: &Data) -> Result<Self, String> {
-        let subnets: Vec<Value> = read_key(data, SUBNETS)?;
+        let subnets = SubnetValues::read(data)?;
         let setting: Value = read_key(data, beside::KEY).unwrap_or_default();
-        let cidrs = subnets
-            .iter()
-            .flat_map(|subnet| [&subnet["cidr"], &subnet["ipv6Cidr"]]);
         Ok(Self {
-            pod_cidrs: cidrs.filter_map(Value::as_str).map(str::to_owned).collect(),
+            pod_cidrs: subnets.listed_cidrs(),
+            subnets,
             scheduling: data.get(SCHEDULING).cloned(),
             data_path: data.get("dataPath").cloned(),
             flows: data.get("flows").cloned(),
-            is_automatic: data.contains_key("automatic"),
             given_cidrs: Beside::parse(&setting).unwrap_or_default().cidrs,
             ..read_key(data, "network.json")?
         })
@@ -283,25 +291,35 @@ impl Values {
 
     /// Adds the settings that the operator chose automatically: the subnets, and the setting for
     /// running beside another network. It also adds a default route for each IP family of the
-    /// subnets, unless the Helm values list routes.
+    /// subnets, unless the Helm value `network.routes` is set.
     pub fn apply_decision(&mut self, decision: &Data) {
-        let subnets = recorded_subnets(decision).unwrap_or_default();
+        let chosen = recorded_subnets(decision).unwrap_or_default();
+        let mut chosen = self.subnets.default_subnet.adjust(chosen);
+        chosen.retain(|subnet| !self.subnets.lists(&subnet.name));
         self.chosen_beside = decision.get(beside::KEY).cloned();
-        let mut routes = Vec::new();
-        let ipv4 = Vec::from_iter(subnets.iter().filter_map(|subnet| subnet.cidr.clone()));
-        let ipv6 = Vec::from_iter(subnets.iter().filter_map(|subnet| subnet.ipv6_cidr.clone()));
-        for (cidrs, everything) in [(ipv4, "0.0.0.0/0"), (ipv6, "::/0")] {
-            routes.extend(cidrs.first().map(|_| json!({"dst": everything})));
-            self.pod_cidrs.extend(cidrs);
+        let cidrs = chosen
+            .iter()
+            .flat_map(|subnet| [&subnet.cidr, &subnet.ipv6_cidr]);
+        self.pod_cidrs.extend(cidrs.flatten().cloned());
+        if self.subnets.has_default_routes {
+            let has_family = |is_ipv6| {
+                self.pod_cidrs
+                    .iter()
+                    .any(|cidr| cidr.contains(':') == is_ipv6)
+            };
+            let routes = [("0.0.0.0/0", false), ("::/0", true)]
+                .into_iter()
+                .filter(|&(_, is_ipv6)| has_family(is_ipv6))
+                .map(|(everything, _)| json!({"dst": everything}));
+            self.ipam.insert("routes".to_owned(), routes.collect());
         }
-        self.ipam.entry("routes").or_insert(routes.into());
-        self.chosen = Some(subnets);
+        self.chosen = Some(chosen);
     }
 
     /// Returns true if the subnets must be chosen automatically and that has not happened yet, so
     /// the nodes must wait.
     pub fn is_undecided(&self) -> bool {
-        self.is_automatic && self.chosen.is_none()
+        self.subnets.is_automatic && self.chosen.is_none()
     }
 
     /// Returns the `berth-node` entry for the VXLAN port, or `None` if `record` has none. The entry
@@ -327,7 +345,7 @@ impl Values {
         match (self.choice.clone(), recorded) {
             (Some(own), Some(kept)) if own.only_if_bridge && kept.plugin_type() != "bridge" => kept,
             (Some(choice), _) | (None, Some(choice)) => choice,
-            (None, None) if has_run && !self.is_automatic => NetworkChoice::bridge(),
+            (None, None) if has_run && !self.subnets.is_automatic => NetworkChoice::bridge(),
             (None, None) => NetworkChoice::overlay(),
         }
     }
@@ -395,9 +413,17 @@ impl Values {
         choice: &NetworkChoice,
     ) -> Result<(), String> {
         let recorded = record.get(beside::KEY);
-        self.beside = match source.get(beside::KEY) {
-            Some(given) if self.is_automatic => {
-                beside::complete(given, self.chosen_beside.as_ref().or(recorded))?
+        let given = source.get(beside::KEY);
+        let names_opt_in = read_key(source, beside::KEY)
+            .and_then(|setting| Beside::parse(&setting))
+            .is_ok_and(|setting| !setting.opt_in_namespaces.is_empty());
+        // With only `subnets`, a list that the user has emptied must not be filled again. So the
+        // decision supplies the list only if it did so until now.
+        let may_choose = self.subnets.is_automatic || record.contains_key(OPT_IN_IS_CHOSEN);
+        self.is_opt_in_chosen = self.chosen.is_some() && may_choose && !names_opt_in;
+        self.beside = match given {
+            Some(given) if self.subnets.is_automatic || self.chosen.is_some() => {
+                beside::complete(given, self.chosen_beside.as_ref().or(recorded), may_choose)?
             }
             given => beside::read(given.or(recorded))?,
         };
@@ -455,6 +481,10 @@ impl Values {
                 "BERTH_AGENT_BESIDE_CIDRS",
                 setting.map(|config| config.cidrs.join(",")),
             ),
+            (
+                OPT_IN_IS_CHOSEN,
+                self.is_opt_in_chosen.then(|| "true".to_owned()),
+            ),
             (CHOICE, Some(json!(choice).to_string())),
             (SERVICE_CIDRS, Some(service_cidrs.join(","))),
             (
@@ -462,8 +492,10 @@ impl Values {
                 (!is_secondary && !self.is_undecided()).then_some(conflist),
             ),
             (
-                SUBNETS,
-                self.chosen.as_ref().map(|all| json!(all).to_string()),
+                SUBNET_VALUES,
+                self.chosen
+                    .as_ref()
+                    .map(|all| self.subnets.helm_values(all).join("\n")),
             ),
             (
                 "BERTH_AGENT_SECONDARY_ONLY",

@@ -22,7 +22,7 @@ const VERSION: &str = "v1beta1";
 /// such as a subnet or a claim. The finalizer keeps a deleted object in Kubernetes until that
 /// ledger entry has been deleted too.
 const FINALIZER: &str = "berth.io/ledger";
-const FIELD_MANAGER: &str = "berth-operator";
+pub const FIELD_MANAGER: &str = "berth-operator";
 /// The number of objects to request per page of a list.
 const PAGE_SIZE: u32 = 500;
 
@@ -100,12 +100,6 @@ impl Kind {
         version: "v1alpha1",
         name: "IPAMClaim",
         plural: "ipamclaims",
-    };
-    pub(crate) const CALICO_POOL: Self = Self {
-        group: "crd.projectcalico.org",
-        version: "v1",
-        name: "IPPool",
-        plural: "ippools",
     };
     pub(super) const BERTH_KINDS: [Self; 7] = [
         Self::VSWITCH,
@@ -238,15 +232,34 @@ impl Resources {
 
     /// Creates or updates a cluster-scoped object with server-side apply. Other fields that other
     /// clients have set are preserved.
-    pub async fn apply(&self, name: &str, labels: Value, spec: Value) -> Result<(), Failure> {
+    pub async fn apply(
+        &self,
+        manager: &str,
+        name: &str,
+        labels: Value,
+        spec: Value,
+    ) -> Result<(), Failure> {
         let object = Patch::Apply(json!({
             "apiVersion": self.resource.api_version,
             "kind": self.resource.kind,
             "metadata": {"name": name, "labels": labels},
             "spec": spec,
         }));
-        let parameters = PatchParams::apply(FIELD_MANAGER).force();
+        let parameters = PatchParams::apply(manager).force();
         with_timeout(self.api(None).patch(name, &parameters, &object)).await?;
+        Ok(())
+    }
+
+    /// Sets an annotation of the object, or removes it if `value` is `None`.
+    pub async fn annotate(
+        &self,
+        object: &DynamicObject,
+        key: &str,
+        value: Option<&str>,
+    ) -> Result<(), Failure> {
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {key: value}}}));
+        let api = self.api(object.namespace());
+        with_timeout(api.patch(&object.name_any(), &PatchParams::default(), &patch)).await?;
         Ok(())
     }
 

@@ -89,7 +89,8 @@ async fn copy(
     }
     let spec = original.data["spec"].clone();
     let labels = json!({COPY_OF: mark, DEFINITION: definition.as_deref().unwrap_or_default()});
-    ours.apply(&original.name_any(), labels, spec).await
+    ours.apply(super::FIELD_MANAGER, &original.name_any(), labels, spec)
+        .await
 }
 
 fn find_by_name<'a>(all: &'a [DynamicObject], object: &DynamicObject) -> Option<&'a DynamicObject> {

@@ -25,7 +25,15 @@ The kinds of `berth.io/v1beta1`. [Configuration as objects](../objects.md) expla
 const SUBNET_KEY: &str = "As in [a VSwitch](objects.md#vswitch)";
 
 pub fn values(tree: &Tree) -> Generated {
-    let schema = read(tree, "deploy/chart/values.schema.json")?;
+    let mut schema = read(tree, "deploy/chart/values.schema.json")?;
+    // `subnets` and `defaultSubnet` share their keys, which the page lists once.
+    let subnet = schema["definitions"]["subnet"].clone();
+    if let Some(entry) = schema
+        .pointer_mut("/properties/subnets/items")
+        .filter(|_| subnet.is_object())
+    {
+        *entry = subnet;
+    }
     let defaults = read(tree, "deploy/chart/values.yaml")?;
     let rows = fields("", &schema).into_iter().map(|(path, field, _)| {
         let shared = field["$ref"]

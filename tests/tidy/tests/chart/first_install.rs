@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{PLAIN, rendered, rendered_with};
+use crate::{PLAIN, deploy, rendered, rendered_from, rendered_with};
 
 /// The pods of the chart and of its hooks.
 fn pods(values: &[&str]) -> Vec<Value> {
@@ -24,22 +24,83 @@ fn containers(pod: &Value) -> impl Iterator<Item = &Value> {
     items(&pod["initContainers"]).chain(items(&pod["containers"]))
 }
 
-/// Promise: only an install may leave the subnets out. With them, no agent waits for a decision (the control).
+/// Promise: the agents wait for a decision if the values have `defaultSubnet`, or no subnets. With only subnets they do not (the control).
 #[test]
-fn only_an_install_decides_by_itself() {
-    assert!(
-        rendered(&[])
+fn the_values_say_who_decides() {
+    let waits = |values: &[&str]| {
+        rendered(values)
             .expect("it renders")
             .contains("key: subnets.json")
-    );
+    };
+    let office = "subnets[0].name=office,subnets[0].cidr=198.51.100.128/28";
+    assert!(waits(&[]) && waits(&["network.beside.optInNamespaces={shop}"]));
     assert!(
-        !rendered(&PLAIN)
-            .expect("it renders")
-            .contains("key: subnets.json")
+        waits(&["defaultSubnet.cidr=10.200.0.0/16"])
+            && waits(&[office, "defaultSubnet.fencing=Lease"])
     );
-    assert!(rendered(&["network.beside.optInNamespaces={shop}"]).is_ok());
-    let refused = rendered_with(&["--is-upgrade"], &[]).expect_err("it is refused");
-    assert!(refused.contains("an upgrade cannot drop"), "{refused}");
+    assert!(!waits(&PLAIN));
+}
+
+/// Promise: `defaultSubnet` is refused by its name wherever it would have no effect, or would do harm.
+#[test]
+fn a_useless_default_subnet_is_refused() {
+    for (values, words) in [
+        (
+            "defaultSubnet.fencing=Lease,subnets[0].cidr=10.200.0.0/16",
+            "both describe",
+        ),
+        (
+            "defaultSubnet.fencing=Lease,network.mode=secondary",
+            "defaultSubnet has no effect",
+        ),
+        (
+            "defaultSubnet.fencing=Lease,cloud.vSwitches={vsw-a}",
+            "defaultSubnet has no effect",
+        ),
+        (
+            "defaultSubnet.interface=eth1",
+            "defaultSubnet.interface has no effect",
+        ),
+        (
+            "defaultSubnet.cidr=10.244.0.0/24,network.beside.cidrs=10.244.0.0/16",
+            "defaultSubnet.cidr 10.244.0.0/24 overlaps",
+        ),
+        ("defaultSubnet.fence=Lease", "fence"),
+    ] {
+        let refused = rendered(&[values]).expect_err(values);
+        assert!(refused.contains(words), "{refused}");
+    }
+}
+
+/// Promise: an upgrade renders without a look into the cluster, as dry runs and helm-diff need it, for each kind of install.
+#[test]
+fn every_upgrade_can_be_planned() {
+    for values in [
+        "replicas=3",
+        "defaultSubnet.cidr=10.200.0.0/16",
+        "subnets[0].name=added,subnets[0].cidr=10.200.0.0/16,network.beside.serve=all",
+        "network.mode=secondary",
+        "cloud.vSwitches={vsw-a}",
+    ] {
+        rendered_with(&["--is-upgrade"], &[values]).expect(values);
+    }
+}
+
+/// Promise: another chart can have Berth as a dependency, and switch it with Helm's usual condition.
+#[test]
+fn the_chart_can_be_a_dependency() {
+    let parent = tempfile::TempDir::new().expect("a folder");
+    let description = "{apiVersion: v2, name: platform, version: 1.0.0, dependencies: [{name: berth, version: '*', condition: berth.enabled}]}";
+    std::fs::write(parent.path().join("Chart.yaml"), description).expect("written");
+    std::fs::create_dir(parent.path().join("charts")).expect("made");
+    std::os::unix::fs::symlink(deploy().join("chart"), parent.path().join("charts/berth"))
+        .expect("linked");
+    let has_agents = |value: &str| {
+        rendered_from(parent.path(), &[], &[value])
+            .expect(value)
+            .contains("name: berth-agent")
+    };
+    assert!(has_agents("berth.enabled=true") && !has_agents("berth.enabled=false"));
 }
 
 /// Promise: every container has what a ResourceQuota demands, also if that has limits.cpu and the values name the three limits.

@@ -209,6 +209,7 @@ async fn the_runtimes_folders_come_first() {
         conf_dir: path("k3s"),
         bin_dirs: vec![path("berth-cni/unwritable"), path("first"), path("second")],
         network: json!(null),
+        has_template: false,
     };
     fs::create_dir(path("k3s")).expect("made");
     fs::write(path("k3s/10-berth.conflist"), conflist("/old").to_string()).expect("written");
@@ -261,5 +262,54 @@ async fn an_uninstalls_link_is_replaced() {
     .expect("written");
     std::os::unix::fs::symlink("10-flannel.conflist", path("10-berth.conflist")).expect("linked");
     let refused = install(&installation).await.expect_err("no agent");
+    assert!(refused.contains("status of berth-agent"), "{refused}");
+}
+
+/// Promise: beside minikube's network, Berth's file takes a name that sorts first. It keeps its name beside Flannel, and behind a wrapper
+/// such as Multus (the controls).
+#[test]
+fn the_file_goes_before_the_other_network() {
+    for (others, name) in [
+        (&[["1-k8s.conflist", "bridge"]][..], "00-berth.conflist"),
+        (&[["10-flannel.conflist", "flannel"]], "10-berth.conflist"),
+        (&[["00-multus.conf", "multus-shim"]], "10-berth.conflist"),
+        (
+            &[
+                ["02-istio-cni.conflist", "flannel"],
+                ["10-flannel.conflist", "flannel"],
+            ],
+            "10-berth.conflist",
+        ),
+    ] {
+        let (folder, mut installation) = installation("{}");
+        installation.node.beside_cidrs = Some("10.244.0.0/16".into());
+        let conf_dir = folder.path().join("conf");
+        fs::create_dir(&conf_dir).expect("made");
+        for [file, plugin] in others {
+            fs::write(conf_dir.join(file), json!({"type": plugin}).to_string()).expect("written");
+        }
+        assert_eq!(installation.target(&conf_dir), Some(conf_dir.join(name)));
+    }
+}
+
+/// Promise: Berth's file does not keep containerd from creating the other network from its template. Once that network is there, the
+/// install goes on to the agent (the control).
+#[tokio::test]
+async fn containerds_template_comes_first() {
+    let conflist = json!({"plugins": [{"type": PLUGIN, "beside": {"serve": "chosen"}}]});
+    let (folder, installation) = installation(&conflist.to_string());
+    let folders = Folders {
+        has_template: true,
+        ..Folders::choose(&installation.node, None)
+    };
+    let refused = install_in(&installation, &folders)
+        .await
+        .expect_err("it waits");
+    assert!(refused.contains("conf_template"), "{refused}");
+    fs::create_dir(folder.path().join("conf")).expect("made");
+    fs::write(folder.path().join("conf/10-net.conf"), r#"{"type": "ptp"}"#).expect("written");
+    let refused = install_in(&installation, &folders)
+        .await
+        .expect_err("no agent");
     assert!(refused.contains("status of berth-agent"), "{refused}");
 }

@@ -15,15 +15,20 @@ use serde::de::DeserializeOwned;
 
 use super::{AGENTS, Subnet};
 use crate::failure::{Failure, with_timeout};
-use crate::network::{other_network, service_cidrs, surroundings};
+use crate::network::{calico, other_network, service_cidrs, surroundings};
 use crate::resources::{Kind, Resources};
 use crate::subnets::is_managed;
+use berth_operator_node::declared_ranges;
 use berth_operator_node::network_probe::Survey;
 
 /// The name of the agents' init container that reports on its node's existing network.
 const SURVEY: &str = "survey";
 /// The number of objects to request per page of a list.
 const PAGE_SIZE: u32 = 500;
+/// The annotations in which k3s and RKE2 publish a node's command line, as a JSON list.
+const NODE_ARGUMENTS: [&str; 2] = ["k3s.io/node-args", "rke2.io/node-args"];
+/// The label that ACK, Alibaba Cloud's managed Kubernetes, puts on its nodes.
+const ACK_LABEL: &str = "ack.aliyun.com";
 
 /// The cluster's existing networks and addresses, from which free subnets and the network settings
 /// are chosen.
@@ -44,10 +49,20 @@ pub struct Cluster {
     pub vswitches: Vec<IpNet>,
     /// All DaemonSets in the cluster, except Berth's own.
     pub daemon_sets: Vec<DaemonSet>,
+    /// Maps the uid of a DaemonSet to the start times of its running pods, in Unix seconds.
+    pub pods_started_s: BTreeMap<String, Vec<i64>>,
+    /// The time of the oldest of the `surveys`, in Unix seconds.
+    pub surveyed_s: Option<i64>,
     pub has_cilium_config: bool,
-    /// The CIDRs of Calico's IPPool objects.
+    /// True if a FelixConfiguration object turns Calico's eBPF mode on.
+    pub has_felix_ebpf: bool,
+    /// True if a Node is an instance of Alibaba Cloud.
+    pub is_on_alibaba: bool,
+    /// The CIDRs of the IPPool objects from which Calico's pods get their addresses.
     pub ip_pools: Vec<IpNet>,
-    /// The `--cluster-cidr` of kube-controller-manager. Empty if its pod is not visible.
+    /// The CIDRs of the IPPool objects that Calico uses only for LoadBalancer Services.
+    pub load_balancer_pools: Vec<IpNet>,
+    /// The `--cluster-cidr` of kube-controller-manager's pod, or of a k3s or RKE2 server.
     pub cluster_cidrs: Vec<IpNet>,
     /// The `podCIDRs` of all Nodes.
     pub node_blocks: Vec<IpNet>,
@@ -115,15 +130,15 @@ impl Cluster {
         {
             cluster.add_vswitch(&object);
         }
-        let pools = Resources::new(kubernetes, Kind::CALICO_POOL)
-            .list()
+        for pool in calico::find(kubernetes, "ippools", |_| true, usize::MAX)
             .await?
-            .unwrap_or_default();
-        cluster.ip_pools = networks(
-            pools
-                .iter()
-                .filter_map(|pool| pool.data["spec"]["cidr"].as_str()),
-        );
+            .objects
+        {
+            cluster.add_pool(&pool);
+        }
+        let is_ebpf = |felix: &DynamicObject| felix.data["spec"]["bpfEnabled"] == true;
+        let felix = calico::find(kubernetes, "felixconfigurations", is_ebpf, 1).await?;
+        cluster.has_felix_ebpf = !felix.objects.is_empty();
         let system = Api::<ConfigMap>::namespaced(kubernetes.clone(), "kube-system");
         cluster.has_cilium_config = with_timeout(system.get_opt("cilium-config"))
             .await?
@@ -136,6 +151,33 @@ impl Cluster {
             cluster.is_protected |= kind?.is_some();
         }
         Ok(cluster)
+    }
+
+    /// Returns how long all of the DaemonSet's pods had run when the nodes were surveyed. Returns 0
+    /// if one of them does not run yet.
+    pub fn seconds_without_file(&self, set: &DaemonSet) -> i64 {
+        let starts = set.uid().and_then(|uid| self.pods_started_s.get(&uid));
+        let wanted = set
+            .status
+            .as_ref()
+            .map_or(0, |status| status.desired_number_scheduled);
+        let complete = starts.filter(|starts| starts.len() >= wanted.unsigned_abs() as usize);
+        match (
+            complete.and_then(|starts| starts.iter().max()),
+            self.surveyed_s,
+        ) {
+            (Some(started_s), Some(surveyed_s)) => surveyed_s - started_s,
+            _ => 0,
+        }
+    }
+
+    pub fn add_pool(&mut self, pool: &DynamicObject) {
+        let cidrs = networks(pool.data["spec"]["cidr"].as_str());
+        if pool.data["spec"]["allowedUses"] == serde_json::json!(["LoadBalancer"]) {
+            self.load_balancer_pools.extend(cidrs);
+        } else {
+            self.ip_pools.extend(cidrs);
+        }
     }
 
     fn add_agent(&mut self, pod: Pod) {
@@ -161,12 +203,33 @@ impl Cluster {
         let state = containers
             .find(|container| container.name == SURVEY)
             .and_then(|container| container.state.as_ref());
-        let message = state.and_then(|state| state.terminated.as_ref()?.message.as_ref());
-        *survey = message.and_then(|text| serde_json::from_str(text).ok());
+        let Some(ended) = state.and_then(|state| state.terminated.as_ref()) else {
+            *survey = None;
+            return;
+        };
+        *survey = ended
+            .message
+            .as_ref()
+            .and_then(|text| serde_json::from_str(text).ok());
+        let started_s = ended.started_at.as_ref().map(|time| time.0.as_second());
+        self.surveyed_s = self.surveyed_s.into_iter().chain(started_s).min();
     }
 
-    fn add_node(&mut self, node: Node) {
+    pub fn add_node(&mut self, node: Node) {
         let name = node.name_any();
+        let provider_id = node
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.provider_id.as_deref());
+        self.is_on_alibaba |=
+            node.labels().contains_key(ACK_LABEL) || provider_id.is_some_and(is_alibaba_id);
+        for list in NODE_ARGUMENTS
+            .iter()
+            .filter_map(|key| node.annotations().get(*key))
+        {
+            let words: Vec<String> = serde_json::from_str(list).unwrap_or_default();
+            self.add_cluster_cidrs(&words);
+        }
         let status = node.status.unwrap_or_default();
         let mut conditions = status.conditions.iter().flatten();
         if conditions.any(|condition| condition.type_ == "Ready" && condition.status == "Unknown") {
@@ -187,18 +250,28 @@ impl Cluster {
         self.is_protected |= other_network::encrypts(node.metadata);
     }
 
-    fn add_pod(&mut self, pod: Pod) {
+    fn add_cluster_cidrs<'a>(&mut self, command: impl IntoIterator<Item = &'a String>) {
+        let words = Vec::from_iter(command.into_iter().map(String::as_str));
+        self.cluster_cidrs
+            .extend(networks(declared_ranges::of_arguments(&words)));
+    }
+
+    pub fn add_pod(&mut self, pod: Pod) {
         let name = format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
+        let mut owners = pod.owner_references().iter();
+        if let Some(owner) = owners.find(|owner| owner.kind == "DaemonSet")
+            && let Some(started_s) = running_since_s(&pod)
+        {
+            self.pods_started_s
+                .entry(owner.uid.clone())
+                .or_default()
+                .push(started_s);
+        }
         let spec = pod.spec.unwrap_or_default();
         if name.starts_with("kube-system/kube-controller-manager") {
-            let words = spec
-                .containers
-                .iter()
-                .flat_map(|container| container.command.iter().chain(&container.args))
-                .flatten();
-            let lists = words.filter_map(|word| word.strip_prefix("--cluster-cidr="));
-            self.cluster_cidrs
-                .extend(networks(lists.flat_map(|list| list.split(','))));
+            for container in &spec.containers {
+                self.add_cluster_cidrs(container.command.iter().chain(&container.args).flatten());
+            }
         }
         // Count only pods on nodes that have an agent pod, because the pods of a virtual node use a
         // different network.
@@ -231,6 +304,24 @@ impl Cluster {
             self.own_subnets.push(subnet);
         }
     }
+}
+
+/// Returns the time since which all of the pod's containers have run, in Unix seconds. Returns
+/// `None` if one of them does not run.
+fn running_since_s(pod: &Pod) -> Option<i64> {
+    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
+    let starts = containers.iter().map(|container| {
+        let running = container.state.as_ref()?.running.as_ref()?;
+        Some(running.started_at.as_ref()?.0.as_second())
+    });
+    starts.collect::<Option<Vec<i64>>>()?.into_iter().max()
+}
+
+/// Returns true for the `providerID` of an instance of Alibaba Cloud, which is `REGION.INSTANCE_ID`
+/// with or without the prefix `alicloud://`.
+fn is_alibaba_id(provider_id: &str) -> bool {
+    let id = provider_id.trim_start_matches("alicloud://");
+    !id.contains('/') && id.contains(".i-")
 }
 
 /// Calls `visitor` for each listed object. It fetches one page at a time, because all pods of a

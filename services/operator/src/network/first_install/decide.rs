@@ -1,21 +1,30 @@
 //! Chooses the settings for an install without subnets: whether Berth runs beside another pod
 //! network, which address ranges it uses, and its VXLAN port. This module does no I/O.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-
 use berth_conventions::beside::Beside;
+use berth_operator_node::network_probe::{PORTS, Survey};
 use ipnet::IpNet;
 use kube::ResourceExt;
 
 use super::cluster::{Cluster, networks};
-use super::{Subnet, neighbours};
-use berth_operator_node::network_probe::{PORTS, Survey};
+use super::ranges::{choose_subnet, other_ranges, overlaps};
+use super::{DefaultSubnet, Subnet, neighbours};
 
-/// The default name and zone of a subnet, the same as in the Helm chart.
-pub const NAME: &str = "pods";
-pub const ZONE: &str = "default";
 /// The main CNI plugins of the other pod networks that Berth is known to work beside.
 const KNOWN_PLUGINS: [&str; 4] = ["bridge", "calico", "flannel", "ptp"];
+
+/// The settings that the Helm values or an earlier install have already made.
+#[derive(Debug, Default)]
+pub struct Given {
+    /// The Helm value `network.beside.cidrs`.
+    pub other_cidrs: Vec<String>,
+    pub default_subnet: DefaultSubnet,
+    /// The names and the ranges of the entries in the Helm value `subnets`.
+    pub listed_names: Vec<String>,
+    pub listed_cidrs: Vec<String>,
+    /// The VXLAN port of an earlier install.
+    pub last_port: Option<u16>,
+}
 
 /// The subnets and network settings that were chosen for an install without subnets.
 #[derive(Debug, PartialEq, Eq)]
@@ -39,31 +48,34 @@ pub struct Network {
 pub enum UndecidedReason {
     /// Some nodes have not yet reported which network they have.
     Waiting(String),
-    /// The cluster runs Calico, whose configuration must be changed first. The string tells the
-    /// user how. Setting Berth's Helm values would not help.
-    Calico(String),
+    /// Berth needs another configuration, or a neighbour does. The string says what to do.
+    Neighbour(String),
+    /// Berth has no usable range. The string says which Helm value to set.
+    Range(String),
+    /// Berth cannot tell whether an install is safe, so the user may have to decide.
     Unsure(String),
 }
 
 impl UndecidedReason {
     pub fn message(&self) -> String {
-        let (Self::Waiting(reason) | Self::Calico(reason) | Self::Unsure(reason)) = self;
+        let (Self::Waiting(reason)
+        | Self::Neighbour(reason)
+        | Self::Range(reason)
+        | Self::Unsure(reason)) = self;
         let mut message = format!("Berth has changed no node's network, because {reason}");
-        if !matches!(self, Self::Calico(_)) {
-            message += ". To decide yourself, set the Helm value subnets[0].cidr to a free range. If the cluster has a network, also set \
+        if matches!(self, Self::Waiting(_) | Self::Unsure(_)) {
+            message += ". To decide everything yourself, set the Helm value subnets[0].cidr to a free range, in place of any \
+                defaultSubnet. If the cluster has a network, Berth then takes all its new pods, unless you also set \
                 network.beside.cidrs to its pod ranges, and network.beside.optInNamespaces to the namespaces that may ask for Berth";
         }
         message
     }
 }
 
-/// Chooses the subnets and network settings, or explains why that is not safe yet. `given` is the
-/// Helm value `network.beside.cidrs`, and `last_port` is the VXLAN port of an earlier install.
-pub fn decide(
-    cluster: &Cluster,
-    given: &[String],
-    last_port: Option<u16>,
-) -> Result<Decision, UndecidedReason> {
+/// Chooses the subnets and network settings, or explains why that is not safe yet.
+pub fn decide(cluster: &Cluster, given: &Given) -> Result<Decision, UndecidedReason> {
+    let mut subnets = cluster.own_subnets.clone();
+    subnets.retain(|subnet| !given.listed_names.contains(&subnet.name));
     if cluster.has_agents {
         if cluster.own_subnets.is_empty() {
             return Err(UndecidedReason::Unsure(
@@ -71,7 +83,7 @@ pub fn decide(
             ));
         }
         return Ok(Decision {
-            subnets: cluster.own_subnets.clone(),
+            subnets,
             network: None,
         });
     }
@@ -79,13 +91,17 @@ pub fn decide(
     let surveys = surveys(cluster)?;
     let has_network = surveys.iter().any(|survey| !survey.plugin.is_empty());
     check_started(cluster, has_network)?;
-    let mut other_cidrs = networks(given);
-    if has_network && other_cidrs.is_empty() {
-        other_cidrs = other_ranges(cluster, &surveys)?;
+    let mut other_cidrs = networks(&given.other_cidrs);
+    if other_cidrs.is_empty() {
+        if has_network {
+            check_plugins(&surveys)?;
+            other_cidrs = other_ranges(cluster, &surveys)?;
+        } else if subnets.is_empty() {
+            check_cloud(cluster)?;
+        }
     }
-    let mut subnets = cluster.own_subnets.clone();
     if subnets.is_empty() {
-        subnets.push(free_subnet(cluster, &surveys, &other_cidrs)?);
+        subnets.push(choose_subnet(cluster, &surveys, given, &other_cidrs)?);
     }
     let beside = (!other_cidrs.is_empty()).then(|| Beside {
         cidrs: other_cidrs.iter().map(IpNet::to_string).collect(),
@@ -96,7 +112,7 @@ pub fn decide(
         },
         ..Beside::default()
     });
-    let vxlan_port = free_port(cluster, &surveys, last_port)?;
+    let vxlan_port = free_port(cluster, &surveys, given.last_port)?;
     Ok(Decision {
         subnets,
         network: Some(Network { beside, vxlan_port }),
@@ -104,18 +120,41 @@ pub fn decide(
 }
 
 /// Returns an error if the cluster has a network that Berth could disrupt. That is always the case
-/// with Cilium. It is the case with Calico if Calico could mistake the address of Berth's tunnel
-/// device for the node's address.
+/// with Cilium, Terway and Calico's eBPF mode. It is also the case with Calico if Calico could
+/// mistake the address of Berth's tunnel device for the node's address.
 fn check_neighbours(cluster: &Cluster) -> Result<(), UndecidedReason> {
-    let mut surveys = cluster.surveys.values().flatten();
-    let mut sets = cluster.daemon_sets.iter();
-    if cluster.has_cilium_config
-        || surveys.any(|survey| survey.plugin == "cilium-cni")
-        || sets.any(|set| neighbours::container(set, "cilium-agent").is_some())
-    {
+    let has_plugin = |name: &str| {
+        cluster
+            .surveys
+            .values()
+            .flatten()
+            .any(|survey| survey.plugin == name)
+    };
+    let has_container = |name: &str| {
+        cluster
+            .daemon_sets
+            .iter()
+            .any(|set| neighbours::container(set, name).is_some())
+    };
+    // Check for Terway first, because its DataPath V2 contains Cilium.
+    if has_plugin("terway") || has_container("terway") {
+        return Err(UndecidedReason::Neighbour(
+            "the cluster has Terway, which Berth can replace but cannot run beside. Follow deploy/docs/terway.md, which keeps the \
+             pods' addresses"
+                .into(),
+        ));
+    }
+    if cluster.has_cilium_config || has_plugin("cilium-cni") || has_container("cilium-agent") {
         return Err(UndecidedReason::Unsure(
             "the cluster has Cilium, whose policies and Services would not cover Berth's pods, and which renames other CNI \
              configurations. Berth is untested beside it, and needs Cilium's cni.exclusive=false and its own network.file=00-berth.conflist"
+                .into(),
+        ));
+    }
+    if cluster.has_felix_ebpf || cluster.daemon_sets.iter().any(neighbours::is_calico_ebpf) {
+        return Err(UndecidedReason::Unsure(
+            "Calico runs in its eBPF mode, in which it replaces kube-proxy and its Services may not cover Berth's pods. Berth is \
+             untested beside that mode; deploy/docs/existing-cluster.md says what it needs"
                 .into(),
         ));
     }
@@ -123,7 +162,35 @@ fn check_neighbours(cluster: &Cluster) -> Result<(), UndecidedReason> {
         .daemon_sets
         .iter()
         .find_map(neighbours::calico_conflict);
-    harm.map_or(Ok(()), |reason| Err(UndecidedReason::Calico(reason)))
+    harm.map_or(Ok(()), |reason| Err(UndecidedReason::Neighbour(reason)))
+}
+
+/// Returns an error if the nodes have a pod network beside which Berth is not known to work.
+fn check_plugins(surveys: &[&Survey]) -> Result<(), UndecidedReason> {
+    match surveys
+        .iter()
+        .find(|survey| !KNOWN_PLUGINS.contains(&survey.plugin.as_str()))
+    {
+        Some(survey) => Err(UndecidedReason::Unsure(format!(
+            "it is untested beside the cluster's network, whose plugin is {:?}",
+            survey.plugin
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns an error if the nodes run on Alibaba Cloud, where the overlay is the wrong network for
+/// all of a cluster's pods.
+fn check_cloud(cluster: &Cluster) -> Result<(), UndecidedReason> {
+    if !cluster.is_on_alibaba {
+        return Ok(());
+    }
+    Err(UndecidedReason::Neighbour(
+        "the nodes run on Alibaba Cloud, where a managed (ACK) API server cannot reach pods on an overlay, so that webhooks and \
+         metrics-server would fail. Follow deploy/docs/alibaba.md, which puts pods on ENIs with the Helm value cloud.vSwitches. If you \
+         run the control plane yourself and want the overlay, set subnets[0].cidr to a free range, in place of any defaultSubnet"
+            .into(),
+    ))
 }
 
 fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, UndecidedReason> {
@@ -154,7 +221,7 @@ fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), UndecidedRe
     } else if let Some(set) = cluster
         .daemon_sets
         .iter()
-        .find(|set| neighbours::installs_network(set))
+        .find(|set| neighbours::may_start_network(set, cluster.seconds_without_file(set)))
     {
         let name = format!("{}/{}", set.namespace().unwrap_or_default(), set.name_any());
         return Err(UndecidedReason::Unsure(format!(
@@ -186,142 +253,6 @@ fn unexplained_pod(cluster: &Cluster) -> Option<&String> {
     Some(pod)
 }
 
-/// Determines the pod CIDRs of the cluster's existing network. They are taken from that network's
-/// own configuration if possible, and otherwise from Kubernetes.
-///
-/// Fails if a running pod's address is neither in these CIDRs nor in Berth's subnets.
-fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, UndecidedReason> {
-    if let Some(survey) = surveys
-        .iter()
-        .find(|survey| !KNOWN_PLUGINS.contains(&survey.plugin.as_str()))
-    {
-        return Err(UndecidedReason::Unsure(format!(
-            "it is untested beside the cluster's network, whose plugin is {:?}",
-            survey.plugin
-        )));
-    }
-    let mut ranges = networks(surveys.iter().flat_map(|survey| &survey.cidrs));
-    ranges.extend(&cluster.ip_pools);
-    if ranges.is_empty() {
-        let mut blocks = networks(surveys.iter().flat_map(|survey| &survey.blocks));
-        if blocks.is_empty() {
-            blocks.clone_from(&cluster.node_blocks);
-        }
-        ranges.extend(blocks.into_iter().map(|block| whole_range(cluster, block)));
-    }
-    let ranges = IpNet::aggregate(&ranges);
-    if ranges.is_empty() {
-        return Err(UndecidedReason::Unsure(
-            "it cannot find the pod ranges of the cluster's network".into(),
-        ));
-    }
-    let known = [&ranges[..], &cluster.vswitches].concat();
-    match cluster
-        .pods
-        .iter()
-        .find(|(address, _)| !overlaps(&known, address))
-    {
-        Some((address, pod)) => Err(UndecidedReason::Unsure(format!(
-            "the pod {pod} has {}, which is outside the other network's ranges {ranges:?}. Re-create that pod if an earlier network has left it",
-            address.addr()
-        ))),
-        None => Ok(ranges),
-    }
-}
-
-/// Given one node's pod CIDR (`block`), returns the cluster-wide range from which all nodes get
-/// their pod CIDRs.
-///
-/// If Kubernetes does not reveal that range, it is estimated. The block is widened as far as
-/// possible without overlapping other addresses in use, but at most to /16 for IPv4 or /48 for
-/// IPv6.
-fn whole_range(cluster: &Cluster, block: IpNet) -> IpNet {
-    if let Some(range) = cluster
-        .cluster_cidrs
-        .iter()
-        .find(|range| range.contains(&block))
-    {
-        return *range;
-    }
-    let usual_length = if block.addr().is_ipv6() { 48 } else { 16 };
-    let used = [
-        &cluster.service_cidrs[..],
-        &cluster.hosts,
-        &cluster.vswitches,
-    ]
-    .concat();
-    let wider = |range: &IpNet| {
-        range
-            .supernet()
-            .filter(|wider| wider.prefix_len() >= usual_length && !overlaps(&used, wider))
-    };
-    std::iter::successors(Some(block), wider)
-        .last()
-        .unwrap_or(block)
-}
-
-/// Chooses a subnet with an unused CIDR in each IP family that the cluster's Services use.
-fn free_subnet(
-    cluster: &Cluster,
-    surveys: &[&Survey],
-    other_cidrs: &[IpNet],
-) -> Result<Subnet, UndecidedReason> {
-    if cluster.service_cidrs.is_empty() {
-        return Err(UndecidedReason::Unsure(
-            "Kubernetes does not tell the Services' ranges".into(),
-        ));
-    }
-    let mut used = networks(surveys.iter().flat_map(|survey| &survey.routes));
-    used.extend(cluster.pods.keys());
-    used.extend(
-        [
-            other_cidrs,
-            &cluster.service_cidrs,
-            &cluster.hosts,
-            &cluster.vswitches,
-            &cluster.cluster_cidrs,
-            &cluster.node_blocks,
-        ]
-        .concat(),
-    );
-    let free = |is_ipv6: bool| {
-        let is_of_family = |range: &IpNet| range.addr().is_ipv6() == is_ipv6;
-        if !cluster.service_cidrs.iter().any(is_of_family) {
-            return Ok(None);
-        }
-        let range = candidates()
-            .filter(is_of_family)
-            .find(|range| !overlaps(&used, range))
-            .ok_or_else(|| {
-                UndecidedReason::Unsure(
-                    "the cluster uses every range that Berth would choose".into(),
-                )
-            })?;
-        Ok(Some(range.to_string()))
-    };
-    Ok(Subnet {
-        name: NAME.into(),
-        zone: ZONE.into(),
-        cidr: free(false)?,
-        ipv6_cidr: free(true)?,
-    })
-}
-
-/// Returns the ranges to try for a new subnet. They are private ranges that Kubernetes
-/// distributions, Docker and clouds do not use by default.
-fn candidates() -> impl Iterator<Item = IpNet> {
-    let ipv4 =
-        |first: u8, second: u8| IpNet::new_assert(Ipv4Addr::new(first, second, 0, 0).into(), 16);
-    let ipv6 =
-        |second: u16| IpNet::new_assert(Ipv6Addr::new(0xfd00, second, 0, 0, 0, 0, 0, 0).into(), 64);
-    let ten = (144..=223).map(move |second| ipv4(10, second));
-    let others = (24..=29).map(move |second| ipv4(172, second));
-    let shared = (72..=79).map(move |second| ipv4(100, second));
-    ten.chain(others)
-        .chain(shared)
-        .chain((0x144..=0x199).map(ipv6))
-}
-
 /// Chooses a VXLAN port that is free on all nodes.
 ///
 /// The port of an earlier install is preferred, because that install's tunnel may still carry pod
@@ -348,10 +279,4 @@ fn free_port(
             "the UDP ports {PORTS:?} are in use; also set network.vxlanPort"
         ))
     })
-}
-
-fn overlaps(ranges: &[IpNet], other: &IpNet) -> bool {
-    ranges
-        .iter()
-        .any(|range| range.contains(other) || other.contains(range))
 }

@@ -6,6 +6,36 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 use kube::ResourceExt;
 use serde_json::json;
 
+/// Parts of the DaemonSet names of pod networks. These count as a network however long they take.
+const NETWORKS: [&str; 11] = [
+    "antrea",
+    "aws-node",
+    "calico-node",
+    "canal",
+    "flannel",
+    "kindnet",
+    "kube-ovn",
+    "kube-router",
+    "ovnkube",
+    "terway",
+    "weave-net",
+];
+/// Parts of the DaemonSet names of add-ons that write to the CNI folder, but need a pod network.
+const ADD_ONS: [&str; 9] = [
+    "consul",
+    "istio",
+    "kuma",
+    "linkerd",
+    "multus",
+    "spiderpool",
+    "sriov",
+    "whereabouts",
+    "ztunnel",
+];
+/// How long an unknown DaemonSet may run without writing a CNI configuration before it counts as an
+/// add-on.
+const NETWORK_STARTS_WITHIN_S: i64 = 120;
+
 fn pod(set: &DaemonSet) -> Option<&PodSpec> {
     set.spec.as_ref()?.template.spec.as_ref()
 }
@@ -17,17 +47,59 @@ pub fn container<'a>(set: &'a DaemonSet, name: &str) -> Option<&'a Container> {
         .find(|container| container.name == name)
 }
 
-/// Returns true if the DaemonSet appears to install a pod network: it mounts a CNI configuration
-/// folder, or it is named like Calico's or Flannel's.
-pub fn installs_network(set: &DaemonSet) -> bool {
-    let volumes = pod(set)
-        .into_iter()
-        .flat_map(|pod| pod.volumes.iter().flatten());
+/// Returns true if the DaemonSet may be about to install a pod network, in a cluster whose nodes
+/// have none. `seconds_without_file` is how long all its pods had run when the nodes last looked.
+pub fn may_start_network(set: &DaemonSet, seconds_without_file: i64) -> bool {
+    let name = set.name_any();
+    let is_among = |parts: &[&str]| parts.iter().any(|part| name.contains(part));
+    let Some(pod) = pod(set).filter(|_| !is_among(&ADD_ONS)) else {
+        return false;
+    };
+    let volumes = pod.volumes.iter().flatten();
     let mut paths = volumes.filter_map(|volume| Some(&volume.host_path.as_ref()?.path));
-    paths.any(|path| path.contains("cni/net.d") || path.contains("cni-network"))
-        || ["calico-node", "kube-flannel"]
-            .iter()
-            .any(|name| set.name_any().starts_with(name))
+    let mounts_folder =
+        paths.any(|path| path.contains("cni/net.d") || path.contains("cni-network"));
+    if is_among(&NETWORKS)
+        && (mounts_folder || name.starts_with("calico-node") || name.starts_with("kube-flannel"))
+    {
+        return true;
+    }
+    // Until there is a network, a pod starts only in the host's network, and is scheduled only if
+    // it tolerates a node that is not ready.
+    let has_no_node = set.status.as_ref().is_some_and(|status| {
+        status.observed_generation == set.metadata.generation
+            && status.desired_number_scheduled == 0
+    });
+    let can_start = pod.host_network == Some(true) && !has_no_node;
+    mounts_folder && can_start && seconds_without_file < NETWORK_STARTS_WITHIN_S
+}
+
+/// Returns the container of Calico's node agent, if the DaemonSet runs it.
+fn calico_node(set: &DaemonSet) -> Option<&Container> {
+    let first = || {
+        pod(set)?
+            .containers
+            .first()
+            .filter(|_| set.name_any() == "calico-node")
+    };
+    container(set, "calico-node").or_else(first)
+}
+
+/// Returns the value of a container's environment variable, or an empty string.
+fn variable<'a>(container: &'a Container, name: &str) -> &'a str {
+    let mut variables = container.env.iter().flatten();
+    let found = variables.find(|variable| variable.name.eq_ignore_ascii_case(name));
+    found
+        .and_then(|variable| variable.value.as_deref())
+        .unwrap_or_default()
+}
+
+/// Returns true if the DaemonSet runs Calico with the variable that turns its eBPF mode on.
+pub fn is_calico_ebpf(set: &DaemonSet) -> bool {
+    calico_node(set).is_some_and(|calico| {
+        let value = variable(calico, "FELIX_BPFENABLED").to_ascii_lowercase();
+        ["true", "1", "yes", "y", "t"].contains(&value.as_str())
+    })
 }
 
 /// Checks whether this DaemonSet runs Calico with settings that conflict with Berth. Calico detects
@@ -37,23 +109,8 @@ pub fn installs_network(set: &DaemonSet) -> bool {
 /// Returns a message with the command that fixes the settings, or `None` if there is no such risk.
 pub fn calico_conflict(set: &DaemonSet) -> Option<String> {
     let name = set.name_any();
-    let first = || {
-        pod(set)?
-            .containers
-            .first()
-            .filter(|_| name == "calico-node")
-    };
-    let calico = container(set, "calico-node").or_else(first)?;
-    let variable = |name: &str| {
-        let found = calico
-            .env
-            .iter()
-            .flatten()
-            .find(|variable| variable.name == name);
-        found
-            .and_then(|variable| variable.value.as_deref())
-            .unwrap_or_default()
-    };
+    let calico = calico_node(set)?;
+    let variable = |name: &str| variable(calico, name);
     // Calico runs without a networking backend here, as it does in Canal. It only enforces
     // policies, so it does not matter which node address it detects.
     if variable("CALICO_NETWORKING_BACKEND") == "none" {

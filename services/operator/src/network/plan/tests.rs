@@ -281,3 +281,45 @@ fn values_complete_a_decision() {
     let lists = ["cidrs", "namespaces", "optInNamespaces"].map(|key| &plugin["beside"][key][0]);
     assert_eq!(lists, ["10.244.0.0/16", "db", "*"]);
 }
+
+/// Promise: an install keeps its decisions when subnets are added. A list of namespaces that the user has set and then emptied is not
+/// filled again (the control).
+#[test]
+fn added_subnets_keep_the_decisions() {
+    let decision = Data::from([
+        ("subnets.json".into(), json!([{"name": "pods", "zone": "default", "cidr": "10.144.0.0/16", "ipv6Cidr": "fd00:144::/64"}]).to_string()),
+        ("beside.json".into(), json!({"cidrs": ["10.244.0.0/16"], "optInNamespaces": ["*"]}).to_string()),
+    ]);
+    let upgrade = |before: &Data, subnets: Value, beside: Value| {
+        let mut source = Data::from([
+            (
+                "network.json".into(),
+                json!({"name": "pods", "ipam": {"routes": [{"dst": "0.0.0.0/0"}]}}).to_string(),
+            ),
+            ("defaultRoutes".into(), "true".into()),
+            ("subnets.json".into(), subnets.to_string()),
+            ("beside.json".into(), beside.to_string()),
+        ]);
+        if subnets == json!([]) {
+            source.insert("automatic".into(), "true".into());
+        }
+        let mut values = Values::read(&source).expect("good values");
+        let choice = values.choose(None, false);
+        values.apply_decision(&decision);
+        values
+            .choose_beside(&source, before, &choice)
+            .expect("good values");
+        values.record(&choice, None, &[])
+    };
+    let office = json!([{"name": "office", "cidr": "198.51.100.128/28"}]);
+    let first = upgrade(&Data::new(), json!([]), json!({"namespaces": ["db"]}));
+    let added = upgrade(&first, office.clone(), json!({"namespaces": ["db"]}));
+    assert_eq!(main_plugin(&added), main_plugin(&first));
+
+    let narrowed = upgrade(&added, office.clone(), json!({"optInNamespaces": ["shop"]}));
+    let emptied = upgrade(&narrowed, office, json!({"namespaces": ["db"]}));
+    assert_eq!(
+        main_plugin(&emptied)["beside"]["optInNamespaces"],
+        json!([])
+    );
+}

@@ -1,0 +1,85 @@
+//! Parses the Helm values `subnets` and `defaultSubnet` from the chart's ConfigMap. This module
+//! does no I/O.
+
+use serde_json::Value;
+
+use super::first_install::{DefaultSubnet, Subnet};
+use super::plan::{Data, read_key};
+
+const DEFAULT_SUBNET: &str = "defaultSubnet.json";
+
+/// The Helm values that describe subnets. They have their own keys in the chart's ConfigMap,
+/// because an older operator would reject an unknown field in `network.json`.
+#[derive(Debug, Default)]
+pub struct SubnetValues {
+    /// The entries of `subnets`.
+    listed: Vec<Value>,
+    pub default_subnet: DefaultSubnet,
+    /// True if the values ask for a subnet that Berth chooses: they have `defaultSubnet`, or no
+    /// `subnets`.
+    pub is_automatic: bool,
+    /// True if the Helm value `network.routes` is unset, so that pods need a default route for each
+    /// IP family of the subnets.
+    pub has_default_routes: bool,
+}
+
+impl SubnetValues {
+    pub fn read(data: &Data) -> Result<Self, String> {
+        let network: Value = read_key(data, "network.json")?;
+        let default_subnet = if data.contains_key(DEFAULT_SUBNET) {
+            read_key(data, DEFAULT_SUBNET)?
+        } else {
+            DefaultSubnet::default()
+        };
+        Ok(Self {
+            listed: read_key(data, "subnets.json")?,
+            default_subnet,
+            is_automatic: data.contains_key("automatic"),
+            has_default_routes: data.contains_key("defaultRoutes")
+                || network["ipam"]["routes"].is_null(),
+        })
+    }
+
+    /// Returns true if `subnets` has an entry with this name.
+    pub fn lists(&self, name: &str) -> bool {
+        self.listed.iter().any(|subnet| subnet["name"] == name)
+    }
+
+    pub fn listed_names(&self) -> Vec<String> {
+        self.listed_texts(&["name"])
+    }
+
+    pub fn listed_cidrs(&self) -> Vec<String> {
+        self.listed_texts(&["cidr", "ipv6Cidr"])
+    }
+
+    fn listed_texts(&self, keys: &[&str]) -> Vec<String> {
+        let values = self
+            .listed
+            .iter()
+            .flat_map(|subnet| keys.iter().map(|key| &subnet[*key]));
+        values
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Returns the arguments of Helm's `--set` that pin the `chosen` subnets.
+    ///
+    /// Values without `defaultSubnet` get them as entries of `subnets`, because programs read that
+    /// form from the JSON of `berthctl status`. Values with only `subnets` get none: they no longer
+    /// ask for a chosen subnet, which the user may have deleted.
+    pub fn helm_values(&self, chosen: &[Subnet]) -> Vec<String> {
+        if !self.is_automatic {
+            return Vec::new();
+        }
+        if self.default_subnet.0.is_empty() {
+            let entries = chosen.iter().enumerate();
+            return entries
+                .flat_map(|(index, subnet)| subnet.helm_values(&format!("subnets[{index}]")))
+                .collect();
+        }
+        let index = self.default_subnet.position(chosen);
+        index.map_or_else(Vec::new, |index| chosen[index].helm_values("defaultSubnet"))
+    }
+}

@@ -1,0 +1,127 @@
+//! Creates the VSwitch objects of the subnets that Berth chose, and applies the Helm value
+//! `defaultSubnet` to them.
+//!
+//! An existing object may come from an earlier install, or may have been edited with kubectl. So
+//! only the fields that `defaultSubnet` names are applied to it, under a field manager of their
+//! own. Kubernetes then removes a field again when it leaves the value.
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::core::DynamicObject;
+use kube::{Api, ResourceExt};
+use serde_json::{Map, Value, json};
+
+use super::Declared;
+use crate::failure::{Failure, with_timeout};
+use crate::network::first_install::{self, Subnet};
+use crate::network::{SubnetValues, recorded_subnets};
+use crate::resources::{FIELD_MANAGER, Resources};
+
+const DEFAULT_SUBNET_MANAGER: &str = "berth-operator-default-subnet";
+
+/// The subnets that Berth chose, and the Helm values that concern them.
+pub struct Chosen {
+    values: SubnetValues,
+    /// The chosen subnets, or `None` if Berth has not chosen any.
+    subnets: Option<Vec<Subnet>>,
+}
+
+impl Chosen {
+    /// Reads the decision, and the chart's ConfigMap with the name `source`.
+    pub async fn read(maps: &Api<ConfigMap>, source: &str) -> Result<Self, Failure> {
+        let source = with_timeout(maps.get(source)).await?;
+        let decision = first_install::read(maps).await?;
+        Ok(Self {
+            // The task that configures the nodes reports values that it cannot parse.
+            values: SubnetValues::read(&source.data.unwrap_or_default()).unwrap_or_default(),
+            subnets: decision.as_ref().and_then(recorded_subnets),
+        })
+    }
+
+    /// Returns true if Berth is to choose a subnet, and has not done so yet.
+    pub fn is_pending(&self) -> bool {
+        self.values.is_automatic && self.subnets.is_none()
+    }
+
+    /// Explains why `defaultSubnet` applies to no subnet, or returns `None` if it does or is empty.
+    pub fn refusal(&self) -> Option<String> {
+        let chosen = self.subnets.as_ref()?;
+        let value = &self.values.default_subnet;
+        if value.0.is_empty() {
+            return None;
+        }
+        match (value.position(chosen), chosen.first()) {
+            (Some(index), _) => self.values.lists(&chosen[index].name).then(|| {
+                format!(
+                    "the Helm value defaultSubnet is ignored, because subnets also describes the subnet {}; move its keys to that entry",
+                    chosen[index].name
+                )
+            }),
+            (None, Some(subnet)) => Some(format!(
+                "the Helm value defaultSubnet is ignored, because the chosen subnet cannot be renamed; set defaultSubnet.name={}",
+                subnet.name
+            )),
+            (None, None) => Some(
+                "the Helm value defaultSubnet is ignored, because Berth chose no subnet for this install; move its keys to an entry of subnets".into(),
+            ),
+        }
+    }
+
+    /// Returns what must be applied to the chosen subnets' objects.
+    pub async fn changes(&self, objects: &Resources) -> Result<Vec<Declared>, Failure> {
+        let chosen = self.subnets.as_deref().unwrap_or_default();
+        let target = self.values.default_subnet.position(chosen);
+        let mut changes = Vec::new();
+        for (index, subnet) in chosen.iter().enumerate() {
+            let mut fields = Map::new();
+            if target == Some(index) {
+                fields.clone_from(&self.values.default_subnet.0);
+            }
+            let object = objects.get(&subnet.name).await?;
+            changes.extend(change(&self.values, subnet, fields, object.as_ref()));
+        }
+        Ok(changes)
+    }
+}
+
+/// Returns what must be applied to the `object` of a chosen subnet, or `None` if it must be left
+/// alone. `fields` are the keys of `defaultSubnet` that apply to this subnet.
+fn change(
+    values: &SubnetValues,
+    subnet: &Subnet,
+    mut fields: Map<String, Value>,
+    object: Option<&DynamicObject>,
+) -> Option<Declared> {
+    let is_listed = values.lists(&subnet.name);
+    let mut decided = json!(subnet).as_object().cloned().unwrap_or_default();
+    decided.remove("name");
+    fields.remove("name");
+    let declare = |manager: &'static str, spec: Map<String, Value>| Declared {
+        name: subnet.name.clone(),
+        spec: spec.into(),
+        manager,
+    };
+    let Some(object) = object else {
+        // Values that have only `subnets` no longer ask for the chosen subnet, so it can be deleted.
+        if is_listed || !values.is_automatic {
+            return None;
+        }
+        let manager = if fields.is_empty() {
+            FIELD_MANAGER
+        } else {
+            DEFAULT_SUBNET_MANAGER
+        };
+        decided.extend(fields);
+        return Some(declare(manager, decided));
+    };
+    let mut entries = object.managed_fields().iter();
+    let owned = entries
+        .find(|entry| entry.manager.as_deref() == Some(DEFAULT_SUBNET_MANAGER))
+        .and_then(|entry| entry.fields_v1.as_ref()?.0.get("f:spec"));
+    if is_listed {
+        return owned.map(|_| declare(DEFAULT_SUBNET_MANAGER, Map::new()));
+    }
+    // A subnet needs its zone and ranges, so those return to Berth's choice when they leave the value.
+    decided.retain(|key, _| owned.is_some_and(|owned| owned.get(format!("f:{key}")).is_some()));
+    decided.extend(fields);
+    (owned.is_some() || !decided.is_empty()).then(|| declare(DEFAULT_SUBNET_MANAGER, decided))
+}
