@@ -6,6 +6,7 @@
 
 pub mod announce;
 pub mod bgp;
+mod clashes;
 pub mod egress_claim;
 mod enis;
 pub mod fast_path;
@@ -42,12 +43,13 @@ use crate::watch::Streams;
 
 /// All features, in the order in which their problems are reported. The order matters, because the
 /// servers get only the first twenty problems.
-const FEATURES: [Feature; 17] = [
+const FEATURES: [Feature; 18] = [
     Feature(preflight::reconcilers, NOTHING),
     Feature(policy::reconcilers, remove_policies),
     Feature(overlay::reconcilers, || Overlay::remove().map(drop)),
     Feature(upkeep::reconcilers, cleanup::remove_pods),
     Feature(enis::reconcilers, NOTHING),
+    Feature(clashes::reconcilers, NOTHING),
     Feature(firewall::reconcilers, berth_datapath::firewall::remove),
     // The next two features need no removal function here. Their eBPF programs must not outlive the
     // agent, so the clean-up removes them in its first stage.

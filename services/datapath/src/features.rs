@@ -2,6 +2,7 @@
 //! repairs differences, reports problems, and can remove the feature from the node.
 
 pub mod announce;
+pub mod clashes;
 pub mod counter;
 pub mod echo;
 pub mod egress_claim;

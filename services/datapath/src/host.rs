@@ -2,7 +2,9 @@
 //! from the kernel when it is first needed, and again after the kernel reports a change.
 
 pub mod bridged;
+pub mod in_use;
 pub mod monitor;
+pub mod name_servers;
 pub mod networks;
 pub mod other_plugin;
 pub mod pace;

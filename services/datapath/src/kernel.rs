@@ -6,6 +6,7 @@ mod additions;
 pub mod blackhole;
 pub mod bpf;
 pub mod conntrack;
+pub mod destinations;
 pub mod foreign;
 mod item;
 mod link;

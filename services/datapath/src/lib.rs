@@ -33,10 +33,11 @@ pub use features::policy::denials::{Denials, DeniedPackets};
 pub use features::policy::remove as remove_policies;
 pub use features::reverse_path::ReversePathFilters;
 pub use features::{
-    announce, echo, egress_claim, firewall, flows, nat_bypass, route_export, services,
+    announce, clashes, echo, egress_claim, firewall, flows, nat_bypass, route_export, services,
     source_routes, speakers,
 };
 pub use host::Host;
+pub use host::in_use::visit_ranges_in_use;
 pub use host::monitor::Topic;
 pub use host::networks::NodeNetworks;
 pub use host::pace::Pace;

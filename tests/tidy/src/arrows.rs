@@ -88,7 +88,10 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-telemetry",
         ],
     ),
-    ("berth-operator-node", &["berth-client", "berth-proto"]),
+    (
+        "berth-operator-node",
+        &["berth-client", "berth-datapath", "berth-proto"],
+    ),
     ("berth-operator-planner", &["berth-disks"]),
     (
         "berth-servers-sim",
@@ -154,6 +157,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-client",
             "berth-cloud",
             "berth-cloud-sim",
+            "berth-datapath",
             "berth-domain",
             "berth-proto",
             "berth-testkit",

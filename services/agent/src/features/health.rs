@@ -77,5 +77,10 @@ fn check_age(parts: &Parts, resource: Resource) -> Option<Problem> {
 /// Returns true if the problem is only informational, so that it fails no check and raises no
 /// alert.
 pub fn is_note(reason: &Reason) -> bool {
-    [Reason::DataPathLimited, Reason::SourceTranslatedAsAllowed].contains(reason)
+    [
+        Reason::DataPathLimited,
+        Reason::SourceTranslatedAsAllowed,
+        Reason::SubnetOverlaps,
+    ]
+    .contains(reason)
 }

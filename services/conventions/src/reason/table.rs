@@ -122,9 +122,9 @@ reasons! {
         PodSetupFailed(Node: Error) alert "BerthCheckFails",
             "the kubelet has failed for 20 s to give a pod its network, although the servers refuse nothing",
             "remove the cause that the plugin names";
-        SubnetOverlaps(VSwitch: Warning) alert "",
-            "a stored subnet overlaps the Services, the nodes' network, another pod network or the API server",
-            "give the vSwitch another CIDR";
+        SubnetOverlaps(Node: Note, VSwitch: Warning) alert "",
+            "a stored subnet overlaps the Services, the nodes' network, another pod network or the API server. On a node: a wider route, such as 10.0.0.0/8, covers it",
+            "give the vSwitch another CIDR; for a wider route, only if hosts behind that route use the subnet's addresses";
         OtherPoliciesNotEnforced(Cluster: Warning) alert "",
             "the other pod network has policies of its own kinds, which do not cover Berth's pods",
             "write NetworkPolicies for those pods, and acknowledge the finding";
@@ -316,6 +316,9 @@ reasons! {
         NoRoute(Node: Error) alert "BerthNetworkBroken",
             "the kernel does not send packets to one of the node's pods, or into the overlay for another node's",
             "look for another program's routes and rules";
+        SubnetClash(Node: Error) alert "BerthNetworkBroken",
+            "the node has a route to other hosts, or a name server, inside one of Berth's subnets",
+            "remove the route if it is outdated, or [move the pods to another range](../change-range.md)";
         NoClusterState(Node: Error) alert "BerthNetworkBroken",
             "the node's routes, policies or Services are too old",
             "check that berth-operator runs, and that the node reaches the servers";

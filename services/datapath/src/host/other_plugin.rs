@@ -149,7 +149,7 @@ impl OtherPlugin {
     }
 }
 
-fn belongs_to_other_plugin(link: &Link) -> bool {
+pub fn belongs_to_other_plugin(link: &Link) -> bool {
     link.is_up && LINKS.iter().any(|name| link.name.starts_with(name))
 }
 

@@ -73,6 +73,21 @@ pub fn sweep(is_ipv6: bool, mut visit: impl FnMut(&Translation) -> bool) -> io::
     })
 }
 
+/// Calls `visit` with the addresses of each connection that has had a reply, both before and after
+/// NAT.
+pub fn visit_answered(mut visit: impl FnMut(IpAddr)) -> io::Result<()> {
+    let request = netfilter_message(GET, NLM_F_DUMP, 0, 0, &[]);
+    let listed = Socket::open(NETLINK_NETFILTER)?.exchange(&request, |message| {
+        let (_, entry) = netfilter_body(message)?;
+        if find_number(entry, &[STATUS])? & ANSWERED != 0 {
+            let both = [ends(entry, ORIGINAL)?, ends(entry, REPLY)?];
+            both.into_iter().flatten().for_each(&mut visit);
+        }
+        None::<()>
+    });
+    listed.map(drop)
+}
+
 fn translation(entry: &[u8]) -> Option<Translation> {
     let [source, _] = ends(entry, ORIGINAL)?;
     let [destination, seen_as] = ends(entry, REPLY)?;

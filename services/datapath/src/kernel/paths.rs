@@ -123,7 +123,7 @@ fn encode(hop: &NextHop) -> RouteNextHop {
     encoded
 }
 
-fn read(route: &RouteMessage) -> Option<Paths> {
+pub(super) fn read(route: &RouteMessage) -> Option<Paths> {
     let mut to = unspecified(route.header.address_family)?;
     let mut hops = NextHops::new();
     for attribute in &route.attributes {

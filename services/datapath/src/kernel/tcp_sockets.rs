@@ -1,9 +1,9 @@
-//! Lists sockets in the calling thread's network namespace: TCP sockets with a given port, and the
-//! addresses on which programs are listening.
+//! Lists sockets in the calling thread's network namespace: TCP sockets with a given port, the
+//! addresses on which programs are listening, and the peers of open connections.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use netlink_packet_core::NLM_F_DUMP;
@@ -63,6 +63,14 @@ pub fn listeners(protocol: u8) -> Vec<SocketAddr> {
     let all = by_netlink(protocol, states, Port::Local(0))
         .unwrap_or_else(|_| from_proc(protocol, states));
     all.iter().map(|socket| socket.ends.local).collect()
+}
+
+/// Returns the peers of the established TCP connections, or of the connected UDP sockets, depending
+/// on `protocol`.
+pub fn peers(protocol: u8) -> Vec<IpAddr> {
+    let all = by_netlink(protocol, ESTABLISHED, Port::Local(0))
+        .unwrap_or_else(|_| from_proc(protocol, ESTABLISHED));
+    all.iter().map(|socket| socket.ends.peer.ip()).collect()
 }
 
 /// Lists sockets through `sock_diag`, which needs the kernel module `tcp_diag` or `udp_diag`. Port

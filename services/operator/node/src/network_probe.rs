@@ -5,13 +5,15 @@
 //! The report is written as the container's termination message. The operator reads it from the
 //! pod's status, so the container needs no Kubernetes token.
 
+mod ranges;
+
 use std::fs::File;
 use std::io::{self, Write};
-use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
 use std::path::Path;
 
 use berth_conventions::conf_dir::configurations;
+use berth_datapath::visit_ranges_in_use;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -20,15 +22,18 @@ use super::folders::{Folders, Source};
 use super::foreign::uses_berth;
 use super::{Node, conflist, runtime};
 use crate::files::{read, read_json};
+use ranges::Ranges;
 
 /// The UDP ports from which Berth's VXLAN port is chosen.
 pub const PORTS: Range<u16> = 4789..4800;
 const TERMINATION_LOG: &str = "/dev/termination-log";
 const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
 const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
-/// The most routes to include in the report, because the kubelet truncates the termination message
-/// at about 2 kB.
-const ROUTES_MAX: usize = 48;
+/// The size limit of the report. The kubelet divides 12 kB among the termination messages of a pod's
+/// containers, so this allows for eight containers.
+const REPORT_BYTES: usize = 1_500;
+/// The room that the used ranges get even if the rest of the report is unusually long.
+const RANGES_BYTES_MIN: usize = 600;
 
 /// One node's report about its existing pod network, routes and tunnel ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -50,9 +55,11 @@ pub struct Survey {
     /// The pod CIDRs that the existing network has assigned to this node, according to its CNI
     /// configuration.
     pub blocks: Vec<String>,
-    /// The private networks to which the node has routes, widened to at least /16 for IPv4 and /48
-    /// for IPv6.
+    /// The ranges that the node sees in use: its routes, addresses and name servers, and the peers
+    /// of its connections. If there are too many, neighbours are merged and public ones dropped.
     pub routes: Vec<String>,
+    /// The pod ranges with which Kubernetes' own programs on this node were started.
+    pub declared_ranges: Vec<String>,
     /// The UDP ports in [`PORTS`] that are already bound on this node.
     pub ports: Vec<u16>,
     /// True if the node still has the VXLAN device of an earlier Berth install.
@@ -75,7 +82,6 @@ pub async fn run(node: &Node) -> io::Result<()> {
     survey.is_running &= runtime.is_none_or(|runtime| !runtime.network.is_null());
     survey.has_configuration = !configurations(&folders.conf_dir).is_empty();
     let table = |name: &str| read(&Path::new("/proc/net").join(name));
-    survey.routes = routes(&table("route"), &table("ipv6_route"));
     let sockets = table("udp") + &table("udp6");
     let is_bound = |port: &u16| {
         let mut local = sockets
@@ -85,6 +91,12 @@ pub async fn run(node: &Node) -> io::Result<()> {
     };
     survey.ports = PORTS.filter(is_bound).collect();
     survey.has_tunnel = table("dev").contains("vxlan.berth:");
+    survey.declared_ranges = crate::declared_ranges::of_processes("/proc".as_ref());
+    let mut used = Ranges::default();
+    visit_ranges_in_use(|range| used.add(range))?;
+    let room = REPORT_BYTES.saturating_sub(json!(survey).to_string().len());
+    let fitted = used.fit(room.max(RANGES_BYTES_MIN));
+    survey.routes = fitted.iter().map(IpNet::to_string).collect();
     write!(log, "{}", json!(survey))
 }
 
@@ -133,49 +145,13 @@ fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
     }
 }
 
-/// Returns the private networks in the node's routing tables. Each is widened to at least /16
-/// (IPv4) or /48 (IPv6), and adjacent ones are merged.
-///
-/// Default routes are skipped, and so are the /1 routes with which VPNs override them. Such routes
-/// do not show that a range is in use.
-fn routes(ipv4: &str, ipv6: &str) -> Vec<String> {
-    let column = |line: &str, at| u128::from_str_radix(line.split_whitespace().nth(at)?, 16).ok();
-    let of_ipv4 = |line| {
-        let address = Ipv4Addr::from((column(line, 1)? as u32).to_ne_bytes());
-        let length = column(line, 7)?.count_ones().min(16) as u8;
-        let is_private = [10, 100, 172].contains(&address.octets()[0]);
-        IpNet::new(address.into(), length)
-            .ok()
-            .filter(|_| is_private)
-    };
-    let of_ipv6 = |line| {
-        let address = Ipv6Addr::from(column(line, 0)?);
-        let length = column(line, 1)?.min(48) as u8;
-        IpNet::new(address.into(), length)
-            .ok()
-            .filter(|_| address.is_unique_local())
-    };
-    let all = ipv4
-        .lines()
-        .filter_map(of_ipv4)
-        .chain(ipv6.lines().filter_map(of_ipv6))
-        .filter(|route| route.prefix_len() >= 8)
-        .map(|route| route.trunc());
-    let merged = IpNet::aggregate(&all.collect());
-    merged
-        .iter()
-        .take(ROUTES_MAX)
-        .map(IpNet::to_string)
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
 
     use tempfile::TempDir;
 
-    use super::{Folders, Source, other_network, routes};
+    use super::{Folders, Source, other_network};
 
     /// Promise: Berth's own file and a runtime's default are no other network, and Flannel runs only with its daemon's file.
     #[test]
@@ -185,6 +161,7 @@ mod tests {
             conf_dir: folder.path().into(),
             bin_dirs: Vec::new(),
             source: Source::User,
+            has_template: false,
         };
         for (name, content, plugin) in [
             (
@@ -214,17 +191,5 @@ mod tests {
         );
         assert!(survey.is_running && survey.cidrs == ["10.42.0.0/16"]);
         assert_eq!(survey.file, "10-flannel.conflist");
-    }
-
-    /// Promise: a route through a router counts as a used range, and a default route does not (the control).
-    #[test]
-    fn routes_are_rounded() {
-        let route = |to: [u8; 4], mask: [u8; 4]| {
-            let [to, mask] = [to, mask].map(u32::from_ne_bytes);
-            format!("eth0\t{to:08X}\t01010101\t3\t0\t0\t0\t{mask:08X}\t0\t0\t0\n")
-        };
-        let ipv4 = route([10, 144, 7, 0], [255, 255, 255, 0]) + &route([0; 4], [0; 4]);
-        let ipv6 = format!("fd000090{:024} 40 0 00", 0);
-        assert_eq!(routes(&ipv4, &ipv6), ["10.144.0.0/16", "fd00:90::/48"]);
     }
 }

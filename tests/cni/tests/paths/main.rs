@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod bandwidth;
+mod clashes;
 mod cleanup;
 mod debian_kernel;
 mod dhcp;

@@ -193,6 +193,12 @@ fn foreign_routing() -> Vec<Sample> {
             Some(kernel().foreign_rules().ok()?.pop()?.to == parse("10.88.0.7/32"))
         }),
         sample(&route, || {
+            let mut found = None;
+            let listed = kernel().visit_routes(|route| found = route.paths().zip(Some(route.to)));
+            let (paths, to) = listed.ok().and(found)?;
+            Some(paths.to == to && paths.hops.first()?.link == 7)
+        }),
+        sample(&route, || {
             let mut links = Vec::new();
             kernel()
                 .visit_foreign_routes(52, false, |route| links = route.links)
@@ -365,6 +371,9 @@ fn connections() -> Vec<Sample> {
             list().nested(1, tuple).number(3, 8).number(12, 1),
         )
     });
+    let ends = list().nested(1, list().bytes(1, &POD).bytes(2, &POD));
+    let both = list().nested(1, ends.clone()).nested(2, ends);
+    let answered = answer(0x100, &[2], both.number(3, 2));
     let mut socket = [0; 18];
     (socket[1], socket[11], socket[12]) = (u32::from_ne_bytes([0, 80, 0, 0]), 5, 1);
     vec![
@@ -383,6 +392,11 @@ fn connections() -> Vec<Sample> {
             let mut conntrack = conntrack::Conntrack::open().ok()?;
             let request = conntrack.established(|_| true).ok()?.pop()?;
             Some(conntrack.find(request).ok()??.phase == conntrack::Phase::Established)
+        }),
+        sample(&answered, || {
+            let mut found = Vec::new();
+            conntrack::visit_answered(|address| found.push(address)).ok()?;
+            Some(found == [std::net::IpAddr::from(POD); 4])
         }),
         sample(&udp, || {
             Some(conntrack::delete_udp_port(false, 53).is_ok() && REQUESTS.get() == 2)

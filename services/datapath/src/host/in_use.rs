@@ -1,0 +1,103 @@
+//! Finds the address ranges that the node can see in use. It only reads what the kernel and files
+//! already show, and sends no packet.
+//!
+//! A first install avoids all these ranges. Afterwards `features::clashes` keeps comparing the
+//! routes and name servers with Berth's subnets.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+
+use ipnet::IpNet;
+
+use super::name_servers;
+use crate::Error;
+use crate::kernel::conntrack::{self, TCP, UDP};
+use crate::kernel::destinations::ListedRoute;
+use crate::kernel::{Kernel, MAIN, tcp_sockets};
+
+/// The shortest prefix that shows a range in use. A shorter one is a default route, or one of the
+/// parts into which a VPN splits a default route.
+const LENGTH_MIN: u8 = 8;
+
+/// Calls `visit` for every range that is in use by something other than Berth, possibly several
+/// times. The ranges are not collected, because a node may have a million routes.
+///
+/// They come from all routing tables and rules, the node's addresses and name servers, and the
+/// peers of open connections.
+pub fn visit_ranges_in_use(mut visit: impl FnMut(IpNet)) -> Result<(), Error> {
+    let mut add = |range: IpNet| {
+        if shows_use(range) {
+            visit(range.trunc());
+        }
+    };
+    let mut kernel = Kernel::open()?;
+    let mut own_subnets = BTreeSet::new();
+    kernel.visit_routes(|route| {
+        if is_in_use(route) {
+            add(route.to);
+        } else if is_own_subnet(route) {
+            own_subnets.insert(route.to);
+        }
+    })?;
+    for rule in kernel.foreign_rules()? {
+        add(rule.from);
+        add(rule.to);
+    }
+    for (_, address) in kernel.addresses()? {
+        add(address);
+    }
+    for server in name_servers() {
+        add(server.into());
+    }
+    // The pods of an earlier install may still have connections.
+    let mut add_peer = |peer: IpAddr| {
+        if !own_subnets.iter().any(|subnet| subnet.contains(&peer)) {
+            add(peer.into());
+        }
+    };
+    for protocol in [TCP, UDP] {
+        tcp_sockets::peers(protocol)
+            .into_iter()
+            .for_each(&mut add_peer);
+    }
+    // Ignore a failure, because a node without a pod network may not track connections yet.
+    drop(conntrack::visit_answered(add_peer));
+    Ok(())
+}
+
+/// Calls `visit` for each route of another program, in any table, that shows a range in use.
+pub fn visit_routes(mut visit: impl FnMut(&ListedRoute<'_>)) -> Result<(), Error> {
+    Kernel::open()?.visit_routes(|route| {
+        if is_in_use(route) {
+            visit(route);
+        }
+    })
+}
+
+/// Returns the node's name servers.
+pub fn name_servers() -> BTreeSet<IpAddr> {
+    name_servers::read(Path::new("/"))
+}
+
+fn is_in_use(route: &ListedRoute<'_>) -> bool {
+    !route.is_berths() && shows_use(route.to)
+}
+
+/// Returns true if Berth has added the route for one of its whole subnets.
+fn is_own_subnet(route: &ListedRoute<'_>) -> bool {
+    route.is_berths_route_to_pods()
+        && (LENGTH_MIN..route.to.max_prefix_len()).contains(&route.to.prefix_len())
+        && route.paths().is_some_and(|paths| paths.table == MAIN)
+}
+
+/// Returns false for default routes, and for the special ranges that every node has.
+fn shows_use(range: IpNet) -> bool {
+    let address = range.addr();
+    let is_link_local = match address {
+        IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    let is_special = address.is_loopback() || address.is_multicast() || address.is_unspecified();
+    range.prefix_len() >= LENGTH_MIN && !is_link_local && !is_special
+}
