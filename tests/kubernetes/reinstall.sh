@@ -1,5 +1,6 @@
 #!/bin/bash
 # Promise: an install with a mistyped image leaves nothing that harms the next one, or that one's uninstall.
+# A deleted manifest leaves nothing that `kubectl berth uninstall` cannot remove.
 #
 # reinstall.sh FOLDER, with the programs in this folder.
 set -euo pipefail
@@ -64,4 +65,26 @@ kubectl delete pods --all >/dev/null
 uninstall
 in_parallel "$(all_nodes)" retry "$PATIENCE" is_clean
 retry "$PATIENCE" has_no_hooks || has_no_hooks
+
+step "deleting a manifest with its namespace ends, and running pods keep their network"
+{
+  kubectl create namespace berth --dry-run=client --output yaml
+  helm template berth "$HARNESS/../../deploy/chart" --namespace berth --no-hooks --set 'subnets[0].cidr=10.144.0.0/16' \
+    --set replicas=1,image.pullPolicy=Never
+} >"$STATE/berth.yaml"
+kubectl apply --filename "$STATE/berth.yaml" >/dev/null 2>&1
+check_install four
+kubectl delete --filename "$STATE/berth.yaml" "--timeout=${PATIENCE}s" >/dev/null
+on cp ping -c 1 -W 3 "$(address_of four)" >/dev/null
+
+step "the command finishes that removal, keeps the ledger while a pod runs, and then deletes it"
+if berthctl uninstall --purge --yes; then fail "the ledger was deleted under a running pod"; fi
+on cp ping -c 1 -W 3 "$(address_of four)" >/dev/null
+kubectl delete pods --all --now >/dev/null
+retry "$PATIENCE" has_no_hooks || has_no_hooks
+berthctl uninstall --purge --yes
+in_parallel "$(all_nodes)" is_clean
+for node in $(all_nodes); do
+  if on "$node" ls /var/lib | grep berth; then fail "$node keeps Berth's data"; fi
+done
 step "passed"

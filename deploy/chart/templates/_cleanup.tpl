@@ -80,8 +80,7 @@ spec:
       {{- include "berth.labels" "cleanup" | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "berth.labels" "cleanup" | nindent 8 }}
+      {{- include "berth.metadata" (list "cleanup" .Values.agent.podLabels .Values.agent.podAnnotations) | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       serviceAccountName: {{ ternary "berth-cleanup" "berth-uninstall" $isHelm }}

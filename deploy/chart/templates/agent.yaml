@@ -39,7 +39,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-ag
 subjects:
   - {kind: ServiceAccount, name: berth-agent, namespace: {{ .Release.Namespace }}}
 ---
-# Where the servers are.
+# Where the servers are, and whether a pod stops because Berth was deleted.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -52,6 +52,7 @@ rules:
     resources: [configmaps]
     resourceNames: [berth-hosts]
     verbs: [list, watch]
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [berth-agent], verbs: [get, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -125,6 +126,7 @@ spec:
             - name: BERTH_HOSTS_FILE
               value: /var/lib/berth-agent/hosts
             {{- include "berth.apiServerEnv" . | nindent 12 }}
+            {{- include "berth.besideVariable" . | trim | nindent 12 }}
             - name: BERTH_CLUSTER
               value: {{ quote .Values.operator.cluster }}
             - name: BERTH_LOG_FORMAT

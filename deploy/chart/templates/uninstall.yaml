@@ -56,6 +56,8 @@ metadata:
   namespace: {{ $namespace }}
 spec:
   template:
+    metadata:
+      {{- include "berth.metadata" (list "uninstall" .Values.operator.podLabels .Values.operator.podAnnotations) | nindent 6 }}
     spec:
       serviceAccountName: berth-uninstall
       {{- with .Values.imagePullSecrets }}

@@ -11,8 +11,10 @@
 pub mod annotations;
 pub mod beside;
 pub mod conf_dir;
+pub mod conflist_removal;
 pub mod generated_claim;
 pub mod input;
+pub mod installation;
 pub mod machine;
 pub mod nodes;
 pub mod output;

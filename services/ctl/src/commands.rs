@@ -40,6 +40,7 @@ mod snapshot;
 mod status;
 mod top;
 mod trace;
+mod uninstall;
 pub mod version;
 mod vswitch;
 mod whohas;
@@ -215,6 +216,8 @@ pub enum Noun {
     /// Rebuild the cluster from the last server that has data, or show which nodes a recovery is
     /// waiting for
     Recover(recover::Recover),
+    /// Remove Berth from Kubernetes and its nodes, however it was installed; keeps the ledger
+    Uninstall(uninstall::Uninstall),
     /// Print the versions of berthctl, the servers and the agents; show or raise the cluster
     /// version
     Version(version::Version),
@@ -284,6 +287,7 @@ impl Noun {
             Self::Snapshot(command) => command.run(session).await,
             Self::Restore(command) => command.run(session.connection()).await,
             Self::Recover(command) => command.run(session).await,
+            Self::Uninstall(command) => command.run(session.connection()),
             Self::Version(command) => command.run(session).await,
             Self::Facts(command) => command.run(session).await,
             Self::Import(command) => command.run(session).await,

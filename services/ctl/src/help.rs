@@ -26,7 +26,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Run the servers",
-        "member raft version snapshot restore recover",
+        "member raft version snapshot restore recover uninstall",
     ),
     ("Set up access", "login identity context completion"),
 ];

@@ -110,6 +110,7 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
         Noun::Context(command) => command.run(&connection)?,
         Noun::Completion(command) => command.run()?,
         Noun::Connectivity(command) => command.run(connection.timeout).await?,
+        Noun::Uninstall(command) => command.run(&connection)?,
         Noun::Restore(command) => command.run(&connection).await?,
         Noun::Recover(command) if command.verb.is_none() => {
             command.on_kubernetes(&connection).await?

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 
 use crate::Error;
@@ -15,11 +15,26 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Creates a Kubernetes client from the given file, or else from `KUBECONFIG`, or else from the
 /// pod's service account. It does not connect yet.
 pub async fn client(kubeconfig: Option<&Path>) -> Result<Client, Error> {
-    let mut config = match kubeconfig {
+    build(configuration(kubeconfig).await?)
+}
+
+/// Creates a client for the same API server as [`client`], but authenticates with `token`.
+pub async fn client_with_token(kubeconfig: Option<&Path>, token: String) -> Result<Client, Error> {
+    let mut config = configuration(kubeconfig).await?;
+    config.auth_info = AuthInfo::default();
+    config.auth_info.token = Some(token.into());
+    build(config)
+}
+
+async fn configuration(kubeconfig: Option<&Path>) -> Result<Config, Error> {
+    match kubeconfig {
         Some(file) => from_file(file).await.map_err(Box::from),
         None => Config::infer().await.map_err(Box::from),
     }
-    .map_err(Error::Kubernetes)?;
+    .map_err(Error::Kubernetes)
+}
+
+fn build(mut config: Config) -> Result<Client, Error> {
     config.connect_timeout = Some(CONNECT_WITHIN);
     // Turn off kube's retries. Callers have their own backoff, and need to measure how long the API
     // server has been unreachable.

@@ -34,6 +34,9 @@ pub enum Error {
     /// The pod's certificate request was denied.
     #[error("cannot get a certificate")]
     Denied(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// `delete-folders` could not delete a folder.
+    #[error("cannot delete Berth's data on this node (run `kubectl berth uninstall --purge` again)")]
+    Folders(#[source] std::io::Error),
     /// `remove-finalizers` could not update every object.
     #[error(
         "cannot remove Berth's finalizer from some of its custom resources (run this command again)"

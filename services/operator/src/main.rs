@@ -45,6 +45,7 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         Some(Command::RemoveFinalizers) => {
             runtime.block_on(resources::remove_finalizers(arguments))
         }
+        Some(Command::DeleteFolders { folders }) => node::delete_folders(folders),
         Some(Command::WarnOfEnis { namespace }) => {
             runtime.block_on(remaining_enis::warn(arguments, namespace))
         }

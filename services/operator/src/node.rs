@@ -6,6 +6,7 @@
 //! and its container runtime.
 
 mod clock;
+mod deletion;
 mod pod_lookup;
 
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use berth_operator_node::folders::Folders;
 use berth_operator_node::install::Installation;
 use berth_operator_node::installer::Installer;
-use berth_operator_node::{Node, PLUGIN, runtime};
+use berth_operator_node::{Node, PLUGIN, removal, runtime};
 use k8s_openapi::api::core::v1::ObjectReference;
 
 use crate::Error;
@@ -46,12 +47,13 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
         never = crate::servers::folder_search::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
         never = pod_lookup::serve(node, arguments.kubeconfig.as_deref()) => match never {},
         never = Installer::new(installation, None).run() => match never {},
-        () = stopped => Ok(()),
+        () = Box::pin(deletion::report_when_stopped(node, arguments.kubeconfig.as_deref(), stopped)) => Ok(()),
     }
 }
 
 /// Runs `berth-operator install`, which keeps the CNI plugin and its configuration in the container
-/// runtime's folders until a signal stops it.
+/// runtime's folders until a signal stops it. Beside another network, it then removes the
+/// configuration if the agents' DaemonSet is deleted.
 pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     let stopped = shutdown_signal()?;
     let mut installation = installation(arguments, node);
@@ -59,11 +61,22 @@ pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     installation.node.conflist = node.conflist.as_deref().map(in_container);
     installation.is_on_node = true;
     let socket = runtime::enter_node().map_err(Error::Node)?;
+    removal::discard_verdict(node);
     tokio::select! {
         never = Installer::new(installation, socket).run() => match never {},
         never = crate::servers::folder_search::list_folders(arguments.chart.volumes.as_deref(), &node.socket) => match never {},
-        () = stopped => Ok(()),
+        () = stopped => {}
     }
+    if node.beside_cidrs.is_some() {
+        removal::hand_back_if_deleted(node).await;
+    }
+    Ok(())
+}
+
+/// Runs `berth-operator delete-folders`, whose paths refer to the node.
+pub fn delete_folders(folders: &[PathBuf]) -> Result<(), Error> {
+    runtime::enter_node().map_err(Error::Node)?;
+    removal::delete_folders(folders, "/var/lib/berth-agent".as_ref()).map_err(Error::Folders)
 }
 
 /// Converts an absolute path in the container into a relative one. After [`runtime::enter_node`],

@@ -82,9 +82,14 @@ const GENERATORS: &[Generator] = &[
         tool: None,
     },
     Generator {
-        files: "the manifest deploy/berth.yaml",
+        files: "the manifest deploy/berth.yaml, and what berthctl knows of the chart",
         package: "berth-tidy",
-        tests: &["--test=chart", "the_plain_manifest_is_the_chart"],
+        tests: &[
+            "--test=chart",
+            "--",
+            "the_plain_manifest_is_the_chart",
+            "the_command_knows_the_chart",
+        ],
         tool: Some("helm"),
     },
     Generator {

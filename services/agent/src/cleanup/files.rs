@@ -3,15 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::ErrorKind;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::symlink;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
-use berth_conventions::conf_dir::configurations;
-use berth_conventions::output::note;
-use serde_json::{Value, json};
+use berth_conventions::conflist_removal::{self, others, successor};
 
 use crate::arguments::CleanUp;
 use crate::journal::{FileError, at};
@@ -36,12 +32,6 @@ pub struct Installed {
     /// Keeps the host's root directory open, because the paths above are resolved through this file
     /// descriptor.
     _root: Option<File>,
-}
-
-/// Another CNI configuration file in the same folder as Berth's conflist.
-struct Configuration {
-    path: PathBuf,
-    text: String,
 }
 
 impl Installed {
@@ -117,85 +107,17 @@ impl Installed {
 }
 
 pub fn remove_conflist(path: &Path) -> Result<(), FileError> {
-    // Check the content first, because another network plugin may have written its own file under
-    // this name.
-    if fs::read_to_string(path).is_ok_and(|text| text.contains(PLUGIN)) {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let is_named = others(path)
-            .iter()
-            .any(|other| other.text.contains(&format!("/{name}\"")));
-        match successor(path).filter(|_| is_named) {
-            Some(next) => redirect(path, &next).map_err(at(path))?,
-            None => remove(path)?,
-        }
-    }
-    remove(&path.with_added_extension("cilium_bak"))?;
-    remove(&path.with_added_extension("own"))
+    conflist_removal::remove_conflist(path).map_err(at(path))
 }
 
-/// Replaces Berth's conflist with a symlink to the next network's configuration, or with a copy of
-/// that configuration. We cannot just delete Berth's file: Multus chose its path at startup, and
-/// reads it again for every pod.
-fn redirect(path: &Path, next: &Configuration) -> std::io::Result<()> {
-    let temporary = path.with_added_extension("new");
-    // Remove the temporary file of an interrupted run. If that fails, the next step reports the
-    // error.
-    drop(fs::remove_file(&temporary));
-    if next.path.extension() == path.extension() {
-        symlink(next.path.file_name().unwrap_or_default(), &temporary)?;
-    } else {
-        // Wrap the single plugin's configuration in a list, because Multus expects a list in a
-        // `.conflist` file.
-        let plugin: Value = serde_json::from_str(&next.text)?;
-        let list = json!({"cniVersion": plugin["cniVersion"], "name": plugin["name"], "plugins": [plugin]});
-        fs::write(&temporary, list.to_string())?;
-    }
-    fs::rename(&temporary, path)?;
-    note(&format!(
-        "berth-agent: Multus still names {}, so that file now stands for {}; delete it, and then restart Multus or change its clusterNetwork",
-        path.display(),
-        next.path.display()
-    ));
-    Ok(())
-}
-
-fn successor(conflist: &Path) -> Option<Configuration> {
-    others(conflist)
-        .into_iter()
-        .find(|other| !other.may_call_berth())
-}
-
-impl Configuration {
-    /// Returns true if this configuration may lead to berth-cni. Multus' configuration, or a
-    /// service mesh's copy of Berth's, may be just a wrapper around Berth.
-    fn may_call_berth(&self) -> bool {
-        self.text.contains(PLUGIN) || self.text.contains("multus")
-    }
-}
-
-/// Returns the other CNI configurations in the conflist's folder, in the order in which the runtime
-/// considers them.
-fn others(conflist: &Path) -> Vec<Configuration> {
-    let mut paths = conflist.parent().map(configurations).unwrap_or_default();
-    paths.retain(|path| path != conflist);
-    let read = |path: PathBuf| {
-        let text = fs::read_to_string(&path).ok()?;
-        Some(Configuration { path, text })
-    };
-    paths.into_iter().filter_map(read).collect()
-}
-
-/// Removes a file if it exists. Existence is checked first, because on a read-only file system even
-/// removing a missing file fails.
+/// Removes a file if it exists.
 pub fn remove(path: &Path) -> Result<(), FileError> {
-    match path.symlink_metadata().and_then(|_| fs::remove_file(path)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(at(path)(error)),
-        _ => Ok(()),
-    }
+    conflist_removal::remove(path).map_err(at(path))
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
     use tempfile::TempDir;
 
     use super::*;

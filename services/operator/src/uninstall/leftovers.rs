@@ -20,6 +20,8 @@ use crate::failure::{Failure, with_timeout};
 use crate::runner::Runner;
 
 const UNINSTALL: &str = "berth-uninstall";
+/// The DaemonSet that an interrupted `kubectl berth uninstall --purge` leaves.
+const PURGE: &str = "berth-purge";
 
 /// Deletes the leftover uninstall hooks in all namespaces, and then idles forever. Does nothing
 /// unless the Helm chart installed this operator.
@@ -51,6 +53,7 @@ async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failur
     };
     for (kind, name) in [
         (ApiResource::erase::<Job>(&()), UNINSTALL),
+        (ApiResource::erase::<DaemonSet>(&()), PURGE),
         (ApiResource::erase::<DaemonSet>(&()), CLEANUP),
         (ApiResource::erase::<RoleBinding>(&()), CLEANUP),
         (ApiResource::erase::<Role>(&()), CLEANUP),

@@ -9,6 +9,7 @@ mod nodes;
 mod observability;
 mod privileges;
 mod shell;
+mod uninstall;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -23,7 +24,8 @@ const HEAD: &str = "\
 #
 #   kubectl apply --filename berth.yaml
 #
-# docs/kubernetes.md is the manual. For any other setting, use `helm template` with the chart's values.
+# With this file Berth takes ALL new pods, also from a running network. To run beside one, or for any other setting, use
+# `helm template` with the chart. docs/kubernetes.md is the manual.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,0 +1,106 @@
+//! Describes the chart's objects, and adapts its clean-up to an installation.
+//!
+//! `cargo xtask regenerate` renders `chart.json` from the Helm chart. So this command and the hooks
+//! of `helm uninstall` share one definition of the clean-up.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use berthctl_common::error::Error;
+use berthctl_common::kubernetes::json::text;
+
+/// The name of the clean-up's DaemonSet, ServiceAccount, Role and RoleBinding.
+pub const CLEAN_UP: &str = "berth-cleanup";
+
+#[derive(Deserialize)]
+pub struct Chart {
+    /// The objects that `helm uninstall` deletes, as `KIND.GROUP/NAME`. In a name, `*` stands for
+    /// the release and `$` for the namespace.
+    pub deleted: Vec<String>,
+    /// The objects that outlive a release, in the same form.
+    pub kept: Vec<String>,
+    /// The clean-up's objects, as Helm renders them with the default values. The DaemonSet is last.
+    clean_up: Vec<Value>,
+}
+
+impl Chart {
+    pub fn load() -> Result<Self, Error> {
+        serde_json::from_str(include_str!("chart.json")).map_err(Error::Json)
+    }
+
+    /// Returns the clean-up's objects for `namespace`. They get everything from the agents that an
+    /// admission policy, a quota or the scheduler may have needed.
+    pub fn clean_up(&self, record: &Value, namespace: &str) -> Vec<Value> {
+        let mut objects = self.clean_up.clone();
+        for object in &mut objects {
+            object["metadata"]["namespace"] = namespace.into();
+            inherit(&mut object["metadata"], &record["metadata"]);
+            match text(&object["kind"]) {
+                "RoleBinding" => object["subjects"][0]["namespace"] = namespace.into(),
+                "DaemonSet" => adapt_pod(&mut object["spec"]["template"], record),
+                _ => {}
+            }
+        }
+        objects
+    }
+
+    /// Returns only the DaemonSet of [`Self::clean_up`].
+    pub fn daemon_set(&self, record: &Value, namespace: &str) -> Value {
+        self.clean_up(record, namespace).pop().unwrap_or_default()
+    }
+}
+
+/// Adds the labels and annotations of `source` that `metadata` lacks.
+fn inherit(metadata: &mut Value, source: &Value) {
+    for part in ["labels", "annotations"] {
+        for (key, value) in entries(&source[part]) {
+            if metadata[part][key].is_null() {
+                metadata[part][key] = value.clone();
+            }
+        }
+    }
+    metadata["labels"]["app.kubernetes.io/component"] = "cleanup".into();
+}
+
+fn adapt_pod(template: &mut Value, record: &Value) {
+    inherit(&mut template["metadata"], &record["podMetadata"]);
+    let pod = &mut template["spec"];
+    for (key, value) in entries(&record["pod"]) {
+        pod[key] = value.clone();
+    }
+    // The image's user is not root, and the agents' pod leaves the user to its containers.
+    pod["securityContext"]["runAsUser"] = 0.into();
+    let variables = variables(&record["variables"]);
+    for list in ["initContainers", "containers"] {
+        for container in pod[list].as_array_mut().into_iter().flatten() {
+            for (key, value) in entries(&record["container"]) {
+                container[key] = value.clone();
+            }
+            let mut all = container["env"].as_array().cloned().unwrap_or_default();
+            all.retain(|old| variables.iter().all(|new| new["name"] != old["name"]));
+            all.extend(variables.iter().cloned());
+            container["env"] = all.into();
+        }
+    }
+}
+
+/// Translates the agents' variables into those of the clean-up.
+fn variables(agents: &Value) -> Vec<Value> {
+    let copied = [
+        "KUBERNETES_SERVICE_HOST",
+        "KUBERNETES_SERVICE_PORT",
+        "BERTH_CNI_BIN_DIR",
+    ];
+    let present = copied.into_iter().filter(|name| agents[name].is_string());
+    let mut all = Vec::from_iter(present.map(|name| json!({"name": name, "value": agents[name]})));
+    if let Some((_, file)) = text(&agents["BERTH_CONFLIST"]).rsplit_once('/') {
+        let folder = agents["BERTH_CNI_CONF_DIR"].as_str();
+        let folder = folder.unwrap_or(berth_conventions::conf_dir::CONF_DIR);
+        all.push(json!({"name": "BERTH_AGENT_CONFLIST", "value": format!("{folder}/{file}")}));
+    }
+    all
+}
+
+fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}

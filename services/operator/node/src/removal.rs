@@ -1,0 +1,163 @@
+//! Hands a node back to its other pod network when the agents' DaemonSet is deleted without the
+//! hooks of an uninstall, and deletes Berth's folders in a full removal.
+//!
+//! Two containers of the agent's pod share the first job. `node` has a Kubernetes token, and learns
+//! whether the DaemonSet is deleted. `install` can change the node's files. `node` locks a file for
+//! as long as it runs, and writes its verdict there before it exits. `install` waits for that lock
+//! when it is stopped. Without a verdict the conflist stays.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use berth_conventions::conflist_removal::{remove_conflist, successor};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::{Node, PLUGIN, files, folders};
+
+const DELETED: &str = "deleted";
+/// The file that `berth-agent clean-up` creates in the agent's folder, and a starting agent deletes.
+const CLEANING_UP: &str = "cleaning-up";
+/// A file that every agent creates in its folder.
+const AGENTS_LOCK: &str = "lock";
+/// How long `install` waits for the verdict. The kubelet kills the pod after 10 s.
+const VERDICT_WITHIN: Duration = Duration::from_secs(8);
+const POLL_EVERY: Duration = Duration::from_millis(50);
+
+/// The locked file in which the container `node` reports that the DaemonSet is deleted.
+pub struct Verdict(File);
+
+impl Verdict {
+    /// Locks the file, and discards the verdict of an earlier pod.
+    pub async fn open(node: &Node) -> io::Result<Self> {
+        let file = lock(&verdict_path(node)).await?;
+        file.set_len(0)?;
+        Ok(Self(file))
+    }
+
+    /// Records that the DaemonSet is deleted, and releases the lock.
+    pub fn report_deleted(mut self) -> io::Result<()> {
+        self.0.write_all(DELETED.as_bytes())
+    }
+}
+
+fn verdict_path(node: &Node) -> PathBuf {
+    node.socket.with_file_name("removal")
+}
+
+async fn lock(path: &Path) -> io::Result<File> {
+    let file = File::options().create(true).append(true).open(path)?;
+    while file.try_lock().is_err() {
+        sleep(POLL_EVERY).await;
+    }
+    Ok(file)
+}
+
+/// Discards the verdict of an earlier pod. The container `install` calls this when it starts, in
+/// case this pod's container `node` never does.
+pub fn discard_verdict(node: &Node) {
+    // A missing file has no verdict.
+    if let Ok(file) = File::options().write(true).open(verdict_path(node))
+        && let Err(error) = file.set_len(0)
+    {
+        warn!(%error, "cannot empty {}", verdict_path(node).display());
+    }
+}
+
+/// Waits for the verdict, and removes Berth's conflists if the DaemonSet is deleted.
+pub async fn hand_back_if_deleted(node: &Node) {
+    let listed = files::read(folders::INSTALLED.as_ref());
+    hand_back(&verdict_path(node), listed.lines().map(Path::new)).await;
+}
+
+async fn hand_back(verdict: &Path, installed: impl Iterator<Item = &Path>) {
+    let locked = timeout(VERDICT_WITHIN, lock(verdict)).await;
+    if !matches!(locked, Ok(Ok(_))) || files::read(verdict) != DELETED {
+        return;
+    }
+    // A runtime without any CNI configuration cannot stop a pod, so the last one stays.
+    for path in installed.filter(|path| !path.ends_with(PLUGIN) && successor(path).is_some()) {
+        let file = path.display();
+        match remove_conflist(path) {
+            Ok(()) => info!(%file, "Berth was deleted, so new pods get the other network"),
+            Err(error) => warn!(
+                %file, %error,
+                "cannot remove Berth's CNI configuration; run `kubectl berth uninstall`"
+            ),
+        }
+    }
+}
+
+/// Deletes each folder with its contents, and then the agent's `state_dir`. A folder that is a
+/// mount point is only emptied.
+///
+/// It acts only between a clean-up and the next start of an agent. So a pod that an interrupted
+/// removal has left cannot delete the data of a later install.
+pub fn delete_folders(folders: &[PathBuf], state_dir: &Path) -> io::Result<()> {
+    if !state_dir.join(CLEANING_UP).exists() {
+        return if state_dir.join(AGENTS_LOCK).exists() {
+            Err(io::Error::other("an agent has run since the clean-up"))
+        } else {
+            Ok(())
+        };
+    }
+    let others = folders.iter().map(PathBuf::as_path);
+    for folder in others.filter(|path| *path != state_dir).chain([state_dir]) {
+        if let Err(error) = fs::remove_dir_all(folder)
+            && ![ErrorKind::NotFound, ErrorKind::ResourceBusy].contains(&error.kind())
+        {
+            let message = format!("cannot delete {}: {error}", folder.display());
+            return Err(io::Error::new(error.kind(), message));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// Promise: the data of an install that runs are never deleted. After a clean-up they are
+    /// (control).
+    #[test]
+    fn folders_are_deleted_only_after_a_clean_up() {
+        let root = TempDir::new().expect("a folder");
+        let state = root.path().join("agent");
+        let ledger = [root.path().join("ledger")];
+        fs::create_dir(&state).expect("made");
+        fs::create_dir(&ledger[0]).expect("made");
+        fs::write(state.join(AGENTS_LOCK), "").expect("written");
+        assert!(delete_folders(&ledger, &state).is_err() && ledger[0].exists());
+        fs::write(state.join(CLEANING_UP), "").expect("written");
+        delete_folders(&ledger, &state).expect("deleted");
+        assert!(!ledger[0].exists() && !state.exists());
+    }
+
+    /// Promise: the conflist goes only after the verdict, and only if another network takes over.
+    /// The last row is the control.
+    #[tokio::test(start_paused = true)]
+    async fn only_a_deletion_beside_another_network_removes_the_conflist() {
+        for (verdict, has_exited, has_other, stays) in [
+            ("", true, true, true),
+            (DELETED, false, true, true),
+            (DELETED, true, false, true),
+            (DELETED, true, true, false),
+        ] {
+            let folder = TempDir::new().expect("a folder");
+            let ours = folder.path().join("10-berth.conflist");
+            fs::write(&ours, PLUGIN).expect("written");
+            if has_other {
+                fs::write(folder.path().join("10-flannel.conflist"), "{}").expect("written");
+            }
+            let path = folder.path().join("removal");
+            fs::write(&path, verdict).expect("written");
+            let _held = lock(&path).await.ok().filter(|_| !has_exited);
+            hand_back(&path, [ours.as_path()].into_iter()).await;
+            assert_eq!(ours.exists(), stays, "{verdict} {has_exited} {has_other}");
+        }
+    }
+}
