@@ -20,16 +20,19 @@ const OURSELVES: &str = "/proc/self/exe";
 
 #[derive(Debug, Args)]
 pub struct TetherArguments {
+    /// The process ID of the xtask that started this one.
+    parent: i32,
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
     command: Vec<OsString>,
 }
 
 /// Becomes the program, which the kernel kills when the thread that started us ends, even by `kill -9`.
 pub fn tether(arguments: TetherArguments) -> Result<bool> {
-    let parent_gone = || rustix::process::getppid().is_none_or(|parent| parent == Pid::INIT);
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
         .map_err(|error| Error::new(format!("cannot ask to die with the parent: {error}")))?;
-    if parent_gone() {
+    // The parent may have died before that call, and another process is then the parent. A test for
+    // process 1 would not do, because in a container xtask itself can be process 1.
+    if rustix::process::getppid() != Pid::from_raw(arguments.parent) {
         return Err(Error::Interrupted);
     }
     let (program, rest) = arguments
@@ -47,7 +50,8 @@ pub fn tether(arguments: TetherArguments) -> Result<bool> {
 pub fn tethered(program: &Path) -> Command {
     let mut command = Command::new(OURSELVES);
     command.arg0("xtask");
-    command.arg(TETHER).arg(program);
+    command.arg(TETHER).arg(std::process::id().to_string());
+    command.arg(program);
     command
 }
 

@@ -74,7 +74,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         return in_cloud(arguments.release, &interrupt);
     }
     if arguments.keep {
-        standing::refuse_if_running()?;
+        standing::check_can_keep()?;
     }
     println!("{PLAN}");
     let begun = Instant::now();

@@ -1,5 +1,15 @@
 //! The part of the test kit that links none of Berth's code, so that xtask and the lowest crates can use it.
 
+// This check is here because xtask depends on this crate, which would fail first on other systems.
+#[cfg(not(target_os = "linux"))]
+compile_error!(
+    r#"Berth needs Linux. To run the demo in a container, use this command in the repository's root:
+
+    docker run --rm -it -v "$PWD:/berth" -w /berth rust cargo xtask demo
+
+For other commands, replace `cargo xtask demo` with `bash`, and type them in that shell."#
+);
+
 pub mod berthd;
 mod fake_admin;
 pub mod measurement;

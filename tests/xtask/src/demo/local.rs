@@ -22,7 +22,7 @@ const SETUP: [&str; 2] = [
 
 /// Leaves the server running. Only shell commands go to stdout, because the user's shell evaluates it.
 pub fn serve(release: bool, interrupt: &Interrupt) -> Result<bool> {
-    standing::refuse_if_running()?;
+    standing::check_can_keep()?;
     let programs = build::programs(&README_PROGRAMS, release, interrupt)?;
     let scratch = Scratch::create()?;
     let mut command = Command::new(&programs.berthd);

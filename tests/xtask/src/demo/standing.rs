@@ -35,10 +35,18 @@ pub fn say_what_to_try(endpoints: &[String], address: &str) -> Result<()> {
     Ok(())
 }
 
-/// A second demo would overwrite what is remembered of the first.
-pub fn refuse_if_running() -> Result<()> {
+/// Checks that servers can be left running. A second demo would overwrite what is remembered of the
+/// first, and the kernel kills all processes of a container when its first process ends.
+pub fn check_can_keep() -> Result<()> {
+    if std::process::id() == 1 {
+        return Err(Error::new(
+            "the servers would end together with this command, because it is the container's first \
+             process; start the container with `bash` as its command, and run this command there",
+        ));
+    }
     match read()? {
-        Some(state) if processes(&state).iter().any(|id| child::runs(*id)) => Err(Error::new(
+        // The file may come from an earlier container, whose process IDs are now in use again.
+        Some(state) if processes(&state).into_iter().any(is_ours) => Err(Error::new(
             "a demo cluster runs already; end it with `cargo xtask demo stop`",
         )),
         _ => Ok(()),
