@@ -94,7 +94,7 @@ impl Uninstall {
         ));
         let mut notes = objects::remove(&cluster, &chart, &record)?;
         let outcome = if record["container"]["image"].is_null() {
-            self.check_without_image(&cluster)?
+            check_without_image(&cluster)?
         } else {
             nodes::clean(&cluster, &chart, &record, was_installed)?
         };
@@ -136,16 +136,16 @@ impl Uninstall {
             "answer yes or add --yes; or leave --purge out, to keep the ledger",
         ))
     }
+}
 
-    /// Returns an error if Berth has run here, because the nodes cannot be cleaned without an
-    /// image. The nodes' lists of images are not used, because any user's pod can add to them.
-    fn check_without_image(&self, cluster: &Cluster) -> Result<Outcome, Error> {
-        if cluster.get("configmap", "berth-node")?.is_null() && !self.purge {
-            return Ok(Outcome::NothingKnown);
-        }
-        Err(Error::with_remedy(
-            "the nodes were not cleaned, because the cluster has no record of Berth's image",
-            "run this command again with --image REPOSITORY:TAG; `kubectl get nodes --output yaml` lists the nodes' images",
-        ))
+/// Returns an error if Berth has run here, because the nodes cannot be cleaned without an image.
+/// The nodes' lists of images are not used, because any user's pod can add to them.
+fn check_without_image(cluster: &Cluster) -> Result<Outcome, Error> {
+    if cluster.get("configmap", "berth-node")?.is_null() && purge::volumes(cluster)?.is_empty() {
+        return Ok(Outcome::NothingKnown);
     }
+    Err(Error::with_remedy(
+        "the nodes were not cleaned, because the cluster has no record of Berth's image",
+        "run this command again with --image REPOSITORY:TAG; `kubectl get nodes --output yaml` lists the nodes' images",
+    ))
 }

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use crate::{Node, PLUGIN, files, folders};
 
 const DELETED: &str = "deleted";
-/// The file that `berth-agent clean-up` creates in the agent's folder, and a starting agent deletes.
+/// The file that a clean-up creates in the agent's folder, and that a starting agent deletes.
 const CLEANING_UP: &str = "cleaning-up";
 /// A file that every agent creates in its folder.
 const AGENTS_LOCK: &str = "lock";

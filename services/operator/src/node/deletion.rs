@@ -103,7 +103,9 @@ async fn follow(
     seconds: u32,
     is_seen_deleted: &Cell<bool>,
 ) -> Infallible {
+    // With bookmarks, Kubernetes 1.34 ends a watch of metadata right after its first event.
     let named = WatchParams::default()
+        .disable_bookmarks()
         .fields(&format!("metadata.name={AGENTS}"))
         .timeout(seconds);
     let mut pauses = Backoff::new();

@@ -48,7 +48,7 @@ pub fn remove(cluster: &Cluster, chart: &Chart, record: &Value) -> Result<Vec<St
     }
     cluster.wait(|| remove_finalizers(cluster))?;
     restore_services(cluster, record)?;
-    hand_to_helm(cluster, chart)?;
+    disown_kept_objects(cluster, chart)?;
     if has_enis(cluster)? {
         notes.push(
             "WARNING: Berth's ENIs are left in your cloud account. To return them, install Berth again with the same values, run \
@@ -196,9 +196,9 @@ fn restore_services(cluster: &Cluster, record: &Value) -> Result<(), Error> {
     Ok(())
 }
 
-/// Marks the remaining objects as Helm's if kubectl created them. Helm would otherwise refuse to
-/// install over them.
-fn hand_to_helm(cluster: &Cluster, chart: &Chart) -> Result<(), Error> {
+/// Lets any tool install over the remaining objects. Helm refuses objects that are not marked as
+/// its own, and a server-side apply refuses fields that another tool owns.
+fn disown_kept_objects(cluster: &Cluster, chart: &Chart) -> Result<(), Error> {
     let kept = resolve(cluster, &chart.kept)?;
     let suffix = format!("-members.{}", cluster.namespace);
     let release = kept
@@ -209,15 +209,29 @@ fn hand_to_helm(cluster: &Cluster, chart: &Chart) -> Result<(), Error> {
     words.extend(kept.iter().map(String::as_str));
     let found = cluster.run_in(&cluster.namespace, &words)?;
     let found: Value = serde_json::from_slice(&found).unwrap_or_default();
-    let unowned = items(&found["items"]).filter(|object| {
-        object["metadata"]["annotations"][RELEASE_NAME].is_null() && !is_terminating(object)
-    });
-    let unowned = unowned.map(|object| format!("{}/{}", text(&object["kind"]), name(object)));
-    let unowned = Vec::from_iter(unowned);
-    if !unowned.is_empty() {
-        let patch = format!("--patch={}", json!({"metadata": ownership}));
-        let mut words = vec!["patch", "--type=merge", &patch];
-        words.extend(unowned.iter().map(String::as_str));
+    let mut by_patch = BTreeMap::<String, Vec<String>>::new();
+    for object in items(&found["items"]).filter(|object| !is_terminating(object)) {
+        let is_owned = object["metadata"]["annotations"][RELEASE_NAME].is_string();
+        let mut metadata = if is_owned {
+            json!({})
+        } else {
+            ownership.clone()
+        };
+        // An empty list would make Kubernetes invent an owner of all fields at the next apply.
+        metadata["managedFields"] = json!([{
+            "manager": "berthctl",
+            "operation": "Update",
+            "apiVersion": object["apiVersion"],
+            "fieldsType": "FieldsV1",
+            "fieldsV1": {"f:metadata": {"f:annotations": {}}},
+        }]);
+        let patch = format!("--patch={}", json!({"metadata": metadata}));
+        let name = format!("{}/{}", text(&object["kind"]), name(object));
+        by_patch.entry(patch).or_default().push(name);
+    }
+    for (patch, objects) in &by_patch {
+        let mut words = vec!["patch", "--type=merge", patch];
+        words.extend(objects.iter().map(String::as_str));
         cluster.run_in(&cluster.namespace, &words)?;
     }
     Ok(())

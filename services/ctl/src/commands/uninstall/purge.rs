@@ -62,7 +62,7 @@ pub fn run(
     record: &Value,
     outcome: &Outcome,
 ) -> Result<Vec<String>, Error> {
-    if *outcome != Outcome::Clean {
+    if matches!(outcome, Outcome::Waiting { .. }) {
         note(&outcome.describe());
         return Err(Error::with_remedy(
             "the ledger was kept, because the clean-up of the nodes is not finished",
@@ -78,11 +78,13 @@ pub fn run(
         }))
     })?;
     let folders = Folders::of(record);
-    note(&format!(
-        "deleting {} on the nodes",
-        folders.deleted.join(", ")
-    ));
-    delete_folders(cluster, chart, record, &folders.deleted)?;
+    let mut notes = vec!["All of Berth's objects are deleted.".to_owned()];
+    if *outcome == Outcome::Clean {
+        let names = folders.deleted.join(", ");
+        note(&format!("deleting {names} on the nodes"));
+        delete_folders(cluster, chart, record, &folders.deleted)?;
+        notes.push("The ledger and its backups on the nodes are deleted.".to_owned());
+    }
 
     let mut doomed = objects::resolve(cluster, &chart.kept)?;
     doomed.extend(
@@ -93,18 +95,9 @@ pub fn run(
     let kinds = "secrets,persistentvolumeclaims,leases,poddisruptionbudgets";
     let is_own = |object: &String| PREFIXES.iter().any(|prefix| object.starts_with(prefix));
     doomed.extend(objects::names(cluster, kinds)?.into_iter().filter(is_own));
-    let mut volumes = cluster.list(namespace, &["persistentvolumes"])?;
-    volumes.retain(|volume| volume["spec"]["storageClassName"] == "berth");
-    doomed.extend(
-        volumes
-            .iter()
-            .map(|volume| format!("persistentvolume/{}", name(volume))),
-    );
+    doomed.extend(volumes(cluster)?);
     cluster.delete(namespace, &doomed)?;
 
-    let mut notes = vec![
-        "The ledger, its backups on the nodes and all of Berth's objects are deleted.".to_owned(),
-    ];
     if has_only_berth(cluster, &doomed)? {
         doomed.push(format!("namespace/{namespace}"));
         cluster.delete(namespace, &doomed[doomed.len() - 1..])?;
@@ -134,6 +127,17 @@ pub fn run(
         ));
     }
     Ok(notes)
+}
+
+/// Lists the PersistentVolumes that stand for the servers' folders on the nodes.
+pub fn volumes(cluster: &Cluster) -> Result<Vec<String>, Error> {
+    let all = cluster.list(&cluster.namespace, &["persistentvolumes"])?;
+    let own = all
+        .iter()
+        .filter(|volume| volume["spec"]["storageClassName"] == "berth");
+    Ok(own
+        .map(|volume| format!("persistentvolume/{}", name(volume)))
+        .collect())
 }
 
 /// Returns true if the namespace is named after Berth, and holds nothing of value except `doomed`.
