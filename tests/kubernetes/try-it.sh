@@ -43,6 +43,7 @@ done
 
 step "a static pod moves"
 guide 4
+[[ $ADDRESS = 10.42.* ]] || fail "the pod has $ADDRESS, which is outside the cluster's pod range $POD_CIDR"
 [ "$(of_db .spec.nodeName)" != "$NODE" ] || fail "the pod has not moved"
 [ "$(of_db .status.podIP)" = "$ADDRESS" ] || fail "the pod has another address"
 in_parallel "$(all_nodes)" retry "$PATIENCE" reaches_db
