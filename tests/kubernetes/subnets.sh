@@ -67,11 +67,14 @@ retry "$PATIENCE" has_prefix web 10.245.
 retry "$PATIENCE" on cp ping -c 1 -W 1 "$(kubectl get pod web --output 'jsonpath={.status.podIP}')"
 retry "$PATIENCE" berthctl check
 
-step "another family waits for the subnet's pods"
+step "a subnet in use gains a family, but its removal waits for the subnet's pods"
 chart 10.245.0.0/16 --set 'subnets[0].ipv6Cidr=fd00:245::/64'
+await_subnet ipv6Cidr fd00:245::/64
+chart 10.245.0.0/16
 retry "$PATIENCE" has_event "kubectl delete vswitch pods"
 kubectl delete pod web
 kubectl delete vswitch pods
 retry "$PATIENCE" kubectl get vswitch pods
-await_subnet ipv6Cidr fd00:245::/64
+await_subnet cidr 10.245.0.0/16
+[ -z "$(kubectl get vswitch pods --output 'jsonpath={.status.ipv6Cidr}')" ] || fail "the new vSwitch has IPv6"
 step "passed"

@@ -11,8 +11,10 @@ columns:
 spec:
   x-kubernetes-validations:
     - {rule: has(self.cidr) || has(self.ipv6Cidr) || has(self.cloudID), message: "set cidr, ipv6Cidr or both, or cloudID"}
-    - rule: (has(self.cloudID) || has(self.cidr) == has(oldSelf.cidr)) && has(self.ipv6Cidr) == has(oldSelf.ipv6Cidr)
-      message: cidr and ipv6Cidr cannot be added or removed after creation; create another vSwitch
+    - rule: (has(self.cloudID) || has(self.cidr) || !has(oldSelf.cidr)) && (has(self.ipv6Cidr) || !has(oldSelf.ipv6Cidr))
+      message: a vSwitch cannot lose an IP family; put cidr or ipv6Cidr back, or create another vSwitch
+    - rule: "!has(self.cloudID) || !has(self.ipv6Cidr) || has(oldSelf.ipv6Cidr)"
+      message: a vSwitch with cloudID cannot gain IPv6; remove ipv6Cidr, or create another vSwitch
     - rule: "self.zone == oldSelf.zone && (has(self.cloudID) ? has(oldSelf.cloudID) && self.cloudID == oldSelf.cloudID : !has(oldSelf.cloudID))"
       message: zone and cloudID cannot change; create another vSwitch
     - {rule: "!has(self.cloudID) || !has(self.fencing)", message: "fencing cannot be set together with cloudID, because the cloud does the fencing; remove fencing"}
@@ -29,7 +31,7 @@ spec:
     ipv6Cidr:
       type: string
       maxLength: 64
-      description: The IPv6 subnet. With cloudID, auto takes the cloud's; without this field, pods get no IPv6.
+      description: The IPv6 subnet. Without it, pods get no IPv6. It can be added later, except with cloudID, where auto takes the cloud's.
       x-kubernetes-validations:
         - {rule: "self.matches(':.*/[0-9]+ *$') || self == 'auto'", message: "must be an IPv6 subnet such as fd00:144::/64, or auto with cloudID"}
     gateway: {type: string, description: "The IPv4 gateway. Defaults to the subnet's first address; set it to none if the link has no router."}
@@ -60,5 +62,5 @@ status:
   ipv6Cidr: {type: string, description: The IPv6 subnet that is in effect.}
   announce: {type: string, description: The announcement that is in effect.}
   managed: {type: array, items: {type: string}, description: "Which of masquerade, masqueradeExempt, announce, interface and routers this object has set. If you remove one of these from it, that returns to its default."}
-  used: {type: string, description: "Number of addresses that pods use. On a dual-stack subnet, this counts IPv4."}
+  used: {type: string, description: "Number of addresses that pods use. On a dual-stack subnet, this counts the family that has more. Warm addresses on nodes do not count."}
   free: {type: string, description: "Number of free addresses that pods can get, in the scarcer family and within the ranges of their networks. It is a string because IPv6 counts need 128 bits."}

@@ -47,6 +47,9 @@ pub fn target_lent_sets(ledger: &Ledger, node: &Node) -> u32 {
 
 /// Returns the address sets that are lent to a node's agent. With dual stack, an address is omitted
 /// until it has a partner of the other family.
+///
+/// An address that was lent before its vSwitch gained an IP family never gets a partner. It forms a
+/// set of its own, which the agent must return.
 pub fn lent_sets_of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
     let Some(node) = ledger.node(id) else {
         return Vec::new();
@@ -62,6 +65,7 @@ pub fn lent_sets_of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
     }
     let kept = target_lent_sets(ledger, node) as usize;
     let mut sets = Vec::new();
+    let mut singles = Vec::new();
     for ((vswitch, eni), families) in places {
         let Some(vswitch) = ledger.vswitch(vswitch) else {
             continue;
@@ -72,7 +76,8 @@ pub fn lent_sets_of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
             .families()
             .map(|family| addresses_of(family).len())
             .min();
-        for place in 0..count.unwrap_or(0) {
+        let count = count.unwrap_or(0);
+        for place in 0..count {
             sets.push(LentSet {
                 vswitch: Arc::clone(vswitch),
                 eni: eni.clone(),
@@ -83,7 +88,19 @@ pub fn lent_sets_of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
                 is_wanted_back: has_to_go || sets.len() >= kept,
             });
         }
+        if vswitch.added_family().is_some() {
+            let unpaired = families
+                .iter()
+                .flat_map(|addresses| addresses.iter().skip(count));
+            singles.extend(unpaired.map(|address| LentSet {
+                vswitch: Arc::clone(vswitch),
+                eni: eni.clone(),
+                addresses: vec![*address],
+                is_wanted_back: true,
+            }));
+        }
     }
+    sets.extend(singles);
     sets
 }
 

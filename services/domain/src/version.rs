@@ -104,9 +104,13 @@ pub const V10: ClusterVersion = ClusterVersion(10);
 /// - recorded clock jumps, and compressed backups, and
 /// - egress claims.
 pub const V11: ClusterVersion = ClusterVersion(11);
+/// Cluster version 12 added:
+/// - a second IP family for an existing vSwitch, and
+/// - an address of that family for the vSwitch's older claims (`move-claim`).
+pub const V12: ClusterVersion = ClusterVersion(12);
 /// A cluster version that no release has yet. Test builds support it in order to rehearse an
 /// upgrade.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(12);
+pub const REHEARSAL: ClusterVersion = ClusterVersion(13);
 
 /// Returns the cluster versions that this release supports. The lower bound rises when a release
 /// drops support for an old log format.
@@ -116,7 +120,7 @@ pub fn supported_versions() -> VersionRange {
         highest: if has(Planted::NextVersion) {
             REHEARSAL
         } else {
-            V11
+            V12
         },
     }
 }

@@ -14,7 +14,7 @@ use crate::command::{Bind, BindClaim, BindLent};
 use crate::id::{ClaimName, Generation};
 use crate::ledger::nodes;
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{Allocation, BOUND_AHEAD, Change};
+use crate::row::{Allocation, BOUND_AHEAD, Change, VSwitch};
 use crate::version::V4;
 use claim::ClaimUse;
 use earlier::Earlier;
@@ -98,10 +98,11 @@ fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
     };
     let node = context.node(command.node)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
-    given::check_families_complete(vswitch, &command.addresses)?;
+    given::check_families_of_existing(vswitch, &command.addresses)?;
     check_static_supported(context, node, command)?;
     earlier::end_older_sandboxes(context, command, &mut ended)?;
     let wanted = claim::resolve_claim_use(context, command, lending, &mut ended)?;
+    check_added_family(command, vswitch, &wanted, lending)?;
     let places = addresses::check(context, command, vswitch, &wanted, lending)?;
     addresses::check_room(command, node, &places, &ended)?;
 
@@ -131,6 +132,25 @@ fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
             allocation,
             created: true,
         },
+    })
+}
+
+/// Refuses new addresses that lack the IP family which was added to the vSwitch. The leader chose
+/// them before it saw that change, and must choose again. Addresses are not new if a claim has
+/// them, or if an agent has already given them to the sandbox.
+fn check_added_family(
+    command: &Bind,
+    vswitch: &VSwitch,
+    wanted: &ClaimUse,
+    lending: Lending,
+) -> Result<(), Refusal> {
+    let is_existing = matches!(wanted, ClaimUse::Existing(_) | ClaimUse::Standby(..))
+        || matches!(lending, Lending::Given { .. });
+    if is_existing || !vswitch.is_missing_added_family(&command.addresses) {
+        return Ok(());
+    }
+    Err(Refusal::Taken {
+        address: command.addresses[0],
     })
 }
 

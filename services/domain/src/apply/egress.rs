@@ -239,9 +239,10 @@ pub(super) fn check(
         else {
             continue;
         };
-        let is_moved = before
-            .as_ref()
-            .is_some_and(|row| row.name != after.name || row.addresses != after.addresses);
+        // The claim may gain an address of an IP family that was added to its vSwitch.
+        let is_moved = before.as_ref().is_some_and(|row| {
+            row.name != after.name || row.addresses.iter().any(|at| !after.addresses.contains(at))
+        });
         if is_moved || after.policy != Policy::Never {
             let reason = format!(
                 "{} is an egress claim, which keeps its name and address until it is deleted; create another claim instead",

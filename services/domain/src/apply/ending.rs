@@ -245,18 +245,22 @@ pub(super) fn vacate_claim(context: &Context, claim: &Arc<Claim>, state: ClaimSt
 }
 
 pub(super) fn claim_state_change(claim: &Arc<Claim>, state: ClaimState) -> Change {
+    claim_change(claim, claim_in_state(claim, state))
+}
+
+/// Returns a copy of the claim that is in `state`.
+pub(super) fn claim_in_state(claim: &Claim, state: ClaimState) -> Claim {
     let generation = match &state {
         ClaimState::Bound { generation, .. } => *generation,
         ClaimState::Held { .. } => claim.generation,
     };
     let is_bound = matches!(state, ClaimState::Bound { .. });
-    let after = Claim {
+    Claim {
         state,
         generation,
         migration: claim.migration.clone().filter(|_| is_bound),
-        ..(**claim).clone()
-    };
-    claim_change(claim, after)
+        ..claim.clone()
+    }
 }
 
 /// Returns the change that replaces a claim's row with `after`.

@@ -33,6 +33,18 @@ pub(super) fn check_families_complete(
     ))
 }
 
+/// Checks the IP families of addresses that a pod or claim may already have. Unlike
+/// [`check_families_complete`], this accepts addresses from before the vSwitch gained a family.
+pub(super) fn check_families_of_existing(
+    vswitch: &VSwitch,
+    addresses: &[IpAddr],
+) -> Result<(), Refusal> {
+    if vswitch.is_missing_added_family(addresses) {
+        return Ok(());
+    }
+    check_families_complete(vswitch, addresses)
+}
+
 /// Checks that the list has 1 to `ADDRESSES_MAX` addresses, and no duplicates.
 pub(super) fn check_distinct(addresses: &[IpAddr]) -> Result<(), Refusal> {
     if addresses.is_empty() || addresses.len() > ADDRESSES_MAX {

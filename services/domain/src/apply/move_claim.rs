@@ -1,16 +1,26 @@
 //! Gives a claim new addresses from another vSwitch, so that its pod can run in that vSwitch's
 //! zone. The old addresses are released.
+//!
+//! The command also completes a claim from before its vSwitch gained an IP family. In that case it
+//! lists the claim's own address beside the new one, and nothing is released.
 
 use super::{
-    Context, Decided, Decision, create_claim, delete_claim, ending, extend_claim, security_groups,
+    Context, Decided, Decision, create_claim, delete_claim, ending, extend_claim, given, invalid,
+    security_groups,
 };
 use crate::command::MoveClaim;
 use crate::outcome::{Outcome, Refusal};
-use crate::row::ClaimState;
+use crate::row::{Claim, ClaimState, Phase, VSwitch};
 use crate::version::V8;
+use std::net::IpAddr;
+use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     let claim = extend_claim::find_claim(context, command.claim)?;
+    let own = context.ledger.vswitch(claim.vswitch);
+    if let Some(own) = own.filter(|own| is_completion(claim, own, command)) {
+        return complete(context, claim, own, &command.addresses);
+    }
     extend_claim::check_not_slot(claim, "moved")?;
     if let ClaimState::Bound { key, .. } = &claim.state {
         return Err(Refusal::InUse {
@@ -40,6 +50,57 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
         changes,
         outcome: Outcome::Claim { id, addresses },
     })
+}
+
+/// Returns true if the command keeps the claim's address, and the claim lacks the IP family that
+/// was added to its vSwitch `own`.
+fn is_completion(claim: &Claim, own: &VSwitch, command: &MoveClaim) -> bool {
+    command.vswitch == own.id
+        && own.is_missing_added_family(&claim.addresses)
+        && command.addresses.contains(&claim.addresses[0])
+}
+
+/// Gives the claim an address of the IP family that it lacks. No pod may hold the claim, because a
+/// claim always has the same addresses as its holder.
+fn complete(
+    context: &Context,
+    claim: &Arc<Claim>,
+    vswitch: &VSwitch,
+    addresses: &[IpAddr],
+) -> Decided {
+    given::check_families_complete(vswitch, addresses)?;
+    let (kept, added): (Vec<IpAddr>, Vec<IpAddr>) = addresses
+        .iter()
+        .partition(|at| claim.addresses.contains(at));
+    if kept
+        .iter()
+        .any(|at| context.ledger.phase(*at) != Phase::Held)
+    {
+        return Err(Refusal::InUse {
+            what: "claim",
+            name: claim.name.to_string(),
+            by: "a pod has its address, and a running pod cannot gain an IP family; re-create the pod".into(),
+        });
+    }
+    let template = claim.name.template();
+    let template = template.and_then(|name| context.ledger.claim_template(&name));
+    if let Some(template) = template.filter(|template| !template.permits(addresses)) {
+        let name = &template.name;
+        let reason = format!("are not in the list of claim template {name}; choose from that list");
+        return Err(invalid("addresses", reason));
+    }
+    let mut changes = Vec::new();
+    create_claim::hold(context, &mut changes, vswitch, claim.id, &added)?;
+    let after = Claim {
+        addresses: addresses.to_vec(),
+        ..(**claim).clone()
+    };
+    changes.push(ending::claim_change(claim, after));
+    let outcome = Outcome::Claim {
+        id: claim.id,
+        addresses: addresses.to_vec(),
+    };
+    Ok(Decision { changes, outcome })
 }
 
 #[cfg(test)]

@@ -85,6 +85,7 @@ fn change(notes: &mut Notes, note: &Note) -> Result<(), Refusal> {
         description,
         networks,
         auto_assign,
+        added_family: _,
     } = notes;
     match note {
         Note::Reserve(new) => reserve(reservations, new)?,

@@ -1,16 +1,16 @@
-//! Changes an existing vSwitch's CIDRs, exclusions, cooling period or other settings. The change is
-//! refused if it would remove an address that is in use.
+//! Changes an existing vSwitch's CIDRs, exclusions, cooling period or other settings, or adds its
+//! second IP family. The change is refused if it would remove an address that is in use.
 
 use super::create_vswitch::{quarantine_reported_addresses, with_exclusions};
 use super::note_vswitch::with_reservations;
 use super::{Context, Decided, Decision, invalid, outside, warm};
-use crate::address::{Family, Subnet, address};
+use crate::address::{Family, NetworkKind, Subnet, address};
 use crate::command::SetVSwitch;
 use crate::id::VSwitchName;
 use crate::ledger::vswitches::Entry;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Lease, Phase, VSwitch};
-use crate::version::{V5, V9};
+use crate::version::{V5, V9, V12};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const ADDRESSES_LISTED_MAX: usize = 3;
 
 pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
     let before = find_vswitch(context, &command.name)?;
-    let row = VSwitch {
+    let mut row = VSwitch {
         ipv4: command.ipv4,
         ipv6: command.ipv6,
         cooling_ms: command.cooling_ms,
@@ -41,7 +41,13 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
     };
     let may_move = context.ledger.version() >= V9 && before.cloud.is_none();
     for family in Family::ALL {
-        check_family(before.subnet(family), row.subnet(family), family, may_move)?;
+        match (before.subnet(family), row.subnet(family)) {
+            (None, Some(added)) if added.family() == family => {
+                check_may_add(context, before, family)?;
+                row.notes.get_or_insert_default().added_family = Some(family);
+            }
+            (old, new) => check_family(old, new, family, may_move)?,
+        }
     }
     let after = with_exclusions(context, row, &command.exclusions)?;
     replace(context, before, with_reservations(after)?)
@@ -94,6 +100,31 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     })
 }
 
+fn cidr_field(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "ipv4.cidr",
+        Family::V6 => "ipv6.cidr",
+    }
+}
+
+/// Checks that the vSwitch may get `family` as its second IP family. That is not possible in a VPC,
+/// because the cloud jobs assume that each ENI carries complete pairs of addresses.
+fn check_may_add(context: &Context, row: &VSwitch, family: Family) -> Result<(), Refusal> {
+    if row.kind == NetworkKind::Vpc {
+        let reason = "a vSwitch in a VPC cannot gain an IP family; create another vSwitch";
+        return Err(invalid(cidr_field(family), reason));
+    }
+    let current = context.ledger.version();
+    if current < V12 {
+        return Err(Refusal::VersionTooLow {
+            command: "adding an IP family to a vSwitch",
+            needed: V12,
+            current,
+        });
+    }
+    Ok(())
+}
+
 /// Checks the new CIDR of one IP family. Normally it must contain the old CIDR or lie within it, so
 /// that pods keep their gateway and network prefix.
 ///
@@ -105,10 +136,7 @@ fn check_family(
     family: Family,
     may_move: bool,
 ) -> Result<(), Refusal> {
-    let field = match family {
-        Family::V4 => "ipv4.cidr",
-        Family::V6 => "ipv6.cidr",
-    };
+    let field = cidr_field(family);
     match (before, after) {
         (None, None) => Ok(()),
         (Some(before), Some(after)) if after.family() == family => {
@@ -126,9 +154,13 @@ fn check_family(
                 ))
             }
         }
-        _ => Err(invalid(
+        (_, Some(after)) => Err(invalid(
             field,
-            "cannot add or remove an IP family on an existing vSwitch; create another vSwitch instead",
+            format!("{} is not an {family} CIDR", after.cidr),
+        )),
+        (Some(_), None) => Err(invalid(
+            field,
+            "cannot remove an IP family from a vSwitch; keep its CIDR, or create another vSwitch",
         )),
     }
 }

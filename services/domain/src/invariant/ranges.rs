@@ -6,7 +6,8 @@ use crate::ledger::Ledger;
 use crate::row::Allocation;
 
 /// Checks that every recorded address is inside a vSwitch and not excluded (invariant A16). Each
-/// allocation must also have one address for each IP family of its vSwitch, with IPv4 first.
+/// allocation must also have one address for each IP family of its vSwitch, with IPv4 first. It
+/// may lack only a family that was added to the vSwitch later.
 pub(super) fn in_range(ledger: &Ledger) -> Result<(), Violation> {
     for (number, _) in ledger.addresses.span(0, u128::MAX) {
         let address = address(number);
@@ -30,7 +31,7 @@ fn has_all_families(ledger: &Ledger, row: &Allocation) -> Result<(), Violation> 
     let families = row.addresses.iter().map(|address| Family::of(*address));
     let own = ledger.vswitch(row.vswitch);
     let whole = own.is_some_and(|vswitch| {
-        families.eq(vswitch.families())
+        (families.eq(vswitch.families()) || vswitch.is_missing_added_family(&row.addresses))
             && row
                 .addresses
                 .iter()

@@ -136,6 +136,17 @@ impl VSwitch {
         self.subnets().map(Subnet::family)
     }
 
+    /// Returns the IP family that was added after the vSwitch was created, if any.
+    pub fn added_family(&self) -> Option<Family> {
+        self.notes.as_ref()?.added_family
+    }
+
+    /// Returns true if `addresses` has one address of the vSwitch's original IP family, and none of
+    /// the family that was added later. Pods and claims from before that change have such a list.
+    pub fn is_missing_added_family(&self, addresses: &[IpAddr]) -> bool {
+        matches!((self.added_family(), addresses), (Some(added), [only]) if Family::of(*only) != added)
+    }
+
     pub fn subnet(&self, family: Family) -> Option<&Subnet> {
         match family {
             Family::V4 => self.ipv4.as_ref(),

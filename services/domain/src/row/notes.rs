@@ -2,7 +2,7 @@
 //! may use it.
 
 use super::VSwitch;
-use crate::address::{AddressRange, without};
+use crate::address::{AddressRange, Family, without};
 use crate::event::Writer;
 use crate::id::{ClusterName, Description, Namespace, NetworkName, Reason, TagKey, TagValue};
 use crate::outcome::Refusal;
@@ -33,6 +33,9 @@ stored! {
         /// Whether this vSwitch serves pods that do not request a specific vSwitch. From cluster
         /// version 11 on, `None` counts as true.
         pub auto_assign: Option<bool> = 253 => (hash_auto_assign),
+        /// The IP family that was added after the vSwitch was created, if any. Pods and claims from
+        /// before that change have no address of this family. Needs cluster version 12.
+        pub added_family: Option<Family> = 254 => (hash_added_family),
     }
 }
 
@@ -47,6 +50,10 @@ fn hash_description(notes: &Notes, to: &mut Writer<'_>) {
 
 fn hash_auto_assign(notes: &Notes, to: &mut Writer<'_>) {
     to.marked(253, &notes.auto_assign);
+}
+
+fn hash_added_family(notes: &Notes, to: &mut Writer<'_>) {
+    to.marked(254, &notes.added_family);
 }
 
 fn hash_networks(notes: &Notes, to: &mut Writer<'_>) {

@@ -1,7 +1,7 @@
 //! The encodings of basic types, such as numbers, enums without fields, and IP addresses.
 
 use super::{Error, Field, Input, Message, Output, Raw, Value};
-use crate::address::{AddressRange, NetworkKind, Subnet};
+use crate::address::{AddressRange, Family, NetworkKind, Subnet};
 use crate::capacity::NodeMode;
 use crate::command::{Vote, Word, intern_name};
 use crate::event::{Chain, Writer};
@@ -96,6 +96,7 @@ numbered! {
     Work from 1, "work of a job";
     Step from 1, "step of a job";
     Cause from 1, "cause";
+    Family from 1, "IP family";
 }
 
 newtype!(ClusterVersion(u32));

@@ -15,7 +15,7 @@ use berth_client::{Client, Error};
 use berth_conventions::generated_claim;
 use berth_proto::v1::{
     Claim, CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest,
-    GetClaimRequest, ListTroublesRequest, RefusalCode,
+    GetClaimRequest, ListTroublesRequest, MoveClaimRequest, RefusalCode,
 };
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -82,6 +82,9 @@ impl Spec for IpClaim {
     }
 
     async fn put(&self, at: &Target<'_>, before: Option<&Row>) -> Result<(), Problem> {
+        if let Some(row) = before {
+            self.add_named_family(at, &row.settings).await?;
+        }
         if let Some(egress) = &self.egress {
             return egress.put(self, at, before).await;
         }
@@ -184,6 +187,25 @@ impl IpClaim {
         })
     }
 
+    /// Gives an existing claim its second address, if the spec names an IP family that the claim
+    /// lacks. That happens after the claim's vSwitch has gained the family.
+    async fn add_named_family(&self, at: &Target<'_>, settings: &Value) -> Result<(), Problem> {
+        let own = Vec::from_iter(texts(&settings["addresses"]).flat_map(parse::address));
+        let named = ranges("addresses", &self.addresses)?;
+        let names_other_family = matches!(own[..], [only]
+            if named.iter().any(|range| range.first.is_ipv4() != only.is_ipv4()));
+        if names_other_family && self.mismatched_field(settings)?.is_none() {
+            let request = MoveClaimRequest {
+                change: at.change(),
+                name: self.name(at),
+                vswitch: settings["vSwitch"].as_str().unwrap_or_default().to_owned(),
+                addresses: self.addresses.clone(),
+            };
+            at.berth.move_claim(request).await?;
+        }
+        Ok(())
+    }
+
     /// Builds the request that creates the claim.
     ///
     /// The object's status may show the addresses that the claim had before. If they still fit the
@@ -192,7 +214,7 @@ impl IpClaim {
     fn to_create(&self, at: &Target) -> CreateClaimRequest {
         let mut vswitches = self.v_switch_options.iter().cloned();
         let addresses = match self.mismatched_field(at.status) {
-            Ok(None) => texts(&at.status["addresses"]).map(str::to_owned).collect(),
+            Ok(None) => self.addresses_with(&at.status["addresses"]),
             _ => self.addresses.clone(),
         };
         CreateClaimRequest {
@@ -208,6 +230,15 @@ impl IpClaim {
             declared_wall_ms: at.created_wall_ms,
             security_groups: self.security_groups.iter().cloned().collect(),
         }
+    }
+
+    /// Returns the addresses in `former`, followed by the spec's entries for an IP family that
+    /// `former` lacks.
+    fn addresses_with(&self, former: &Value) -> Vec<String> {
+        let is_lacking =
+            |named: &&str| texts(former).all(|own| own.contains(':') != named.contains(':'));
+        let added = self.addresses.iter().map(String::as_str).filter(is_lacking);
+        texts(former).chain(added).map(str::to_owned).collect()
     }
 
     /// Returns the flags for `berthctl claim move` that would make the claim match this spec. The

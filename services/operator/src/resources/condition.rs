@@ -4,7 +4,10 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use super::spec::{NO_NODE_CAN_SERVE, Problem};
+use super::spec::{NO_NODE_CAN_SERVE, Problem, VALUES_REFUSED_REASON};
+
+/// The reasons with which an object is not ready, although its spec has been applied to the ledger.
+pub const APPLIED_REASONS: [&str; 2] = [NO_NODE_CAN_SERVE, VALUES_REFUSED_REASON];
 
 /// The `Ready` condition of a custom resource. It is true if the object has been applied to the
 /// ledger and pods can use it.
@@ -20,11 +23,11 @@ pub enum Ready {
 
 impl Ready {
     /// Returns true if the object has been applied to the ledger, even if no node can serve its
-    /// pods.
+    /// pods or it differs from the Helm values.
     pub fn is_applied(&self) -> bool {
         match self {
             Self::True(_) => true,
-            Self::False(problem) => problem.reason == NO_NODE_CAN_SERVE,
+            Self::False(problem) => APPLIED_REASONS.contains(&problem.reason.as_str()),
             Self::Unknown(_) => false,
         }
     }

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use berth_conventions::annotations::PAUSED;
+use berth_conventions::annotations::{PAUSED, VALUES_REFUSED};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -18,9 +18,11 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::api::{Resources, created_wall_ms, has_finalizer, is_observed};
-use super::condition::Ready;
+use super::condition::{APPLIED_REASONS, Ready};
 use super::deletion::{Cause, find_cause};
-use super::spec::{INPUTS, NO_NODE_CAN_SERVE, Problem, Row, Spec, Target, hash};
+use super::spec::{
+    INPUTS, NO_NODE_CAN_SERVE, Problem, Row, Spec, Target, VALUES_REFUSED_REASON, hash,
+};
 use super::tenants::hide_holder;
 use super::{Context, Kind};
 use crate::failure::Failure;
@@ -254,6 +256,9 @@ impl<'a, S: Spec> Controller<'a, S> {
                 problem.message = hide_holder(&problem.message, at.cluster, at.namespace);
                 problem.into()
             }
+            (Ok(()), _) if let Some(why) = object.annotations().get(VALUES_REFUSED) => {
+                Ready::False(Problem::new(VALUES_REFUSED_REASON, why))
+            }
             (Ok(()), Some(why)) => Ready::False(Problem::new(NO_NODE_CAN_SERVE, why)),
             (Ok(()), None) => Ready::True(
                 self.troubles
@@ -390,7 +395,8 @@ pub(super) fn is_deleted(object: &DynamicObject) -> bool {
 
 pub(super) fn was_applied(object: &DynamicObject) -> bool {
     let ready = &object.data["status"]["conditions"][0];
-    is_observed(object) && (ready["status"] == "True" || ready["reason"] == NO_NODE_CAN_SERVE)
+    let reason = ready["reason"].as_str().unwrap_or_default();
+    is_observed(object) && (ready["status"] == "True" || APPLIED_REASONS.contains(&reason))
 }
 
 /// Hashes a ledger row's settings. The hash is stored in the object's status, so that the

@@ -26,6 +26,10 @@ pub const INPUTS: &str = "inputs";
 /// pods that it selects.
 pub const NO_NODE_CAN_SERVE: &str = "NoNodeCanServe";
 
+/// The reason in the `Ready` condition when an object has been applied, but Kubernetes has refused
+/// to update it from the Helm values.
+pub const VALUES_REFUSED_REASON: &str = "ValuesRefused";
+
 /// The spec of one kind of custom resource, with the calls that read, write and delete its row (its
 /// entry) in the ledger.
 pub(super) trait Spec: DeserializeOwned {

@@ -49,6 +49,10 @@ impl Spec for VSwitch {
             .berth
             .get_vswitch(GetVSwitchRequest { name, stale })
             .await?;
+        // Count the family that most pods have. Older pods lack a family that was added later.
+        let bound = row.counts.iter().map(|family| &family.bound);
+        let used = bound.filter_map(|text| text.parse::<u64>().ok()).max();
+        let used = used.unwrap_or_default();
         let counts = row.counts.into_iter().next().unwrap_or_default();
         // Older servers do not report `available`, so fall back to their count of free addresses.
         let free = if row.available.is_empty() {
@@ -64,8 +68,8 @@ impl Spec for VSwitch {
                 "cooling": format!("{}ms", row.cooling_ms), "fencing": row.fencing, "namespaces": row.namespaces,
                 "autoAssign": row.auto_assign,
             }),
-            status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": counts.bound, "free": free}),
-            is_used: counts.bound != "0",
+            status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": used.to_string(), "free": free}),
+            is_used: used > 0,
             warnings: row.warnings,
             unservable: None,
         };

@@ -29,6 +29,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             fault.map(|message| Finding::new(Reason::EgressFailed, subject(name), message)),
         );
         found.extend(blocks_low(name, egress));
+        found.extend(missing_family(ledger, claim));
         found.extend(not_served(ledger, backend.reads.facts(), name, egress));
         for pod in status.pods.values().flatten() {
             let older = selecting.entry(&pod.container_id).or_default();
@@ -84,6 +85,22 @@ fn blocks_low(name: &ClaimName, egress: &Egress) -> Option<Finding> {
     );
     (held * 5 >= capacity * 4)
         .then(|| Finding::new(Reason::EgressBlocksLow, subject(name), message))
+}
+
+/// Reports an egress claim that lacks the IP family which was added to its vSwitch. Berth does not
+/// choose that address by itself, because outside hosts must allow it and it can never change.
+fn missing_family(ledger: &Ledger, claim: &berth_domain::row::Claim) -> Option<Finding> {
+    let vswitch = ledger.vswitch(claim.vswitch)?;
+    let family = vswitch.added_family()?;
+    let name = &claim.name;
+    let message = format!(
+        "vSwitch {vswitch} has gained {family}, but egress claim {name} has no such address, so its pods cannot call outside hosts over \
+         {family}; add an address or a range to spec.addresses of its IPClaim, or run `berthctl claim move {name} --vswitch {vswitch}`",
+        vswitch = vswitch.name
+    );
+    vswitch
+        .is_missing_added_family(&claim.addresses)
+        .then(|| Finding::new(Reason::EgressFailed, subject(name), message))
 }
 
 /// Reports the pods that an egress claim selects but cannot serve, because they use the host

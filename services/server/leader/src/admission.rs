@@ -8,6 +8,7 @@
 //! - Too many changes are waiting to be written to the history.
 //! - Too many calls are in flight.
 
+mod added_family;
 mod clearance;
 mod defined_vswitch;
 mod definitions;
@@ -96,7 +97,7 @@ impl AdmissionGate {
             None => match self.allocate_once(Arc::clone(&request)).await {
                 // The first attempt failed for a reason that may be fixable. Either the pod asks
                 // for an address that is taken (in its annotation or in an IPAMClaim's status), or
-                // the pod's claim does not exist yet.
+                // the pod's claim is missing or incomplete.
                 Err(failure)
                     if failure.taken_address().is_some() || failure.needed_claim().is_some() =>
                 {

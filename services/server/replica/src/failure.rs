@@ -135,8 +135,9 @@ pub enum Failure {
         vswitch: VSwitchName,
         node: NodeName,
     },
-    /// The pod needs a claim (a reservation of its static address) that does not exist yet. The
-    /// leader handles this failure by creating the claim, and then retrying the ADD.
+    /// The pod needs a claim (a reservation of its static address) that does not exist yet, or
+    /// that lacks an IP family of its vSwitch. The leader handles this failure by creating or
+    /// completing the claim, and then retrying the ADD.
     #[error("claim {} is still getting its address; try again", .0.name)]
     ClaimNeeded(Box<CreateClaim>),
     /// The request asks for a specific address that may not be assigned.

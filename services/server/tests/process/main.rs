@@ -1,5 +1,6 @@
 //! The shipped binary as a process: started, called over its sockets, stopped, killed and started again.
 
+mod added_family;
 mod admin;
 mod ageing;
 mod agentless;

@@ -13,8 +13,8 @@ use tonic_prost::ProstCodec;
 const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew Report ReportBind SyncEgress ReportTerway NodeReport Watch \
     Answer Export";
 const OF_OPERATORS: &str = "CreateVSwitch SetVSwitch DeleteVSwitch RegisterNode RemoveNode SetNodePool DeleteNodePool CreateClaim \
-    DeleteClaim ExtendClaim SetEgressClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking SetNamespaces SetQuota DeleteQuota \
-    SetBgpPeer DeleteBgpPeer PromoteMember RemoveMember ConfirmNode TakeOver CopyLedger";
+    DeleteClaim ExtendClaim MoveClaim SetEgressClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking \
+    SetNamespaces SetQuota DeleteQuota SetBgpPeer DeleteBgpPeer PromoteMember RemoveMember ConfirmNode TakeOver CopyLedger";
 const OTHER_READS: &str = "CloudStatus CompareCloud ExplainPod WhoHas WatchHistory ClusterStatus LedgerDigest Capacity ValidatePlan \
     MatchPod HashAt VerifyHistory PlanRepair Trace";
 /// All requests are about worker-1. The other node comes first, while the allocation is there.

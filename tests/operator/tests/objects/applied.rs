@@ -13,8 +13,12 @@ use crate::world::{World, path};
 async fn objects_reach_the_ledger() {
     let world = World::start().await;
     let file = world.api.folder.path().join("subnets.json");
-    let subnets = r#"[{"name": "storage", "cidr": "10.5.0.0/24", "zone": "b"}, {"name": "pods", "cidr": "10.88.0.0/16"}]"#;
+    let subnets = r#"[{"name": "fixed", "cidr": "10.4.0.0/24", "zone": "b"}, {"name": "pods", "cidr": "10.88.0.0/16"}]"#;
     std::fs::write(&file, subnets).expect("written");
+    world
+        .api
+        .declare("VSwitch", "fixed", "cidr: 10.4.0.0/24, zone: c")
+        .expect("valid");
     let _operator = world.operator(&["--subnets", file.to_str().expect("text")]);
     assert_eq!(
         world.api.reason("vswitches/pods", "Applied").await["free"],
@@ -28,10 +32,11 @@ async fn objects_reach_the_ledger() {
     assert!(
         world
             .api
-            .event("storage", "ValuesRefused")
+            .event("fixed", "ValuesRefused")
             .await
             .contains("cannot change")
     );
+    world.api.reason("vswitches/fixed", "ValuesRefused").await;
     the_examples_hold(&world).await;
     a_subnet_keeps_what_is_used(&world).await;
     an_adopted_subnet_keeps_its_exclusions(&world).await;

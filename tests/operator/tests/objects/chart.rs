@@ -48,7 +48,7 @@ const REFUSED: [[&str; 4]; 21] = [
         "VSwitch",
         "storage",
         "ipv6Cidr: 'fd00::/64'",
-        "added or removed",
+        "cannot lose an IP family",
     ],
     [
         "IPClaim",

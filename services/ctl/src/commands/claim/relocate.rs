@@ -16,7 +16,10 @@ Examples:
 
 Within its vSwitch's zone, a claim's address follows the pod from node to node automatically, so you do not need this command there.
 An address cannot leave its vSwitch. To let the pod run in another zone, this command gives the claim a DIFFERENT ADDRESS and releases
-the old one. It is refused while a pod has the address: delete that pod first, or scale its workload to 0.";
+the old one. It is refused while a pod has the address: delete that pod first, or scale its workload to 0.
+
+If the claim's own vSwitch has gained an IP family that the claim lacks, name that vSwitch. The claim then keeps its address, and gains a
+second one.";
 
 /// Move a claim to another vSwitch, for example in another zone; it gets a different address
 #[derive(Debug, Args)]

@@ -19,6 +19,7 @@ Examples:
   berthctl vswitch set pods-h --add-exclude 10.0.3.9-10.0.3.20 --reason 'used by a load balancer'
   berthctl vswitch set pods-h --remove-exclude 10.0.3.9
   berthctl vswitch set pods-h --cidr 10.0.0.0/20
+  berthctl vswitch set pods --ipv6-cidr fd00:144::/64
   berthctl vswitch set storage --namespace shop,bank
   berthctl vswitch set pods --masquerade-exempt 10.20.0.0/16
   berthctl vswitch set public --announce bgp
@@ -37,13 +38,15 @@ pub struct Set {
     name: String,
     #[command(flatten)]
     description: berthctl_common::options::description::Description,
-    /// The new IPv4 CIDR; it must contain all addresses that are in use
+    /// The new IPv4 CIDR; it must contain all addresses that are in use. An IPv6 vSwitch outside a
+    /// VPC becomes dual-stack, which cannot be undone
     #[arg(long, value_name = "CIDR")]
     cidr: Option<String>,
     /// The IPv4 gateway, or "none"
     #[arg(long, value_name = "ADDRESS")]
     gateway: Option<String>,
-    /// The new IPv6 CIDR; it must contain all addresses that are in use
+    /// The new IPv6 CIDR; it must contain all addresses that are in use. An IPv4 vSwitch outside a
+    /// VPC becomes dual-stack, which cannot be undone
     #[arg(long, value_name = "CIDR")]
     ipv6_cidr: Option<String>,
     /// The IPv6 gateway, or "none"

@@ -41,7 +41,10 @@ impl ReportProcessor<'_, '_> {
                 generation: allocation.generation,
                 node: allocation.node,
             };
-            changes.push(ending::claim_state_change(claim, state));
+            let mut after = ending::claim_in_state(claim, state);
+            // The sandbox has one address more if the claim gained an IP family after the backup.
+            after.addresses.clone_from(&allocation.addresses);
+            changes.push(ending::claim_change(claim, after));
         }
         for gone in &fit.ended {
             let ending = Ending {

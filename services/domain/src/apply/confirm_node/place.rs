@@ -47,7 +47,13 @@ impl ReportProcessor<'_, '_> {
         for address in &live.addresses {
             given::check_in_range(vswitch, *address).map_err(|_| StrayCause::OutOfRange)?;
         }
-        if given::check_families_complete(vswitch, &live.addresses).is_err() {
+        // A report may omit the added IP family only if the ledger has no such address for the
+        // sandbox. Otherwise that address would be freed while the sandbox may still use it.
+        let omits_known = vswitch.is_missing_added_family(&live.addresses)
+            && ledger
+                .allocation(&live.key)
+                .is_some_and(|row| row.addresses.len() > 1);
+        if omits_known || given::check_families_of_existing(vswitch, &live.addresses).is_err() {
             return Err(StrayCause::Families);
         }
         // For a claim of a template or with a key, only the claim's name is checked here. The

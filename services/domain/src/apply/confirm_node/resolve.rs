@@ -69,7 +69,7 @@ fn end_earlier(context: &Context, stray: &Stray, earlier: &Arc<Allocation>) -> O
 /// are still withheld for that sandbox.
 fn fitting_vswitch(ledger: &Ledger, stray: &Stray) -> Option<VSwitchId> {
     let vswitch = ledger.vswitch_containing(*stray.addresses.first()?)?;
-    given::check_families_complete(vswitch, &stray.addresses).ok()?;
+    given::check_families_of_existing(vswitch, &stray.addresses).ok()?;
     let are_kept = stray.addresses.iter().all(|address| {
         given::check_in_range(vswitch, *address).is_ok()
             && matches!(ledger.phase(*address), Phase::Quarantined | Phase::Disputed)
@@ -89,8 +89,23 @@ fn is_strays_own_claim(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
         None => claim.name.pod().is_some() || !stray.bind().is_some_and(is_remembered),
     };
     is_named
-        && claim.addresses == stray.addresses
+        && (claim.addresses == stray.addresses || has_gained_address(ledger, claim, stray))
         && claim.name.admits(&stray.key, &stray.pod, ledger.version())
+}
+
+/// Returns true if the sandbox has the claim's address, and also an unclaimed one of the IP family
+/// that was added to the vSwitch. The claim then got its second address after the backup.
+fn has_gained_address(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
+    let vswitch = ledger.vswitch(claim.vswitch);
+    let template = claim.name.template();
+    let template = template.and_then(|name| ledger.claim_template(&name));
+    let mut owners = stray
+        .addresses
+        .iter()
+        .filter_map(|at| ledger.claim_with(*at));
+    vswitch.is_some_and(|row| row.is_missing_added_family(&claim.addresses))
+        && template.is_none_or(|row| row.permits(&stray.addresses))
+        && owners.all(|owner| owner.id == claim.id)
 }
 
 /// Deletes a restored claim that conflicts with a newer sandbox from a node's report. The conflict

@@ -69,10 +69,13 @@ pub(super) fn fill_open_slots(
     for (place, (number, addresses)) in (0..=u8::MAX).zip(open.into_iter().zip(sets)) {
         let name = template.name.slot(number);
         let claim = new_slot(context, template, &name, place, addresses)?;
-        let holder = ledger.holder(addresses[0]).filter(|row| {
+        // A pod from before the vSwitch gained an IP family has only one of the addresses. Its slot
+        // then takes only that address.
+        let mut holders = addresses.iter().filter_map(|at| ledger.holder(*at));
+        let holder = holders.find(|row| {
             command.adopted.contains(&row.generation)
                 && row.vswitch == vswitch.id
-                && row.addresses == addresses
+                && (row.addresses == addresses || vswitch.is_missing_added_family(&row.addresses))
                 && name.admits(&row.key, &row.pod, ledger.version())
                 && is_adoptable(ledger, row, &template.security_groups)
         });

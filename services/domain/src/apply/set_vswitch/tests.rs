@@ -4,6 +4,8 @@ use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::Phase;
 
+mod added_family;
+
 fn ranges(texts: &[(&str, &str)]) -> Vec<crate::address::AddressRange> {
     let range = |(first, last): &(&str, &str)| crate::address::AddressRange {
         first: ip(first),
@@ -148,7 +150,7 @@ fn what_cannot_be() {
             set("10.0.0.0/24", &[("10.0.0.0", "10.0.0.255")]),
             "no address left",
         ),
-        (families, "cannot add or remove an IP family"),
+        (families, "needs cluster version 12"),
         (unknown, "vSwitch vsw-9 does not exist"),
     ] {
         let said = world.refused(Command::SetVSwitch(wrong)).to_string();

@@ -1,6 +1,7 @@
 //! Decides how to serve an ADD: which vSwitch, claim and addresses to propose to the ledger, or
 //! what to wait for. This code does no I/O. Start reading at [`decide`].
 
+mod added_family;
 mod claim;
 mod declared;
 pub(super) mod default_vswitch;

@@ -40,7 +40,12 @@ impl AdmissionGate {
             let mut answer = attempt(deadline_ms).await;
             let needed = answer.as_ref().err().and_then(Failure::needed_claim);
             if let Some((claim, request)) = needed.cloned().zip(requests.first()) {
-                let created = Box::pin(self.create_missing(&claim, request, deadline_ms));
+                let created = Box::pin(async {
+                    if self.complete_claim(&claim, requests, deadline_ms).await? {
+                        return Ok(());
+                    }
+                    self.create_missing(&claim, request, deadline_ms).await
+                });
                 match timeout_at(end, created).await {
                     Err(_) => return answer,
                     Ok(Err(failure)) => answer = Err(failure),

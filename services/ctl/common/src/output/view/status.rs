@@ -114,7 +114,9 @@ impl Overview {
                 days.unwrap_or_default(),
             ]
         };
-        let header = ["SUBNET", "CIDR", "USED", "FULL", "RUNS OUT IN"];
+        // The count includes the warm addresses on nodes. `kubectl get vswitches` shows only the
+        // pods' addresses as USED, so this column needs another name.
+        let header = ["SUBNET", "CIDR", "NOT FREE", "FULL", "RUNS OUT IN"];
         let fullest = table::columns(&header, self.subnets.iter().take(SUBNETS_MAX).map(row));
         match self.subnets.len().saturating_sub(SUBNETS_MAX) {
             _ if self.subnets.is_empty() => String::new(),

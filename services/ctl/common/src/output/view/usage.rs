@@ -45,7 +45,7 @@ impl Item for v1::Forecast {
     const HEADER: &'static [&'static str] = &[
         "VSWITCH",
         "CIDR",
-        "USED",
+        "NOT FREE",
         "FREE",
         "PERCENT",
         "PER DAY",

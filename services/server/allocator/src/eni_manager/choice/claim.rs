@@ -3,7 +3,7 @@
 //! node.
 
 use super::{
-    Allocations, Choice, Decision, FACTS_LAG_MS, Found, REQUESTED, other_zone,
+    Allocations, Choice, Decision, FACTS_LAG_MS, Found, REQUESTED, added_family, other_zone,
     pod_info_for_decision,
 };
 use crate::eni_manager::pod_networking;
@@ -113,7 +113,11 @@ fn try_decide(
         // No pod holds the claim. `settled_at_ms` is the end of a safety delay after the previous
         // pod was deleted. If the address has to move to another ENI, skip that delay, because the
         // move itself cuts off the previous pod.
-        ClaimState::Held { settled_at_ms, .. } => match world.view.location_of(claim) {
+        ClaimState::Held {
+            since_ms,
+            settled_at_ms,
+            ..
+        } => match world.view.location_of(claim) {
             ClaimLocation::Moves(_) if !is_near && world.view.version() >= V11 => bind(None),
             ClaimLocation::Moves(job) => move_from(Source::Job(job)),
             ClaimLocation::Nowhere if need.is_some() => move_from(Source::Nowhere),
@@ -125,6 +129,9 @@ fn try_decide(
             }
             _ if world.ledger_ms() < *settled_at_ms => await_settling(claim, *settled_at_ms, world),
             ClaimLocation::On(on) => bind(Some(on.eni)),
+            ClaimLocation::Nowhere if is_near => {
+                added_family::decide(add, claim, *since_ms, world).unwrap_or_else(|| bind(None))
+            }
             ClaimLocation::Nowhere => bind(None),
         },
         ClaimState::Bound {
@@ -438,7 +445,7 @@ fn check_request_matches_claim(add: &Add, claim: &Claim, world: &World<'_>) -> R
         .request
         .requested
         .iter()
-        .find(|asked| !claim.addresses.contains(asked))
+        .find(|at| !claim.addresses.contains(at) && !added_family::may_gain(claim, **at, world))
     {
         let has: Vec<String> = claim.addresses.iter().map(ToString::to_string).collect();
         return Err(Refusal::Invalid {

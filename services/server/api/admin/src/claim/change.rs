@@ -2,14 +2,18 @@
 
 use super::super::{AdminService, chosen, pod_networking, view};
 use super::{find, missing};
+use berth_domain::address::{AddressRange, Family};
 use berth_domain::command::{Command, ExtendClaim, MoveClaim, TransferClaim};
 use berth_domain::id::{ClaimId, ClaimName, VSwitchName};
 use berth_domain::outcome::Refusal;
+use berth_domain::row::VSwitch;
 use berth_proto::v1;
+use berthd_api::grpc::authorisation::Role;
 use berthd_api::grpc::decode::{self, name};
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::Requester;
 use berthd_replica::failure::Failure;
+use std::net::IpAddr;
 
 pub(crate) async fn extend(
     service: &AdminService,
@@ -60,7 +64,8 @@ pub(crate) async fn transfer(
     find_after_change(service, to).await
 }
 
-/// Moves a claim to another vSwitch, where it gets a new address.
+/// Moves a claim to another vSwitch, where it gets a new address. If the claim only lacks an IP
+/// family that was added to its own vSwitch, it keeps its address and gains a second one.
 pub(crate) async fn relocate(
     service: &AdminService,
     caller: &Caller,
@@ -74,6 +79,7 @@ pub(crate) async fn relocate(
     let named = service
         .requested_addresses(Requester::Claim(claim.clone()), ranges)
         .await?;
+    let is_operator = caller.role == Role::Operator;
     let choose = move |ledger: &berth_domain::Ledger| {
         let row = ledger
             .vswitch_named(&vswitch)
@@ -81,14 +87,55 @@ pub(crate) async fn relocate(
                 what: "vSwitch",
                 name: vswitch.to_string(),
             })?;
+        let kept = addresses_to_keep(ledger, id, row, &named.ranges)?;
+        if kept.is_empty() && is_operator {
+            let reason =
+                "only an administrator may replace a claim's address; run `berthctl claim move`";
+            return Err(decode::invalid("addresses", reason));
+        }
         Ok(Command::MoveClaim(MoveClaim {
             claim: id,
             vswitch: row.id,
-            addresses: chosen::set(ledger, row, "addresses", &named)?,
+            addresses: chosen::sets(ledger, row, "addresses", &named, vec![kept])?,
         }))
     };
     service.propose_chosen(caller, change, choose).await?;
     find_after_change(service, claim).await
+}
+
+/// Returns the claim's address if a move to `vswitch` only has to add the missing IP family.
+/// Returns an empty list if the move replaces the claim's addresses.
+fn addresses_to_keep(
+    ledger: &berth_domain::Ledger,
+    claim: ClaimId,
+    vswitch: &VSwitch,
+    ranges: &[AddressRange],
+) -> Result<Vec<IpAddr>, Refusal> {
+    let Some(claim) = ledger.claim(claim).filter(|row| row.vswitch == vswitch.id) else {
+        return Ok(Vec::new());
+    };
+    let is_unknown = |range: &&AddressRange| vswitch.subnet(Family::of(range.first)).is_none();
+    if let Some(range) = ranges.iter().find(is_unknown) {
+        let reason = format!(
+            "{range} is of an IP family that vSwitch {} does not have; remove it, or add that family to the vSwitch",
+            vswitch.name
+        );
+        return Err(Refusal::Invalid {
+            field: "addresses",
+            reason,
+        });
+    }
+    let is_allowed = |address: &IpAddr| {
+        let is_its_family = |range: &AddressRange| range.first.is_ipv4() == address.is_ipv4();
+        !ranges.iter().any(is_its_family) || ranges.iter().any(|range| range.contains(*address))
+    };
+    let is_kept =
+        vswitch.is_missing_added_family(&claim.addresses) && claim.addresses.iter().all(is_allowed);
+    Ok(if is_kept {
+        claim.addresses.clone()
+    } else {
+        Vec::new()
+    })
 }
 
 async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Failure> {

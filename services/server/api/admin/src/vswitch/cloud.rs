@@ -4,7 +4,7 @@
 use super::super::AdminService;
 use super::command;
 use berth_cloud::vswitch::CloudVSwitch;
-use berth_domain::address::Subnet;
+use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::command::{CreateVSwitch, SetVSwitch};
 use berth_domain::id::CloudVSwitchId;
 use berth_domain::row::VSwitch;
@@ -70,7 +70,14 @@ fn fill(field: &mut String, value: &str) {
 /// has none.
 pub(super) fn keep_ipv6(ipv6_cidr: &mut String, row: &VSwitch) -> Decoded<()> {
     if is_auto(ipv6_cidr) {
-        let reason = "this vSwitch was created without IPv6; create another one for dual stack";
+        let reason = match row.kind {
+            NetworkKind::Vpc => {
+                "this vSwitch was created without IPv6; create another one for dual stack"
+            }
+            NetworkKind::Routed => {
+                "\"auto\" is only for a cloud's vSwitch; name a CIDR such as fd00:144::/64"
+            }
+        };
         *ipv6_cidr = row
             .ipv6
             .ok_or_else(|| invalid("ipv6_cidr", reason))?

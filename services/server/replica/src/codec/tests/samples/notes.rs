@@ -71,6 +71,7 @@ pub(super) fn notes() -> BoxedStrategy<Notes> {
     )
         .prop_map(|(tags, reservations, namespaces, networks)| Notes {
             auto_assign: [None, Some(false), Some(true)][networks.len()],
+            added_family: berth_domain::address::Family::ALL.get(tags.len()).copied(),
             networks,
             description: description(tags.len() as u64),
             tags,

@@ -1,0 +1,72 @@
+//! Decides whether a claim first needs an address of the IP family that was added to its vSwitch.
+//!
+//! A claim can gain that address only while no pod holds it. So a pod that takes the claim directly
+//! from its previous sandbox, as in a failover, gets only the address that the claim already has.
+
+use super::Decision;
+use crate::eni_manager::state::World;
+use crate::eni_manager::work::Add;
+use berth_domain::address::Family;
+use berth_domain::command::CreateClaim;
+use berth_domain::row::Claim;
+use berthd_replica::failure::Failure;
+use std::net::IpAddr;
+
+/// How long after its last pod a claim waits for an edit of its IPClaim to be applied. The operator
+/// retries such an edit every ten seconds.
+const EDIT_WITHIN_MS: u64 = 25_000;
+/// The pause between two checks of whether the edit has been applied.
+const POLL_MS: u64 = 250;
+
+/// Returns the decision that completes a claim which has had no pod since the ledger time
+/// `held_since_ms`. Returns `None` if the pod should get the claim as it is.
+pub(super) fn decide(
+    add: &Add,
+    claim: &Claim,
+    held_since_ms: u64,
+    world: &World<'_>,
+) -> Option<Decision> {
+    missing_family(claim, world)?;
+    // An IPClaim that is not applied yet may name the new address. The claim must not get another
+    // one meanwhile, because it would keep that address.
+    let name = &claim.name;
+    let objects = world.facts.unsettled_in(&name.cluster, &name.namespace);
+    let edited = objects
+        .iter()
+        .find(|object| object.claim(&name.cluster).as_ref() == Some(name));
+    if let Some(object) = edited {
+        return (world.ledger_ms() < held_since_ms + EDIT_WITHIN_MS).then(|| Decision::Park {
+            until_ms: Some(world.now_ms + POLL_MS),
+            claim: Some(name.clone()),
+            failure: Failure::ObjectAwaited {
+                why: object.describe_problem(),
+            },
+        });
+    }
+    let requested = add.request.requested.iter().copied();
+    let mut addresses = claim.addresses.clone();
+    addresses.extend(requested.filter(|at| may_gain(claim, *at, world)).take(1));
+    addresses.sort();
+    Some(Decision::Refuse(Failure::ClaimNeeded(Box::new(
+        CreateClaim {
+            name: name.clone(),
+            vswitch: claim.vswitch,
+            addresses,
+            policy: claim.policy,
+            security_groups: Vec::new(),
+        },
+    ))))
+}
+
+/// Returns true if the address is of the IP family that the claim still lacks.
+pub(super) fn may_gain(claim: &Claim, address: IpAddr, world: &World<'_>) -> bool {
+    missing_family(claim, world) == Some(Family::of(address))
+}
+
+fn missing_family(claim: &Claim, world: &World<'_>) -> Option<Family> {
+    let vswitch = world.view.vswitch_by_id(claim.vswitch)?;
+    let family = vswitch.added_family()?;
+    vswitch
+        .is_missing_added_family(&claim.addresses)
+        .then_some(family)
+}

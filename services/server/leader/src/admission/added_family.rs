@@ -1,0 +1,96 @@
+//! Gives a claim an address of the IP family that was added to its vSwitch, just before the claim's
+//! next pod starts.
+
+use super::AdmissionGate;
+use berth_domain::Ledger;
+use berth_domain::address::AddressRange;
+use berth_domain::choose::complete_sets;
+use berth_domain::command::{Command, CreateClaim, MoveClaim};
+use berth_domain::id::Reason;
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{Claim, ClaimState, VSwitch};
+use berthd_replica::failure::Failure;
+use berthd_replica::request::{self, Allocate};
+use std::collections::BTreeSet;
+
+const REASON: &str = "the claim's vSwitch has gained an IP family";
+
+impl AdmissionGate {
+    /// Completes the claim that `wanted` names. `wanted` lists the claim's address, and the new one
+    /// if the pod requests it. Returns false if the claim does not exist, and true if the caller
+    /// should retry the ADD.
+    pub(super) async fn complete_claim(
+        &self,
+        wanted: &CreateClaim,
+        adds: &[Allocate],
+        timeout_ms: u64,
+    ) -> Result<bool, Failure> {
+        let definitions = adds.iter().filter_map(|add| add.definition.as_ref());
+        let limits = definitions.filter_map(|definition| definition.limits());
+        let limits: Vec<AddressRange> = limits.flat_map(|ranges| ranges.to_vec()).collect();
+        let asked = wanted.clone();
+        let query = move |ledger: &Ledger| {
+            let claim = ledger.claim_named(&asked.name)?;
+            Some(completion(ledger, claim, &asked, limits))
+        };
+        let Some(command) = self.reads.read(query).await? else {
+            return Ok(false);
+        };
+        let Some((command, add)) = command?.zip(adds.first()) else {
+            return Ok(true);
+        };
+        let mut proposal = request::proposal(&add.principal, add.trace_id, None, command);
+        proposal.reason = Reason::new(REASON).unwrap_or(proposal.reason);
+        match self.propose_cleared(proposal, timeout_ms).await?.result {
+            // Return `Taken`, so that the caller builds a message that names no other tenant.
+            Err(Refusal::AddressInUse { address, .. }) if wanted.addresses.contains(&address) => {
+                Err(Refusal::Taken { address }.into())
+            }
+            // If a concurrent request took the chosen address first, the retry chooses another.
+            Ok(_) | Err(Refusal::AddressInUse { .. }) => Ok(true),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+}
+
+/// Returns the command that completes the claim, or `None` if the claim is complete or in use by
+/// now. The new address comes from the claim template's list, or else from `limits`, which are the
+/// ranges of the pod's networks.
+fn completion(
+    ledger: &Ledger,
+    claim: &Claim,
+    wanted: &CreateClaim,
+    mut limits: Vec<AddressRange>,
+) -> Result<Option<Command>, Refusal> {
+    let is_due = |row: &VSwitch| {
+        row.is_missing_added_family(&claim.addresses)
+            && wanted.addresses.contains(&claim.addresses[0])
+            && matches!(claim.state, ClaimState::Held { .. })
+    };
+    let Some(vswitch) = ledger.vswitch(claim.vswitch).filter(|row| is_due(row)) else {
+        return Ok(None);
+    };
+    let is_added = |range: &AddressRange| range.first.is_ipv4() != claim.addresses[0].is_ipv4();
+    let template = claim.name.template();
+    match template.and_then(|name| ledger.claim_template(&name)) {
+        Some(template) if template.ranges.iter().any(is_added) => {
+            limits.clone_from(&template.ranges)
+        }
+        _ => limits.retain(|range| vswitch.contains(range.first)),
+    }
+    let sets = vec![wanted.addresses.clone()];
+    let addresses = complete_sets(ledger, vswitch, &limits, &BTreeSet::new(), sets);
+    let addresses = addresses.map_err(|_| Refusal::Invalid {
+        field: "claim",
+        reason: format!(
+            "{} needs an address of the IP family that was added to vSwitch {}, but none is free; enlarge that CIDR, or the list of the \
+             claim's template or network",
+            claim.name, vswitch.name
+        ),
+    })?;
+    Ok(Some(Command::MoveClaim(MoveClaim {
+        claim: claim.id,
+        vswitch: vswitch.id,
+        addresses,
+    })))
+}
