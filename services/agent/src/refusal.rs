@@ -42,7 +42,7 @@ pub fn from_link_error(error: berth_datapath::Error) -> Box<Refusal> {
     use berth_datapath::Error as E;
     let (code, field) = match error {
         E::Sandbox(_) => (RefusalCode::Invalid, "attachment.interface"),
-        E::Config(_) => (RefusalCode::Invalid, "link"),
+        E::Config(_) | E::Unsupported { .. } => (RefusalCode::Invalid, "link"),
         E::EniMissing(_) => (RefusalCode::EniMissing, ""),
         E::Broken(_) | E::System { .. } => (RefusalCode::LinkBroken, ""),
     };

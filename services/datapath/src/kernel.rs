@@ -51,6 +51,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 use rustix::io::Errno;
 
 use crate::model::error::{During, Error};
+use crate::model::kernel_feature::KernelFeature;
 use netlink::Socket;
 
 /// An rtnetlink socket. It operates on the network namespace of the thread that opened it.
@@ -85,12 +86,14 @@ impl Kernel {
         message: Message,
         mut read: impl FnMut(Message) -> Option<T>,
     ) -> Result<Vec<T>, Error> {
+        let lists_rules = matches!(message, Message::GetRule(_));
         let request = encode(message, NLM_F_DUMP);
         let listed = self.socket.exchange(&request, |bytes| read(decode(bytes)?));
         match listed.during("list the kernel's network state") {
             // Return an empty list if the request filters by a table or an interface that does not
             // exist.
             Err(error) if error.is(Errno::NOENT) || error.is(Errno::NODEV) => Ok(Vec::new()),
+            Err(error) if lists_rules => Err(error.needing(KernelFeature::RoutingRules)),
             listed => listed,
         }
     }

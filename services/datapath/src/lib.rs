@@ -52,6 +52,7 @@ pub use model::cluster::{Changes, ClusterState, Location, NodeId, Peer, Problem}
 pub use model::egress_claim::EgressClaim;
 pub use model::encoded::Encoded;
 pub use model::error::Error;
+pub use model::kernel_feature::KernelFeature;
 pub use model::outside::{Announce, Outside};
 pub use model::records::Records;
 pub use model::settings::{OverlaySettings, PolicyMode, Settings};

@@ -5,6 +5,7 @@ pub mod cluster;
 pub mod egress_claim;
 pub mod encoded;
 pub mod error;
+pub mod kernel_feature;
 pub mod outside;
 pub mod records;
 pub mod settings;

@@ -17,6 +17,7 @@ mod routes;
 mod shaping;
 mod steering;
 mod subnets;
+mod support;
 mod table;
 mod terway;
 mod upkeep;
@@ -107,6 +108,7 @@ pub struct Node {
     limits: Limits,
     filters: Filters,
     fast_path: fast_path::State,
+    unsupported_add: Option<support::UnsupportedAdd>,
 }
 
 impl Node {
@@ -152,6 +154,7 @@ impl Node {
             limits: Limits::default(),
             filters: Filters::default(),
             fast_path: fast_path::State::default(),
+            unsupported_add: None,
         };
         if node.is_used() || node.settings.policy.is_some() {
             Kernel::open().and_then(|mut kernel| node.plan_all(&mut kernel))?;
@@ -201,7 +204,14 @@ impl Node {
 
     /// Handles CNI ADD by creating and configuring the pod's interface. If a new attachment fails,
     /// everything that was created for it is removed.
-    pub fn attach(&mut self, mut request: Request) -> Result<Attachment, Error> {
+    pub fn attach(&mut self, request: Request) -> Result<Attachment, Error> {
+        let mode = request.mode;
+        let attached = self.try_attach(request);
+        self.record_support(mode, attached.as_ref().err());
+        attached
+    }
+
+    fn try_attach(&mut self, mut request: Request) -> Result<Attachment, Error> {
         let kernel = &mut Kernel::open()?;
         request.uplink = request.uplink.or_else(|| self.settings.uplink.clone());
         if request.mode == Mode::Overlay {

@@ -8,6 +8,7 @@ use berth_testkit::process::binary;
 use berth_testkit::shell::{run, try_run};
 
 pub use crate::admin::is_emulated as is_inside;
+use crate::admin::until;
 
 /// The machine starts without them, and loads no module by itself.
 pub fn load_vlan_and_ipvlan() {
@@ -42,6 +43,21 @@ pub fn load_ipsets() {
         run("busybox", &["modprobe", &format!("ip_set_{set}")]);
     }
     run("busybox", &["modprobe", "-a", "xt_set", "xt_conntrack"]);
+}
+
+/// Loads these modules, and those that they need.
+pub fn load(modules: &[&str]) {
+    run("busybox", &[&["modprobe", "-a"], modules].concat());
+}
+
+/// Unloads these modules in this order, so that the kernel lacks them until [`load`]. It waits,
+/// because the tables of a deleted namespace keep using a module for a moment.
+pub fn withhold(modules: &[&str]) {
+    for module in modules {
+        until(&format!("{module} is unused"), || {
+            try_run("busybox", &["rmmod", module]).status.success()
+        });
+    }
 }
 
 /// From now on the kernel loads the modules that it needs, as on a real node.

@@ -26,9 +26,15 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             })
         },
     );
-    let upkeep = Reconciler::new("check and repair the pods' interfaces and routes", |_| {
-        links.change(|node| repair(parts, node))
-    })
+    let upkeep = Reconciler::new(
+        "check and repair the pods' interfaces and routes",
+        |round| {
+            links.change(|node| {
+                round.problems = Vec::from_iter(node.support_problem());
+                repair(parts, node)
+            })
+        },
+    )
     .after(cluster.wait_for_report());
     vec![
         removal.every(None),

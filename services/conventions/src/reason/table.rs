@@ -299,8 +299,8 @@ reasons! {
             "a chain has dropped a pod's call to the node, or forwarded packets from or to pods",
             "admit the pods' subnets in that firewall";
         KernelSupport(Node: Error) alert "BerthNetworkBroken",
-            "the module `vxlan` is missing",
-            "install and load it";
+            "the node's kernel lacks a feature, which the message names",
+            "load its module, or use a kernel with [these options](platforms.md#kernel-options)";
         WrongUplink(Node: Error) alert "BerthNetworkBroken",
             "two nodes have the same address, as on VirtualBox's NAT link",
             "name the right address with the agent's `--node-ip`";

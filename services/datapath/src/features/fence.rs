@@ -26,6 +26,7 @@ use crate::kernel::nftables::{
     TableId, Transaction,
 };
 use crate::kernel::octets;
+use crate::model::error::During;
 
 const CHAIN: &str = "send";
 /// The nftables families in which a fence has a table. `inet` and `arp` filter the packets that the
@@ -81,7 +82,11 @@ impl Fence {
             addresses: vec![IpAddr::from([198, 51, 100, 1])],
             sees_frames: false,
         };
-        Nftables::open()?.check(fence.tables(fence.families()))
+        let mut nftables = Nftables::open()?;
+        let checked = nftables.check(fence.tables(fence.families()));
+        let tables = Vec::from_iter(fence.families().iter().map(|family| fence.table(*family)));
+        let checked = checked.during("create a fence's nftables tables");
+        Ok(checked.map_err(|error| error.caused_by(nftables.missing_features(&tables)))?)
     }
 
     /// Installs the fence's tables, replacing any existing ones. The pod cannot send from the
@@ -204,18 +209,22 @@ impl Fence {
     fn tables(&self, families: &[Family]) -> Transaction {
         let mut changes = Transaction::default();
         for &family in families {
-            let hook = match family {
-                Family::Arp => Hook::ArpOutput,
-                Family::Netdev => Hook::Egress(self.interface.clone()),
-                _ => Hook::Output,
-            };
-            changes.replace_table(&Table {
-                id: self.id(family),
-                sets: sets().collect(),
-                chains: vec![Chain::filter(CHAIN, hook, 0, self.rules(family, Side::A))],
-            });
+            changes.replace_table(&self.table(family));
         }
         changes
+    }
+
+    fn table(&self, family: Family) -> Table {
+        let hook = match family {
+            Family::Arp => Hook::ArpOutput,
+            Family::Netdev => Hook::Egress(self.interface.clone()),
+            _ => Hook::Output,
+        };
+        Table {
+            id: self.id(family),
+            sets: sets().collect(),
+            chains: vec![Chain::filter(CHAIN, hook, 0, self.rules(family, Side::A))],
+        }
     }
 
     fn rules(&self, family: Family, side: Side) -> Vec<Rule> {

@@ -348,10 +348,9 @@ impl Overlay {
         {
             found.map_or(Ok(()), |link| kernel.delete_link(&link))?;
             match kernel.add_vxlan(DEVICE, mac, DEVICE_GROUP, wanted) {
-                Err(error) if error.is(Errno::OPNOTSUPP) => {
-                    let message = "the node's kernel does not support VXLAN; run `modprobe vxlan` on the node, or use direct routes (Helm \
-                        value network.mode=direct) if all nodes are on the same link (layer 2)";
-                    self.device_problem = Some(Problem::new(Reason::KernelSupport, message.into()));
+                Err(error @ Error::Unsupported { .. }) => {
+                    let problem = Problem::new(Reason::KernelSupport, error.to_string());
+                    self.device_problem = Some(problem);
                 }
                 made => made?,
             }

@@ -15,6 +15,7 @@ use super::message::{any_route, encode};
 use super::{Kernel, Mark, Message};
 use crate::model::attachment::{Mac, SIDE_PREFIX};
 use crate::model::error::{During, Error};
+use crate::model::kernel_feature::KernelFeature;
 
 /// The number of the kernel's main routing table.
 pub const MAIN: u32 = 254;
@@ -190,8 +191,11 @@ impl Kernel {
         };
         let added = self.send_request(message, NLM_F_CREATE | flags);
         match added.during(format_args!("add {item}")) {
-            Err(error) if !error.is(Errno::EXIST) => Err(error),
-            _ => Ok(()),
+            Err(error) if error.is(Errno::EXIST) => Ok(()),
+            Err(error) if matches!(item, Item::Rule { .. }) => {
+                Err(error.needing(KernelFeature::RoutingRules))
+            }
+            added => added.map(drop),
         }
     }
 

@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use super::{Kernel, Message, Namespace};
 use crate::model::attachment::{Mac, TERWAY_PREFIX, Veth};
 use crate::model::error::{During, Error};
+use crate::model::kernel_feature::KernelFeature;
 
 /// The name of the overlay's VXLAN device.
 pub const DEVICE: &str = "vxlan.berth";
@@ -252,7 +253,7 @@ impl Kernel {
             kind(InfoKind::Veth, InfoData::Veth(peer)),
         );
         pair.attributes.push(Attribute::Group(group));
-        self.create(pair, &veth.node_name)
+        self.create(pair, &veth.node_name, KernelFeature::Veth)
     }
 
     pub fn add_stacked(
@@ -276,7 +277,11 @@ impl Kernel {
                 attributes.push(kind(InfoKind::Vlan, InfoData::Vlan(vec![InfoVlan::Id(id)])));
             }
         }
-        self.create(message(0, attributes), name)
+        let feature = match stacked {
+            Stacked::Ipvlan => KernelFeature::Ipvlan,
+            Stacked::Vlan(_) => KernelFeature::Vlan,
+        };
+        self.create(message(0, attributes), name, feature)
     }
 
     pub fn add_vxlan(
@@ -301,7 +306,7 @@ impl Kernel {
             Attribute::Group(group),
             kind(InfoKind::Vxlan, InfoData::Vxlan(infos)),
         ];
-        self.create(message(0, attributes), name)
+        self.create(message(0, attributes), name, KernelFeature::Vxlan)
     }
 
     pub fn set_mtu(&mut self, index: u32, mtu: u32) -> Result<(), Error> {
@@ -321,10 +326,11 @@ impl Kernel {
         self.send_request(change, 0).map(drop)
     }
 
-    fn create(&mut self, link: LinkMessage, name: &str) -> Result<(), Error> {
+    fn create(&mut self, link: LinkMessage, name: &str, kind: KernelFeature) -> Result<(), Error> {
         let made = self.send_request(Message::NewLink(link), NLM_F_CREATE | NLM_F_EXCL);
         made.map(drop)
             .during(format_args!("create interface {name}"))
+            .map_err(|error| error.needing(kind))
     }
 
     /// Moves an interface into the namespace `to`, and renames it to `name`. It arrives in the down

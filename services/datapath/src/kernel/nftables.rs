@@ -10,6 +10,8 @@ mod listing;
 mod managed;
 mod rule;
 mod set;
+mod split;
+mod support;
 mod transaction;
 pub mod update;
 
@@ -29,6 +31,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::netlink::Socket;
 use crate::model::error::{During, Error};
+use crate::model::kernel_feature::KernelFeature;
 
 /// An nftables socket for the network namespace of the thread that opened it. Closing it blocks
 /// until the kernel has freed the objects that were deleted.
@@ -78,6 +81,11 @@ pub enum Hook {
     ArpOutput,
     /// The egress hook of the interface with this name.
     Egress(String),
+}
+
+/// Returns true if a table with this name belongs to Berth.
+fn is_own_table(name: &str) -> bool {
+    name.split('-').next() == Some("berth")
 }
 
 impl Family {
@@ -152,8 +160,10 @@ impl Table {
 
 impl Nftables {
     pub fn open() -> Result<Self, Error> {
-        let socket = Socket::open(NETLINK_NETFILTER).during("open a netfilter socket")?;
-        Ok(Self(socket))
+        let socket = Socket::open(NETLINK_NETFILTER).during("open a netfilter socket");
+        Ok(Self(
+            socket.map_err(|error| error.needing(KernelFeature::Nftables))?,
+        ))
     }
 
     /// Applies a transaction atomically: either all of its changes take effect, or none do.

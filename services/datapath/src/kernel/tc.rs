@@ -156,7 +156,9 @@ impl Kernel {
             NLM_F_CREATE | NLM_F_EXCL,
             &kind,
         );
-        added.during("add the qdisc clsact (needs the kernel module sch_ingress)")
+        added.during(
+            "add the qdisc clsact (needs the kernel module sch_ingress, CONFIG_NET_SCH_INGRESS)",
+        )
     }
 
     pub fn delete_clsact(&mut self, link: u32) -> Result<(), Error> {
@@ -179,7 +181,7 @@ impl Kernel {
             NLM_F_CREATE,
             &attributes,
         );
-        set.during("add a tc filter (needs the kernel module cls_bpf)")
+        set.during("add a tc filter (needs the kernel module cls_bpf, CONFIG_NET_CLS_BPF)")
     }
 
     pub fn delete_filter(&mut self, link: u32, side: Side, priority: u16) -> Result<(), Error> {

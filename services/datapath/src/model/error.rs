@@ -2,6 +2,9 @@
 
 use std::io;
 
+use rustix::io::Errno;
+
+use super::kernel_feature::{KernelFeature, explain};
 use crate::Mac;
 
 /// An error in the data path. Each message names the cause and tells the user what to do next.
@@ -23,6 +26,13 @@ pub enum Error {
     /// CHECK.
     #[error("{}. berth-agent repairs the node's network setup within seconds; if the error persists, delete the pod", .0.join("; "))]
     Broken(Vec<String>),
+    /// An operation failed because the kernel was built without a feature, or cannot load its
+    /// module.
+    #[error("cannot {step}: {}", explain(.missing))]
+    Unsupported {
+        step: String,
+        missing: Vec<KernelFeature>,
+    },
     /// A system call to the kernel, or a disk operation, failed.
     #[error("cannot {step}: {source}; if this persists, check the node's kernel log (dmesg)")]
     System {
@@ -53,7 +63,26 @@ impl From<Error> for io::Error {
 }
 
 impl Error {
-    pub(crate) fn is(&self, errno: rustix::io::Errno) -> bool {
+    pub(crate) fn is(&self, errno: Errno) -> bool {
         matches!(self, Self::System { source, .. } if source.raw_os_error() == Some(errno.raw_os_error()))
+    }
+
+    /// Names `feature` as the cause, if the kernel has answered that it does not support the
+    /// operation. Any other error is returned unchanged.
+    pub(crate) fn needing(self, feature: KernelFeature) -> Self {
+        let codes = [Errno::OPNOTSUPP, Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT];
+        if codes.into_iter().any(|code| self.is(code)) {
+            self.caused_by(vec![feature])
+        } else {
+            self
+        }
+    }
+
+    /// Replaces a system call's error code with the `missing` features, unless that list is empty.
+    pub(crate) fn caused_by(self, missing: Vec<KernelFeature>) -> Self {
+        match self {
+            Self::System { step, .. } if !missing.is_empty() => Self::Unsupported { step, missing },
+            other => other,
+        }
     }
 }

@@ -1,7 +1,5 @@
 //! Creates a pod's interfaces, configures them inside the pod, and removes them again.
 
-use rustix::io::Errno;
-
 use crate::Error;
 use crate::kernel::{Item, Kernel, Link, Namespace, Stacked};
 use crate::model::attachment::{Attachment, LinkState, Mode};
@@ -52,9 +50,9 @@ pub fn make(
     let name = attachment.temporary_name();
     match (attachment.request.mode, eni) {
         (Mode::Exclusive(_), Some(eni)) => node.move_link(eni, pod, &name)?,
-        (Mode::Ipvlan(_), Some(eni)) => add_stacked_link(node, Stacked::Ipvlan, &name, eni, pod)?,
+        (Mode::Ipvlan(_), Some(eni)) => node.add_stacked(Stacked::Ipvlan, &name, eni, pod)?,
         (Mode::Trunk { vlan, .. }, Some(eni)) => {
-            add_stacked_link(node, Stacked::Vlan(vlan), &name, eni, pod)?
+            node.add_stacked(Stacked::Vlan(vlan), &name, eni, pod)?
         }
         _ => {}
     }
@@ -64,31 +62,6 @@ pub fn make(
         Some(veth) => node.add_veth(&veth, attachment.mtu, group, pod),
         None => Ok(()),
     }
-}
-
-fn add_stacked_link(
-    node: &mut Kernel,
-    stacked: Stacked,
-    name: &str,
-    eni: &Link,
-    pod: &Namespace,
-) -> Result<(), Error> {
-    let lacks = match stacked {
-        Stacked::Ipvlan => {
-            "the node's kernel does not support ipvlan; run `modprobe ipvlan` on the node, or turn acceleration off with `berthctl pool set \
-             POOL --acceleration=false` (on Kubernetes: the NodePool's spec.acceleration)"
-        }
-        Stacked::Vlan(..) => {
-            "the node's kernel does not support VLAN interfaces, which pods on a trunk ENI need; run `modprobe 8021q` on the node"
-        }
-    };
-    node.add_stacked(stacked, name, eni, pod).map_err(|error| {
-        if error.is(Errno::OPNOTSUPP) {
-            Error::Config(lacks.into())
-        } else {
-            error
-        }
-    })
 }
 
 pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {

@@ -214,6 +214,23 @@ impl Node {
         self.namespace.inside(|| run("nft", &[script]))
     }
 
+    /// Returns the families in which an nftables table has this name.
+    pub fn table_families(&self, name: &str) -> Vec<String> {
+        let family = |line: &str| {
+            let (family, table) = line.strip_prefix("table ")?.split_once(' ')?;
+            (table == name).then(|| family.to_owned())
+        };
+        self.nft("list tables").lines().filter_map(family).collect()
+    }
+
+    /// Lists the nftables table with this name, in all of its families.
+    pub fn list_table(&self, name: &str) -> String {
+        let families = self.table_families(name).into_iter();
+        families
+            .map(|family| self.nft(&format!("list table {family} {name}")))
+            .collect()
+    }
+
     /// Replaces the node's Services with one, by the rules that kube-proxy writes. It masquerades a NodePort.
     pub fn serve(&self, service: SocketAddr, backend: IpAddr, masquerade: bool) {
         self.nft(&service_rules(service, backend, masquerade));

@@ -14,7 +14,7 @@ use berth_testkit::shell::run;
 use serde_json::json;
 use tempfile::TempDir;
 
-fn spawn(node: &Node, options: &[&str]) -> Child {
+pub fn spawn(node: &Node, options: &[&str]) -> Child {
     let mut command = node.agent.clean_up(&node.bpf.folder());
     command.args(options);
     node.namespace
@@ -22,14 +22,14 @@ fn spawn(node: &Node, options: &[&str]) -> Child {
         .expect("it starts")
 }
 
-fn succeeds(mut child: Child) -> bool {
+pub fn succeeds(mut child: Child) -> bool {
     until("the clean-up has ended", || {
         child.try_wait().expect("it is ours").is_some()
     });
     child.wait().expect("it has ended").success()
 }
 
-fn leftovers(node: &Node) -> Vec<String> {
+pub fn leftovers(node: &Node) -> Vec<String> {
     let firewall = node
         .namespace
         .inside(|| run("iptables", &["--list-rules"]) + &run("tc", &["qdisc"]));

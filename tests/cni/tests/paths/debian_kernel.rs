@@ -8,19 +8,22 @@ use berth_cni_tests::virtual_machine;
 use berth_testkit::repetitions;
 
 use crate::faults::is_reported;
-use crate::{fast_path, overlay, policy, services, stacked};
+use crate::{fast_path, laptop_kernel, overlay, policy, services, stacked};
 
 /// The machine does not inherit the environment. It learns of the long run by this filter, which matches no test.
 const LONG_RUN: &str = "long-run";
 
-/// Promise: missing modules are named. Once they are loaded, trunk members, ipvlan, IPVS and SCTP work. Linux 6.1 accepts the
-/// eBPF programs, and they translate there too. The long run adds the overlay under IPVS, and the fast path.
+/// Promise: missing modules are named, and pods start without `nft_fib_inet`. Once the modules are
+/// loaded, trunk members, ipvlan, IPVS and SCTP work. Linux 6.1 accepts the eBPF programs, and they
+/// translate there too. The long run adds the overlay under IPVS, and the fast path.
 #[test]
 fn its_modules_and_its_verifier() {
     if !virtual_machine::is_inside() {
         return boot();
     }
     let repeats_other_tests = std::env::args().any(|word| word == LONG_RUN);
+    println!("A laptop's kernel");
+    laptop_kernel::pods_start_without_inet_fib();
     // A module stays loaded, so each step that misses one comes before its users.
     stacked::trunk_and_ipvlan(repeats_other_tests);
     println!("Services at the socket");
@@ -40,6 +43,8 @@ fn its_modules_and_its_verifier() {
     drop(kubernetes);
     drop(world);
     overlay::every_path_works(&World::overlay(3, Underlay::Ipv4, &[]));
+    println!("The overlay on a laptop's kernel");
+    laptop_kernel::every_path_works_without_inet_fib();
     println!("The fast path");
     fast_path::hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
     fast_path::bypasses_the_stack(World::in_vpc(&["--mode shared"; 2]));

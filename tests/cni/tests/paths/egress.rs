@@ -45,6 +45,23 @@ fn udp_socket(host: &Namespace, at: SocketAddr) -> UdpSocket {
     socket
 }
 
+/// Promise: a selected pod on either of two nodes calls from the claim's address. Another pod calls
+/// from its node's address (control).
+pub fn calls_come_from_the_claims_address() {
+    // The office has no firewall here, because Linux 5.10 rejects the firewall's rules.
+    let mut world = office("vxlan", 2);
+    let kubernetes = world.enforce();
+    world.announce_on_link();
+    let shared = kubernetes.set_egress(CLAIM, spec());
+    let pods = [0, 1].map(|at| kubernetes.run(&world, at, &format!("billing-{at}"), SELECTED));
+    kubernetes.wait_for_egress(&["billing-0", "billing-1"]);
+    for pod in &pods {
+        assert_eq!(seen_as(&world, pod), shared);
+    }
+    let other = kubernetes.run(&world, 0, "other", "web");
+    assert_eq!(seen_as(&world, &other), on_lan(node_number(0)));
+}
+
 /// A fragmented datagram goes there and back, and a closed port is reported by ICMP.
 fn assert_udp_works(world: &World, pod: &Running, family: usize) {
     let server = udp_socket(

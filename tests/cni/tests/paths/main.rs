@@ -16,6 +16,7 @@ mod first_packet;
 mod flows;
 mod hosts;
 mod kube_proxy;
+mod laptop_kernel;
 mod life;
 mod machines;
 mod migration;

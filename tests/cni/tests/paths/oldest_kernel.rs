@@ -10,7 +10,7 @@ use berth_cni_tests::paths::services::{endpoints, frontends, service};
 use berth_cni_tests::virtual_machine;
 use berth_proto::v1::facts_report::Report;
 
-use crate::{fast_path, services};
+use crate::{egress, fast_path, services};
 
 /// Promise: on Linux 5.10 the programs forward, judge and translate, and the packets are counted as fast. A node's own are not (control).
 #[test]
@@ -23,6 +23,8 @@ fn packets_are_fast() {
     virtual_machine::load_modules_on_demand();
     println!("The default install on Linux {}", release.trim());
     the_default_install_is_fast();
+    println!("One outgoing address");
+    egress::calls_come_from_the_claims_address();
     println!("Fragments and ICMP errors");
     fast_path::hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
     println!("Connections that conntrack does not know");

@@ -94,7 +94,7 @@ pub fn own_host_ports_answer(world: &World, node: &Node, other: &Running) {
     }
     talk(&node.namespace, &pod, ([127, 0, 0, 1], 8002));
     node.stop(&pod);
-    assert!(!node.nft("list table inet berth").contains("8001"));
+    assert!(!node.list_table("berth").contains("8001"));
 }
 
 pub fn second_interface_answers(world: &World, node: &Node, pod: &Running) {

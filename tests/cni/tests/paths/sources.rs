@@ -109,7 +109,7 @@ fn privileged_pods_keep_working() {
     });
 }
 
-fn add_address(pod: &Running, address: IpAddr) {
+pub fn add_address(pod: &Running, address: IpAddr) {
     // Even on lo, a new IPv6 address cannot be bound until a kernel worker has run.
     let flag = if address.is_ipv6() { "nodad" } else { "" };
     ip(pod, &format!("addr add {address} dev lo {flag}"));

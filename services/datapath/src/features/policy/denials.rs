@@ -70,7 +70,8 @@ impl Counters {
     pub fn read(&mut self, nftables: &mut Nftables, into: &mut Denials) -> io::Result<()> {
         for direction in Direction::BOTH {
             let rules = nftables.rules(&id(), Some(&chain(direction)))?;
-            let total = rules.first().and_then(|rule| rule.packets()).unwrap_or(0);
+            // The chain has one rule with a counter, or two if the table is split by IP family.
+            let total: u64 = rules.iter().filter_map(|rule| rule.packets()).sum();
             let (last_total, counter) = self.0.entry(direction).or_default();
             // If the counter is lower than at the last reading, it has been recreated, so its whole
             // value is new.

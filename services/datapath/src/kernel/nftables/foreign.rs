@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 
 use super::listing::{DORMANT, GET_CHAIN, GET_TABLE};
-use super::{Family, Nftables, TableId};
+use super::{Family, Nftables, TableId, is_own_table};
 use crate::kernel::from_octets;
 use crate::kernel::netlink::{
     Attributes, attributes, find, find_number, find_text, netfilter_body, netfilter_message,
@@ -64,7 +64,7 @@ pub struct IpSet {
 /// for families that do not see routed IP packets.
 pub fn foreign_table(family: u8, body: &[u8]) -> Option<TableId> {
     let mut families = [Family::Inet, Family::Ip, Family::Ip6, Family::Netdev].into_iter();
-    let name = find_text(body, &[1]).filter(|name| name.split('-').next() != Some("berth"))?;
+    let name = find_text(body, &[1]).filter(|name| !is_own_table(name))?;
     Some(TableId::new(
         families.find(|known| *known as u8 == family)?,
         name,

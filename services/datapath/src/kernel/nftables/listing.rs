@@ -64,7 +64,41 @@ impl Nftables {
     }
 
     pub fn has_table(&mut self, table: &TableId) -> io::Result<bool> {
-        Ok(self.table(table)?.is_some())
+        Ok(!self.locate(table)?.is_empty())
+    }
+
+    /// Returns the kernel's tables that hold `table`: the table itself, [its halves](super::split),
+    /// or none.
+    pub(super) fn locate(&mut self, table: &TableId) -> io::Result<Vec<TableId>> {
+        let halves = table.halves().into_iter().flatten();
+        let candidates = Vec::from_iter(halves.chain([table.clone()]));
+        self.list(GET_TABLE, 0, Attributes::new(), |family, listed| {
+            let name = find_text(listed, &[1])?;
+            let is_listed = |id: &&TableId| id.family as u8 == family && id.name == name;
+            candidates.iter().find(is_listed).cloned()
+        })
+    }
+
+    /// Calls `read` for `table`. If that finds nothing and the kernel has the table's halves
+    /// instead, returns what `read` finds in both of them.
+    fn read_table<T>(
+        &mut self,
+        table: &TableId,
+        mut read: impl FnMut(&mut Self, &TableId) -> io::Result<Vec<T>>,
+    ) -> io::Result<Vec<T>> {
+        let whole = read(self, table);
+        if table.halves().is_none() || whole.as_ref().is_ok_and(|found| !found.is_empty()) {
+            return whole;
+        }
+        let places = self.locate(table)?;
+        if places.is_empty() || places.contains(table) {
+            return whole;
+        }
+        let mut found = Vec::new();
+        for half in &places {
+            found.extend(read(self, half)?);
+        }
+        Ok(found)
     }
 
     /// Returns the netlink attributes of a table, or `None` if the table does not exist.
@@ -100,8 +134,13 @@ impl Nftables {
     }
 
     /// Returns the rules of one chain, or of the whole table if `chain` is `None`. The result is
-    /// empty if the chain or table does not exist.
+    /// empty if the chain or table does not exist. If the table is split, a rule for both IP
+    /// families is listed twice, each time with its own counters.
     pub fn rules(&mut self, table: &TableId, chain: Option<&str>) -> io::Result<Vec<ListedRule>> {
+        self.read_table(table, |socket, part| socket.list_rules(part, chain))
+    }
+
+    fn list_rules(&mut self, table: &TableId, chain: Option<&str>) -> io::Result<Vec<ListedRule>> {
         let filter = Attributes::new().text(1, &table.name);
         let filter = chain
             .into_iter()
@@ -118,12 +157,14 @@ impl Nftables {
         set: &str,
         mut read: impl FnMut(&[u8]) -> Option<T>,
     ) -> io::Result<Vec<T>> {
-        let filter = Attributes::new().text(1, &table.name).text(2, set);
-        let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
-            let elements = attributes(find(list, &[3])?);
-            Some(Vec::from_iter(
-                elements.filter_map(|(_, element)| read(element)),
-            ))
+        let lists = self.read_table(table, |socket, part| {
+            let filter = Attributes::new().text(1, &part.name).text(2, set);
+            socket.list(GET_ELEMENTS, part.family as u8, filter, |_, list| {
+                let elements = attributes(find(list, &[3])?);
+                Some(Vec::from_iter(
+                    elements.filter_map(|(_, element)| read(element)),
+                ))
+            })
         });
         Ok(lists?.into_iter().flatten().collect())
     }
@@ -170,12 +211,12 @@ impl Nftables {
         should_delete: impl Fn(&ListedRule) -> bool,
     ) -> io::Result<()> {
         let mut changes = Transaction::default();
-        let rules = self
-            .rules(table, Some(chain))?
-            .into_iter()
-            .filter(should_delete);
-        for handle in rules.filter_map(|rule| rule.handle()) {
-            changes.delete_rule(table, chain, handle);
+        for part in self.locate(table)? {
+            let rules = self.list_rules(&part, Some(chain))?;
+            let unwanted = rules.into_iter().filter(&should_delete);
+            for handle in unwanted.filter_map(|rule| rule.handle()) {
+                changes.delete_rule(&part, chain, handle);
+            }
         }
         self.commit(changes)
     }

@@ -1,5 +1,7 @@
 //! Manages one of Berth's nftables tables: writes it, verifies it and deletes it.
 
+use std::borrow::Cow;
+
 use super::{Nftables, Table, TableId, Transaction, update};
 use crate::model::error::{During, Error};
 
@@ -12,6 +14,9 @@ pub struct ManagedTable {
     socket: Option<Nftables>,
     written: Option<Table>,
     is_owned: bool,
+    /// True if the table is written as [an `ip` and an `ip6` table](super::split), because the
+    /// kernel has rejected it in the family `inet`.
+    is_split: bool,
 }
 
 impl ManagedTable {
@@ -39,9 +44,11 @@ impl ManagedTable {
             return Ok(());
         }
         let known = self.written.take();
-        let is_owned = self.is_owned;
+        let parts = kernel_tables(&wanted, self.is_split);
+        let changes = known
+            .and_then(|known| update::diff_tables(&kernel_tables(&known, self.is_split), &parts));
         let socket = self.socket()?;
-        let is_done = match known.and_then(|known| update::diff_tables(&known, &wanted)) {
+        let is_done = match changes {
             // An incremental update can fail if another program has changed the table. The whole
             // table is then replaced below.
             Some(changes) => socket.commit(changes).is_ok(),
@@ -50,25 +57,58 @@ impl ManagedTable {
             None => wanted.chains.is_empty() && !socket.has_table(&wanted.id).unwrap_or(false),
         };
         if !is_done {
-            let mut whole = Transaction::default();
-            if is_owned {
-                whole.replace_owned_table(&wanted);
-            } else {
-                whole.replace_table(&wanted);
-            }
-            let step = format_args!("write the nftables table {}", wanted.id);
-            socket.commit(whole).during(step)?;
+            self.replace(&wanted)?;
         }
         self.written = Some(wanted);
         Ok(())
+    }
+
+    /// Replaces the whole table, and splits it if the kernel needs that. If the kernel lacks a
+    /// feature, the error names it.
+    fn replace(&mut self, wanted: &Table) -> Result<(), Error> {
+        let mut written = self.commit_whole(wanted);
+        if written.is_err() && !self.is_split && self.socket()?.lacks_inet_fib_for(wanted) {
+            self.is_split = true;
+            written = self.commit_whole(wanted);
+        }
+        let Err(error) = written else {
+            return Ok(());
+        };
+        let parts = kernel_tables(wanted, self.is_split);
+        Err(error.caused_by(self.socket()?.missing_features(&parts)))
+    }
+
+    fn commit_whole(&mut self, wanted: &Table) -> Result<(), Error> {
+        let step = format!("write the nftables table {}", wanted.id);
+        let parts = kernel_tables(wanted, self.is_split);
+        let mut changes = Transaction::default();
+        for part in parts.iter() {
+            if self.is_owned {
+                changes.replace_owned_table(part);
+            } else {
+                changes.replace_table(part);
+            }
+        }
+        // The kernel may have the table in its other form, whole or split. Delete that form in the
+        // same transaction, so that no packet sees both or neither.
+        let socket = self.socket()?;
+        for present in socket.locate(&wanted.id).during(&step)? {
+            if parts.iter().all(|part| part.id != present) {
+                changes.delete_table(&present);
+            }
+        }
+        socket.commit(changes).during(step)
     }
 
     /// Returns true if the kernel still has the table that was last written. If it does not, the
     /// next write replaces the whole table.
     pub fn verify(&mut self) -> bool {
         let known = self.written.take();
-        self.written =
-            known.filter(|table| self.socket().is_ok_and(|socket| socket.is_intact(table)));
+        self.written = known.filter(|table| {
+            let parts = kernel_tables(table, self.is_split);
+            self.socket()
+                .is_ok_and(|socket| parts.iter().all(|part| socket.is_intact(part)))
+        });
         self.written.is_some()
     }
 
@@ -119,5 +159,14 @@ impl ManagedTable {
         let mut owner = Self::default();
         let mut tables = tables.into_iter();
         tables.try_for_each(|id| owner.write(Table::empty(id)))
+    }
+}
+
+/// Returns the tables that represent `table` in the kernel: its two halves if `is_split` is true,
+/// or else the table itself.
+fn kernel_tables(table: &Table, is_split: bool) -> Cow<'_, [Table]> {
+    match is_split.then(|| table.halves()).flatten() {
+        Some(halves) => Cow::Owned(halves.into()),
+        None => Cow::Borrowed(std::slice::from_ref(table)),
     }
 }

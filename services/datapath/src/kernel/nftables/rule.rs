@@ -160,6 +160,11 @@ impl Step {
         Field::Destination { is_ipv6 }.is_within(network)
     }
 
+    /// Returns the kernel's names for the expressions that make up this step.
+    pub(super) fn expression_names(&self) -> impl Iterator<Item = &'static str> {
+        self.expressions().into_iter().map(|(name, _)| name)
+    }
+
     fn expressions(&self) -> Vec<Expression> {
         let start = |register| Attributes::new().number(1, register);
         match self {

@@ -6,9 +6,17 @@ use std::sync::Arc;
 
 use super::{Chain, Set, Table, Transaction};
 
-/// Returns the changes that turn `old` into `new`. Returns `None` if that cannot be done
-/// incrementally, so that the whole table must be replaced.
-pub fn diff_tables(old: &Table, new: &Table) -> Option<Transaction> {
+/// Returns the changes that turn each table of `old` into the table at the same position in `new`.
+/// Returns `None` if that cannot be done incrementally, so that the tables must be replaced.
+pub fn diff_tables(old: &[Table], new: &[Table]) -> Option<Transaction> {
+    let mut changes = Transaction::default();
+    for (old, new) in old.iter().zip(new) {
+        add_differences(&mut changes, old, new)?;
+    }
+    Some(changes)
+}
+
+fn add_differences(changes: &mut Transaction, old: &Table, new: &Table) -> Option<()> {
     if old.chains.is_empty() || new.chains.is_empty() {
         return None;
     }
@@ -19,7 +27,6 @@ pub fn diff_tables(old: &Table, new: &Table) -> Option<Transaction> {
         .map(|chain| (&*chain.name, chain))
         .collect();
     let id = &new.id;
-    let mut changes = Transaction::default();
     // Add chains first, then sets, and then rules. The order matters because a set can refer to a
     // chain, and a rule can refer to both.
     let mut to_fill = Vec::new();
@@ -55,5 +62,5 @@ pub fn diff_tables(old: &Table, new: &Table) -> Option<Transaction> {
     old_chains
         .keys()
         .for_each(|chain| changes.delete_chain(id, chain));
-    Some(changes)
+    Some(())
 }

@@ -14,7 +14,7 @@ use super::{reaches, start_guarded};
 use crate::faults::is_reported;
 
 /// Tries until the server lists the connection, in both families.
-fn until_listed(kubernetes: &Kubernetes, from: &Running, to: &Running, audited: bool) {
+pub fn until_listed(kubernetes: &Kubernetes, from: &Running, to: &Running, audited: bool) {
     for &address in &to.addresses {
         let wanted = (
             "shop/other",

@@ -229,7 +229,7 @@ fn the_filter_is_golden() {
         filter::table(&state, &plan(&state, &underlay(), false), 4789)
     });
     assert_golden("overlay", &nft::table(&before));
-    let changes = update::diff_tables(&before, &after).expect("no replacement");
+    let changes = update::diff_tables(&[before], &[after]).expect("no replacement");
     assert_golden("overlay-move", &nft::transaction(changes));
 }
 
