@@ -75,6 +75,8 @@ pub enum Name {
     Reinstall,
     /// With --long: wrong subnets, and their correction
     Subnets,
+    /// With --long: workloads move out of a range that hides another network
+    ChangeRange,
     /// With --long: all agents and the operator restart under a busy client
     Restarts,
     /// With --long: an outside host's log names the pods behind a node's address
@@ -271,6 +273,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::Remedies => script("remedies.sh"),
         Name::Reinstall => script("reinstall.sh"),
         Name::Subnets => script("subnets.sh"),
+        Name::ChangeRange => script("change-range.sh"),
         Name::Restarts => script("restarts.sh"),
         Name::Flows => script("flows.sh"),
         Name::Allowlist => script("allowlist.sh"),

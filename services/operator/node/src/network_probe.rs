@@ -29,8 +29,8 @@ pub const PORTS: Range<u16> = 4789..4800;
 const TERMINATION_LOG: &str = "/dev/termination-log";
 const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
 const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
-/// The size limit of the report. The kubelet divides 12 kB among the termination messages of a pod's
-/// containers, so this allows for eight containers.
+/// The size limit of the report. The kubelet divides 12 kB among the termination messages of a
+/// pod's containers, so this allows for eight containers.
 const REPORT_BYTES: usize = 1_500;
 /// The room that the used ranges get even if the rest of the report is unusually long.
 const RANGES_BYTES_MIN: usize = 600;

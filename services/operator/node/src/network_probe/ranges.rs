@@ -60,8 +60,8 @@ impl Ranges {
     }
 }
 
-/// Merges ever more distant neighbours in a sorted list, until it fits or `steps` is reached. A range
-/// without neighbours stays exact.
+/// Merges ever more distant neighbours in a sorted list, until it fits or `steps` is reached. A
+/// range without neighbours stays exact.
 fn widen(mut ranges: Vec<IpNet>, bytes: usize, steps: u8) -> Vec<IpNet> {
     for step in 1..=steps {
         if count_fitting(&ranges, bytes) == ranges.len() {
@@ -82,6 +82,7 @@ fn widen(mut ranges: Vec<IpNet>, bytes: usize, steps: u8) -> Vec<IpNet> {
             }
             true
         });
+        ranges = IpNet::aggregate(&ranges);
     }
     ranges
 }
