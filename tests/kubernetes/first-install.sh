@@ -2,11 +2,11 @@
 # Promise: the README's install and annotation give a static address that survives a move, on the cluster that the user has.
 # No other pod's start or call fails, through the uninstall.
 #
-# first-install.sh FOLDER [none|flannel|k3s|debian|calico], with the programs in this folder. Without a set-up, it tries each in turn.
+# first-install.sh FOLDER [none|flannel|k3s|debian|calico|minikube], with the programs in this folder. Without a set-up, it tries each in turn.
 set -euo pipefail
-programs=$(realpath "${1:?usage: first-install.sh FOLDER [none|flannel|k3s|debian|calico]}")
+programs=$(realpath "${1:?usage: first-install.sh FOLDER [none|flannel|k3s|debian|calico|minikube]}")
 if [ $# = 1 ]; then
-  for setup in none flannel k3s debian calico; do "$0" "$programs" "$setup"; done
+  for setup in none flannel k3s debian calico minikube; do "$0" "$programs" "$setup"; done
   exit
 fi
 setup=$2
@@ -59,7 +59,7 @@ step "set-up: $setup"
 start_cluster "$programs"
 case $setup in
   none) folders=() ;;
-  flannel | calico) folders=(/opt/cni/bin /etc/cni/net.d) ;;
+  flannel | calico | minikube) folders=(/opt/cni/bin /etc/cni/net.d) ;;
   k3s) folders=("${K3S_FOLDERS[@]}") ;;
   debian) folders=(/usr/lib/cni /etc/cni/net.d) ;;
   *) fail "there is no set-up $setup; see this script's first lines" ;;
@@ -71,6 +71,7 @@ case $setup in
     create_calico_objects
     in_parallel "$(all_nodes)" start_calico
     ;;
+  minikube) in_parallel "$(all_nodes)" start_minikube ;;
   *) in_parallel "$(all_nodes)" start_flannel "${folders[@]}" ;;
 esac
 [ "$setup" = none ] || start_load
@@ -104,13 +105,16 @@ retry "$PATIENCE" answers_from n2 client "$(service_of static)"
 retry "$PATIENCE" berthctl check || berthctl check
 berthctl status
 
-step "an upgrade keeps the decision, the values can be pinned, and then cannot be dropped"
+step "an upgrade can be planned and keeps the decision, the values can be pinned, and then cannot be dropped"
 record() { kubectl --namespace berth get configmap berth-node --output 'jsonpath={.data.conflist}{.data.BERTH_AGENT_VXLAN_PORT}'; }
 upgrade() { helm upgrade berth "$HARNESS/../../deploy/chart" --namespace berth "$@" >/dev/null; }
 decided=$(record)
+upgrade --reuse-values --dry-run=client
 upgrade --reset-values
 if [ "$setup" != none ]; then
-  serves() { on n1 grep -q "\"serve\": \"$1\"" "${folders[1]}/10-berth.conflist"; }
+  serves() { on n1 grep -q "\"serve\": \"$1\"" "${folders[1]}/$conflist"; }
+  conflist=10-berth.conflist
+  [ "$setup" != minikube ] || conflist=00-berth.conflist
   for serve in none chosen; do
     upgrade --reuse-values --set "network.beside.serve=$serve"
     retry "$PATIENCE" serves "$serve"

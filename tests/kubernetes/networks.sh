@@ -41,6 +41,12 @@ start_calico() { # NODE
   write_conflist "$1" /etc/cni/net.d/10-calico.conflist k8s-pod-network calico
 }
 
+# minikube uses the plugin bridge, and its file sorts before Berth's.
+start_minikube() { # NODE
+  make_tunnel flannel.1 8472 "$1"
+  write_conflist "$1" /etc/cni/net.d/1-k8s.conflist bridge bridge
+}
+
 create_calico_objects() {
   kubectl apply --filename - >/dev/null <<END
 apiVersion: apiextensions.k8s.io/v1

@@ -63,7 +63,7 @@ await_rollout() { kubectl --namespace berth rollout status statefulset,deploymen
 install_on_lan() { # FOLDER [HELM-ARGUMENT...]
   start_cluster "$1"
   start_partner
-  helm install berth deploy/chart --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16,subnets[0].ipv6Cidr=fd00:144::/64' \
+  helm install berth deploy/chart --namespace berth --create-namespace --set 'defaultSubnet.cidr=10.144.0.0/16,defaultSubnet.ipv6Cidr=fd00:144::/64' \
     --set "network.cgroup=/$NAME-\$(NODE)" "${@:2}" >/dev/null
   kubectl wait --for=condition=Ready node --all --timeout=400s >/dev/null
   await_rollout

@@ -29,7 +29,7 @@
   {{- toJson $beside }}
 {{- else if or $values.serve $beside.namespaces $beside.optInNamespaces }}
   {{- if not (include "berth.mayHaveDecision" .) }}
-    {{- fail "network.beside.cidrs is empty; set it to the other network's pod ranges, for example with --set network.beside.cidrs=10.244.0.0/16, or upgrade with --reset-then-reuse-values. To let Berth find the ranges, set defaultSubnet.name=pods, and give each entry of subnets another name" }}
+    {{- fail "network.beside.cidrs is empty; set it to the other network's pod ranges, for example with --set network.beside.cidrs=10.244.0.0/16, or upgrade with --reset-then-reuse-values. If Berth chose its subnet in this cluster, set defaultSubnet.name=pods instead" }}
   {{- end }}
   {{- toJson $beside }}
 {{- end }}

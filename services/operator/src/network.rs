@@ -206,6 +206,7 @@ impl Network {
         data.extend(values.choose_data_path(&before, self.is_decided));
         data.extend(values.choose_flows(&before, self.is_decided, &choice));
         data.extend(values.choose_port(&before));
+        data.extend(values.keep_earlier_subnets(&before));
         if stored.as_ref() != Some(&data) {
             write(&maps, record, &data).await?;
             info!(%choice, ?policy, ?service_cidrs, "wrote the nodes' network configuration");

@@ -149,7 +149,9 @@ fn remedy(refused: IpNet, subnets: &[IpNet], other_ranges: &[IpNet], used: &[IpN
         };
         command += &format!(" --set 'subnets[0].{key}={range}'");
     }
-    format!("run `{command}`. Repeat all else that you have set in subnets, such as a name")
+    format!(
+        "run `{command}`. Repeat all else that you have set in subnets, such as a name. If your values have defaultSubnet, set the range there instead"
+    )
 }
 
 fn upgrade_command(other_ranges: &[IpNet]) -> String {

@@ -17,7 +17,8 @@ pub fn of_processes(proc: &Path) -> Vec<String> {
         let command = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
         let words = Vec::from_iter(command.split('\0'));
         let program = words[0].rsplit('/').next().unwrap_or_default();
-        // Any pod can give its process one of these names, but it has a network namespace of its own.
+        // Any pod can give its process one of these names, but it has a network namespace of its
+        // own.
         let namespace = |process: &Path| fs::read_link(process.join("ns/net")).ok();
         if !PROGRAMS.contains(&program)
             || namespace(&process.path()) != namespace(&proc.join("self"))

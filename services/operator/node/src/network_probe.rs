@@ -42,8 +42,6 @@ pub struct Survey {
     /// The type of the existing pod network's main CNI plugin. Empty if the node has no other
     /// network.
     pub plugin: String,
-    /// The name, without its folder, of the CNI configuration file that names `plugin`.
-    pub file: String,
     /// True if the node has any CNI configuration, including Berth's own or a runtime's default
     /// one.
     pub has_configuration: bool,
@@ -107,15 +105,15 @@ fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
     let others = files
         .iter()
         .filter(|file| !uses_berth(file))
-        .map(|file| (file, read_json(file)));
-    let networks = others.filter(|(_, network)| conflist::is_cluster_network(network));
-    let mains = networks.map(|(file, network)| (file, conflist::main_plugin(&network).clone()));
+        .map(|file| read_json(file));
+    let networks = others.filter(conflist::is_cluster_network);
+    let mains = networks.map(|network| conflist::main_plugin(&network).clone());
     let name = |main: &Value| main["type"].as_str().unwrap_or_default().to_owned();
     let is_multus = |main: &Value| name(main).starts_with("multus");
     let has_berth = files.iter().any(|file| uses_berth(file));
-    let Some((file, main)) = mains
-        .min_by_key(|(_, main)| is_multus(main))
-        .filter(|(_, main)| !(is_multus(main) && has_berth))
+    let Some(main) = mains
+        .min_by_key(is_multus)
+        .filter(|main| !(is_multus(main) && has_berth))
     else {
         return Survey::default();
     };
@@ -138,7 +136,6 @@ fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
         // Flannel's plugin works only once its daemon has written the subnet file.
         is_running: has_program && (plugin != "flannel" || !cidrs.is_empty()),
         plugin,
-        file: file.file_name().unwrap_or_default().display().to_string(),
         cidrs,
         blocks: blocks.map(str::to_owned).collect(),
         ..Survey::default()
@@ -190,6 +187,5 @@ mod tests {
             "FLANNEL_NETWORK=10.42.0.0/16\nFLANNEL_SUBNET=10.42.1.1/24\n",
         );
         assert!(survey.is_running && survey.cidrs == ["10.42.0.0/16"]);
-        assert_eq!(survey.file, "10-flannel.conflist");
     }
 }

@@ -1,5 +1,6 @@
-//! Handles an install in which Berth chooses its own subnet. It inspects the cluster, lets [`decide`]
-//! choose the subnets and network settings, and stores the result in the ConfigMap [`DECISION`].
+//! Handles an install in which Berth chooses its own subnet. It inspects the cluster, lets
+//! [`decide`] choose the subnets and network settings, and stores the result in the ConfigMap
+//! [`DECISION`].
 //!
 //! The agents' pods wait for that ConfigMap, so no node is changed before the choice is made. Its
 //! owner is the chart's ConfigMap. So the choice survives upgrades, but is deleted by an uninstall
@@ -68,7 +69,9 @@ impl FirstInstall {
         {
             return Ok(Err(last.message.clone()));
         }
-        let cluster = Cluster::read(kubernetes, namespace).await?;
+        let mut cluster = Cluster::read(kubernetes, namespace).await?;
+        let earlier = plan::recorded_subnets(record).unwrap_or_default();
+        cluster.add_earlier_subnets(earlier, &values.subnets.listed_cidrs());
         let given = Given {
             other_cidrs: values.given_cidrs().to_vec(),
             default_subnet: values.subnets.default_subnet.clone(),

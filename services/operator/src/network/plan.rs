@@ -46,11 +46,13 @@ const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
 /// automatically, which it does when Berth is installed without subnets. The agents default
 /// to 4789.
 const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
-/// The key for the JSON list of the subnets that the operator chose automatically, in the
-/// ConfigMap `berth-decision`.
+/// The key for the JSON list of the subnets that the operator chose automatically. The
+/// ConfigMap `berth-decision` has them as they were chosen. `berth-node` has them with the Helm
+/// value `defaultSubnet` applied, so that the next install can continue with them.
 const SUBNETS: &str = "subnets.json";
 /// The `berth-node` key for the arguments of Helm's `--set` that describe the chosen subnets, one
-/// on each line. It is absent if the operator chose none, or if the Helm values now list them all.
+/// on each line. It is absent if the operator chose none, or if the Helm values no longer want
+/// them.
 const SUBNET_VALUES: &str = "chosenSubnetValues";
 /// The `berth-node` key that is present while `network.beside.optInNamespaces` comes from the
 /// operator's decision, and not from the Helm values.
@@ -125,9 +127,9 @@ pub struct Values {
     is_opt_in_chosen: bool,
 }
 
-/// Returns the automatically chosen subnets that are stored in `decision`, if there are any.
-pub fn recorded_subnets(decision: &Data) -> Option<Vec<Subnet>> {
-    read_key(decision, SUBNETS).ok()
+/// Returns the automatically chosen subnets that are stored in `record`, if there are any.
+pub fn recorded_subnets(record: &Data) -> Option<Vec<Subnet>> {
+    read_key(record, SUBNETS).ok()
 }
 
 /// Returns the arguments of Helm's `--set` that describe the chosen subnets, or `None` if `record`
@@ -322,6 +324,13 @@ impl Values {
         self.subnets.is_automatic && self.chosen.is_none()
     }
 
+    /// Returns the entry of `record` with an earlier install's subnets, while the next decision
+    /// still needs it.
+    pub fn keep_earlier_subnets(&self, record: &Data) -> Option<(String, String)> {
+        let subnets = record.get(SUBNETS).filter(|_| self.is_undecided())?;
+        Some((SUBNETS.to_owned(), subnets.clone()))
+    }
+
     /// Returns the `berth-node` entry for the VXLAN port, or `None` if `record` has none. The entry
     /// is first created when Berth is installed without subnets, and it stays if the user later
     /// adds subnets. The Helm value `network.vxlanPort`, if set, overrides the recorded port.
@@ -472,6 +481,7 @@ impl Values {
         let overlay = json!(choice.overlay).as_str().map(str::to_owned);
         let pod_cidrs = is_routed.then(|| self.pod_cidrs.join(","));
         let setting = self.beside.as_ref();
+        let chosen = self.chosen.as_ref().filter(|_| self.subnets.wants_chosen());
         let keys = [
             (
                 beside::KEY,
@@ -491,11 +501,10 @@ impl Values {
                 "conflist",
                 (!is_secondary && !self.is_undecided()).then_some(conflist),
             ),
+            (SUBNETS, chosen.map(|all| json!(all).to_string())),
             (
                 SUBNET_VALUES,
-                self.chosen
-                    .as_ref()
-                    .map(|all| self.subnets.helm_values(all).join("\n")),
+                chosen.map(|all| self.subnets.helm_values(all).join("\n")),
             ),
             (
                 "BERTH_AGENT_SECONDARY_ONLY",

@@ -45,6 +45,14 @@ impl SubnetValues {
         self.listed.iter().any(|subnet| subnet["name"] == name)
     }
 
+    /// Returns true if the values ask for a subnet that Berth chooses. They do not if they have
+    /// only `subnets`, or if they have closed the chosen subnet in favour of `subnets`. The user
+    /// can then delete that subnet, for example after moving all pods to another range.
+    pub fn wants_chosen(&self) -> bool {
+        let is_closed = self.default_subnet.0.get("autoAssign") == Some(&Value::Bool(false));
+        self.is_automatic && (self.listed.is_empty() || !is_closed)
+    }
+
     pub fn listed_names(&self) -> Vec<String> {
         self.listed_texts(&["name"])
     }
@@ -67,12 +75,8 @@ impl SubnetValues {
     /// Returns the arguments of Helm's `--set` that pin the `chosen` subnets.
     ///
     /// Values without `defaultSubnet` get them as entries of `subnets`, because programs read that
-    /// form from the JSON of `berthctl status`. Values with only `subnets` get none: they no longer
-    /// ask for a chosen subnet, which the user may have deleted.
+    /// form from the JSON of `berthctl status`.
     pub fn helm_values(&self, chosen: &[Subnet]) -> Vec<String> {
-        if !self.is_automatic {
-            return Vec::new();
-        }
         if self.default_subnet.0.is_empty() {
             let entries = chosen.iter().enumerate();
             return entries

@@ -101,8 +101,7 @@ fn change(
         manager,
     };
     let Some(object) = object else {
-        // Values that have only `subnets` no longer ask for the chosen subnet, so it can be deleted.
-        if is_listed || !values.is_automatic {
+        if is_listed || !values.wants_chosen() {
             return None;
         }
         let manager = if fields.is_empty() {
@@ -120,8 +119,45 @@ fn change(
     if is_listed {
         return owned.map(|_| declare(DEFAULT_SUBNET_MANAGER, Map::new()));
     }
-    // A subnet needs its zone and ranges, so those return to Berth's choice when they leave the value.
+    // A subnet needs its zone and ranges, so those return to Berth's choice when they leave the
+    // value.
     decided.retain(|key, _| owned.is_some_and(|owned| owned.get(format!("f:{key}")).is_some()));
     decided.extend(fields);
     (owned.is_some() || !decided.is_empty()).then(|| declare(DEFAULT_SUBNET_MANAGER, decided))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Map, json};
+
+    use super::{Subnet, SubnetValues, change};
+
+    /// Promise: a deleted chosen subnet stays deleted once the values have moved on to other subnets. Otherwise it comes back (the controls).
+    #[test]
+    fn a_replaced_subnet_stays_deleted() {
+        let subnet: Subnet = serde_json::from_value(
+            json!({"name": "pods", "zone": "default", "cidr": "10.144.0.0/16"}),
+        )
+        .expect("a subnet");
+        let other = json!([{"name": "pods-2", "cidr": "10.200.0.0/16"}]);
+        for (listed, default_subnet, is_created) in [
+            (json!([]), json!({"autoAssign": false}), true),
+            (other.clone(), json!({"fencing": "Lease"}), true),
+            (other, json!({"autoAssign": false}), false),
+        ] {
+            let data = [
+                ("automatic", json!(true)),
+                ("network.json", json!({})),
+                ("subnets.json", listed),
+                ("defaultSubnet.json", default_subnet),
+            ];
+            let data = data.map(|(key, value)| (key.to_owned(), value.to_string()));
+            let values = SubnetValues::read(&data.into()).expect("good values");
+            assert_eq!(
+                change(&values, &subnet, Map::new(), None).is_some(),
+                is_created,
+                "{values:?}"
+            );
+        }
+    }
 }

@@ -171,6 +171,20 @@ impl Cluster {
         }
     }
 
+    /// Adds the subnets that an earlier install has `chosen`, if their objects are gone. Deleting a
+    /// manifest deletes the objects, while the ledger and the running pods still use the subnets.
+    /// Those pods may also use `listed_cidrs`, the ranges in the Helm value `subnets`.
+    pub fn add_earlier_subnets(&mut self, chosen: Vec<Subnet>, listed_cidrs: &[String]) {
+        if !self.own_subnets.is_empty() || chosen.is_empty() {
+            return;
+        }
+        let cidrs = chosen
+            .iter()
+            .flat_map(|subnet| subnet.cidr.iter().chain(&subnet.ipv6_cidr));
+        self.vswitches.extend(networks(cidrs.chain(listed_cidrs)));
+        self.own_subnets = chosen;
+    }
+
     pub fn add_pool(&mut self, pool: &DynamicObject) {
         let cidrs = networks(pool.data["spec"]["cidr"].as_str());
         if pool.data["spec"]["allowedUses"] == serde_json::json!(["LoadBalancer"]) {

@@ -64,8 +64,8 @@ impl UndecidedReason {
         | Self::Unsure(reason)) = self;
         let mut message = format!("Berth has changed no node's network, because {reason}");
         if matches!(self, Self::Waiting(_) | Self::Unsure(_)) {
-            message += ". To decide everything yourself, set the Helm value subnets[0].cidr to a free range, in place of any \
-                defaultSubnet. If the cluster has a network, Berth then takes all its new pods, unless you also set \
+            message += ". To decide everything yourself, set the Helm value subnets[0].cidr to a free range, and remove any \
+                defaultSubnet from your values. If the cluster has a network, Berth then takes all its new pods, unless you also set \
                 network.beside.cidrs to its pod ranges, and network.beside.optInNamespaces to the namespaces that may ask for Berth";
         }
         message
@@ -188,7 +188,7 @@ fn check_cloud(cluster: &Cluster) -> Result<(), UndecidedReason> {
     Err(UndecidedReason::Neighbour(
         "the nodes run on Alibaba Cloud, where a managed (ACK) API server cannot reach pods on an overlay, so that webhooks and \
          metrics-server would fail. Follow deploy/docs/alibaba.md, which puts pods on ENIs with the Helm value cloud.vSwitches. If you \
-         run the control plane yourself and want the overlay, set subnets[0].cidr to a free range, in place of any defaultSubnet"
+         run the control plane yourself and want the overlay, set subnets[0].cidr to a free range, and remove any defaultSubnet from your values"
             .into(),
     ))
 }

@@ -84,7 +84,8 @@ fn whole_range(cluster: &Cluster, surveys: &[&Survey], block: IpNet) -> IpNet {
 }
 
 /// Returns the pod ranges with which the cluster was set up, the narrowest first. A range must hold
-/// a node's block, if the nodes have blocks in its family. Otherwise it is a stale or unused setting.
+/// a node's block, if the nodes have blocks in its family. Otherwise it is a stale or unused
+/// setting.
 fn declared_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Vec<IpNet> {
     let mut ranges = networks(surveys.iter().flat_map(|survey| &survey.declared_ranges));
     ranges.extend(&cluster.cluster_cidrs);
@@ -137,7 +138,7 @@ pub fn choose_subnet(
     set_aside.extend(&cluster.node_blocks);
     let choose = |key: &str, wants_ipv6: bool| {
         if let Some(range) = given.default_subnet.text(key) {
-            return check_given(key, &range, cluster, other_cidrs).map(|()| Some(range));
+            return check_given(key, &range, cluster, given, other_cidrs).map(|()| Some(range));
         }
         if !cluster
             .service_cidrs
@@ -180,27 +181,36 @@ fn check_given(
     key: &str,
     range: &str,
     cluster: &Cluster,
+    given: &Given,
     other_cidrs: &[IpNet],
 ) -> Result<(), UndecidedReason> {
     let refuse = |why: String| {
         Err(UndecidedReason::Range(format!(
-            "the Helm value defaultSubnet.{key}={range} {why}. Set it to a free range, or remove it"
+            "the Helm value defaultSubnet.{key}={range} {why}. Set it to a free range"
         )))
     };
     let network = match berth_address::parse::network(range) {
-        Ok(network) => network,
+        Ok(network) if network == network.trunc() => network,
+        Ok(network) => return refuse(format!("has host bits, unlike {}", network.trunc())),
         Err(error) => return refuse(format!("is not valid: {error}")),
     };
-    if overlaps(other_cidrs, &network) {
-        return refuse(format!(
-            "overlaps the other network's ranges {other_cidrs:?}"
-        ));
-    }
-    if overlaps(&cluster.service_cidrs, &network) {
-        return refuse(format!(
-            "overlaps the Services' ranges {:?}",
-            cluster.service_cidrs
-        ));
+    // A subnet in the nodes' LAN must exclude their addresses, and the servers verify that.
+    let has_exclusions = given.default_subnet.0.contains_key("exclude");
+    let hosts = if has_exclusions {
+        &[][..]
+    } else {
+        &cluster.hosts
+    };
+    for (name, ranges) in [
+        ("the other network's range", other_cidrs),
+        ("the Services' range", &cluster.service_cidrs),
+        ("the node or API server at", hosts),
+        ("the subnet", &cluster.vswitches),
+        ("the subnet", &networks(&given.listed_cidrs)),
+    ] {
+        if let Some(used) = ranges.iter().find(|used| overlaps(&[network], used)) {
+            return refuse(format!("overlaps {name} {used}"));
+        }
     }
     Ok(())
 }

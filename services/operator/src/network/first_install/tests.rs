@@ -166,36 +166,28 @@ fn the_default_subnet_changes_one_thing() {
         ("with subnets", with_subnets, Decides("10.145.0.0/16, beside 10.244.0.0/16 for *, port 4789")),
         ("the other network's range", usual().default_subnet(json!({"cidr": "10.244.8.0/24"})), Waits("overlaps the other network")),
         ("the Services' range", bare().default_subnet(json!({"cidr": "10.100.0.0/16"})), Waits("overlaps the Services")),
+        ("the nodes' LAN", bare().node(json!({"status": {"addresses": [{"type": "InternalIP", "address": "10.1.0.5"}]}})).default_subnet(json!({"cidr": "10.1.0.0/16"})),
+            Waits("overlaps the node")),
+        ("host bits", bare().default_subnet(json!({"cidr": "10.200.1.0/16"})), Waits("defaultSubnet.cidr=10.200.1.0/16")),
         ("no range", bare().default_subnet(json!({"cidr": "10.300.0.0/16"})), Waits("is not valid")),
     ]);
 }
 
-/// Promise: an earlier install's subnet and tunnel are kept, and running agents keep their network too.
+/// Promise: an earlier install's subnet and tunnel are kept, also if its objects were deleted. Running agents keep their network too.
 #[test]
+#[rustfmt::skip]
 fn an_earlier_install_is_continued() {
+    let subnet = || Subnet { name: "old".into(), zone: "default".into(), cidr: Some("10.88.0.0/16".into()), ipv6_cidr: None };
     let earlier = || {
-        let subnet = Subnet {
-            name: "old".into(),
-            zone: "default".into(),
-            cidr: Some("10.88.0.0/16".into()),
-            ipv6_cidr: None,
-        };
-        let site = bare().change(|cluster| cluster.own_subnets.push(subnet));
-        site.survey(|node| {
-            node.ports.push(4789);
-            node.has_tunnel = true;
-        })
+        let site = bare().change(|cluster| cluster.own_subnets.push(subnet()));
+        site.survey(|node| node.ports.push(4789)).survey(|node| node.has_tunnel = true)
     };
+    let deleted = || flannel("10.244.0.0/16").pod("shop/db", "10.88.0.2");
     check([
-        (
-            "after an uninstall",
-            earlier(),
-            Decides("10.88.0.0/16, alone, port 4789"),
-        ),
-        (
-            "with running agents",
-            earlier().change(|cluster| cluster.has_agents = true),
-            Decides("10.88.0.0/16, as before"),
-        ),
+        ("after an uninstall", earlier(), Decides("10.88.0.0/16, alone, port 4789")),
+        ("with running agents", earlier().change(|cluster| cluster.has_agents = true), Decides("10.88.0.0/16, as before")),
+        ("after the manifest's deletion", deleted().change(|cluster| cluster.add_earlier_subnets(vec![subnet()], &[])),
+            Decides("10.88.0.0/16, beside 10.244.0.0/16 for *, port 4789")),
+        ("the same without a record", deleted(), Waits("the pod shop/db has 10.88.0.2")),
     ]);
 }

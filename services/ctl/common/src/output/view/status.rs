@@ -81,10 +81,14 @@ fn chosen(values: &[String]) -> String {
         return String::new();
     }
     let flags = Vec::from_iter(values.iter().map(|value| format!("  --set '{value}'")));
-    format!(
+    let mut text = format!(
         "Berth chose these Helm values, and keeps them. To pin them, add to `helm upgrade`:\n{}",
         flags.join(" \\\n")
-    )
+    );
+    if values.iter().any(|value| value.starts_with("subnets[")) {
+        text += "\nTo change only the subnet, set defaultSubnet.cidr or another key of defaultSubnet instead.";
+    }
+    text
 }
 
 impl Overview {
