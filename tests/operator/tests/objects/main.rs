@@ -1,5 +1,6 @@
 //! The chart and Berth's custom resources on Kubernetes' own API server. Needs `helm`, `kubectl`, `etcd`, `kube-apiserver` and `kube-scheduler`.
 
+mod added_family;
 mod applied;
 mod chart;
 mod deleted;

@@ -266,6 +266,15 @@ impl World {
         Client::new(options).expect("good files")
     }
 
+    /// Returns a client with the operator's rights.
+    pub fn as_operator(&self) -> Client {
+        let options = Options {
+            tls: Some(self.operator_files.client()),
+            ..Options::endpoints(self.cluster.endpoints())
+        };
+        Client::new(options).expect("good files")
+    }
+
     pub async fn claim(&self, name: &str) -> Option<Claim> {
         let claims = self.berth.list_claims(ListClaimsRequest::default()).await;
         let mut claims = claims.expect("listed").claims.into_iter();
