@@ -46,10 +46,18 @@ impl Task {
         let id: String = berth_client::request_id().chars().rev().take(8).collect();
         let name = format!("berth-rebuild-{id}");
         let template = &servers.stateful_set["spec"]["template"];
+        // An admission policy may demand the user's labels. Berth's own would make this a server.
+        let mut labels = template["metadata"]["labels"]
+            .as_object()
+            .cloned()
+            .unwrap_or_default();
+        labels.remove("app.kubernetes.io/name");
+        labels.remove("app.kubernetes.io/component");
+        labels.insert("berth.io/task".into(), "rebuild".into());
         servers.kubectl.create(&json!({
             "apiVersion": "v1",
             "kind": "Pod",
-            "metadata": {"name": name, "namespace": servers.namespace, "labels": {"berth.io/task": "rebuild"}},
+            "metadata": {"name": name, "namespace": servers.namespace, "labels": labels},
             "spec": self.spec(template["spec"].clone()),
         }))?;
         let outcome = outcome(servers, &name);
