@@ -2,7 +2,8 @@
 #
 #   kubectl apply --filename berth.yaml
 #
-# docs/kubernetes.md is the manual. For any other setting, use `helm template` with the chart's values.
+# With this file Berth takes ALL new pods, also from a running network. To run beside one, or for any other setting, use
+# `helm template` with the chart. docs/kubernetes.md is the manual.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -82,7 +83,7 @@ metadata:
   name: berth-network
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 data:
   subnets.json: |
     [
@@ -92,6 +93,7 @@ data:
         "zone": "default"
       }
     ]
+  defaultRoutes: "true"
   network.json: |
     {
       "chained": [],
@@ -118,7 +120,7 @@ metadata:
   name: berth-server
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 data:
   BERTH_INITIAL_CLUSTER_STATE: new
   BERTH_ALLOW_FLOWS_EXPORT: "false"
@@ -140,7 +142,7 @@ metadata:
   name: bgppeers.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 spec:
   group: berth.io
   scope: Cluster
@@ -407,7 +409,7 @@ metadata:
   name: ipclaims.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 spec:
   group: berth.io
   scope: Namespaced
@@ -638,7 +640,7 @@ metadata:
   name: ipclaimtemplates.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 spec:
   group: berth.io
   scope: Namespaced
@@ -823,7 +825,7 @@ metadata:
   name: ipquotas.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 spec:
   group: berth.io
   scope: Namespaced
@@ -904,7 +906,7 @@ metadata:
   name: nodepools.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 spec:
   group: berth.io
   scope: Cluster
@@ -1065,7 +1067,7 @@ metadata:
   name: podnetworkings.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 spec:
   group: berth.io
   scope: Cluster
@@ -1317,7 +1319,7 @@ metadata:
   name: vswitches.berth.io
   annotations:
     helm.sh/resource-policy: keep
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 spec:
   group: berth.io
   scope: Cluster
@@ -1349,6 +1351,13 @@ spec:
           description: "A subnet in one zone, from which pods get addresses. An omitted field keeps its current value in Berth."
           type: object
           required: [spec]
+          x-kubernetes-validations:
+            - message: a vSwitch cannot lose an IP family; put cidr or ipv6Cidr back, or create
+                another vSwitch
+              rule: (has(self.spec.cloudID) || has(self.spec.cidr) || !has(oldSelf.spec.cidr)
+                || has(oldSelf.status) && has(oldSelf.status.cidr) && size(oldSelf.status.cidr)
+                == 0) && (has(self.spec.ipv6Cidr) || !has(oldSelf.spec.ipv6Cidr) || has(oldSelf.status)
+                && has(oldSelf.status.ipv6Cidr) && size(oldSelf.status.ipv6Cidr) == 0)
           properties:
             spec:
               type: object
@@ -1409,8 +1418,8 @@ spec:
                     network holds the subnet, or else the uplink.'
                   type: string
                 ipv6Cidr:
-                  description: The IPv6 subnet. With cloudID, auto takes the cloud's; without this
-                    field, pods get no IPv6.
+                  description: The IPv6 subnet. Without it, pods get no IPv6. It can be added later,
+                    except with cloudID, where auto takes the cloud's.
                   maxLength: 64
                   type: string
                   x-kubernetes-validations:
@@ -1458,10 +1467,9 @@ spec:
               x-kubernetes-validations:
               - message: set cidr, ipv6Cidr or both, or cloudID
                 rule: has(self.cidr) || has(self.ipv6Cidr) || has(self.cloudID)
-              - message: cidr and ipv6Cidr cannot be added or removed after creation; create another
+              - message: a vSwitch with cloudID cannot gain IPv6; remove ipv6Cidr, or create another
                   vSwitch
-                rule: (has(self.cloudID) || has(self.cidr) == has(oldSelf.cidr)) && has(self.ipv6Cidr)
-                  == has(oldSelf.ipv6Cidr)
+                rule: '!has(self.cloudID) || !has(self.ipv6Cidr) || has(oldSelf.ipv6Cidr)'
               - message: zone and cloudID cannot change; create another vSwitch
                 rule: 'self.zone == oldSelf.zone && (has(self.cloudID) ? has(oldSelf.cloudID) &&
                   self.cloudID == oldSelf.cloudID : !has(oldSelf.cloudID))'
@@ -1497,7 +1505,7 @@ spec:
                   type: array
                 used:
                   description: Number of addresses that pods use. On a dual-stack subnet, this counts
-                    IPv4.
+                    the family that has more. Warm addresses on nodes do not count.
                   type: string
                 zone:
                   description: The zone that is in effect.
@@ -1525,7 +1533,7 @@ kind: ClusterRole
 metadata:
   name: berth-agent
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 rules:
   - apiGroups: [certificates.k8s.io]
     resources: [certificatesigningrequests]
@@ -1546,7 +1554,7 @@ kind: ClusterRole
 metadata:
   name: berth-operator
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
@@ -1571,12 +1579,16 @@ rules:
     resources: [networkpolicies]
     verbs: [list, watch]
   # A first install reads the other network's ranges and settings.
-  - {apiGroups: [crd.projectcalico.org], resources: [ippools], verbs: [list]}
+  - {apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [ippools, felixconfigurations], verbs: [list]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config], verbs: [get]}
   # `check` names the webhooks that would keep Berth from starting.
   - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list]}
   # Their Services, and that of the traces' collector.
   - {apiGroups: [""], resources: [services], verbs: [get]}
+  # These policies stop covering a pod that moves to Berth, so `check` warns if there are any.
+  - {apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
+  - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
+  - {apiGroups: [policy.networking.k8s.io], resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies], verbs: [list]}
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]
@@ -1663,6 +1675,19 @@ rules:
     resources: [persistentvolumes]
     verbs: [create, delete]
 ---
+# Deleting a manifest runs no hooks, and takes the operator's rights away at once. So the operator keeps a spare account, with which it
+# removes its finalizers and restores the servers' Services. It also records the installation for `kubectl berth uninstall`.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: berth-removal
+rules:
+  - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles, clusterrolebindings], resourceNames: [berth-finalizers], verbs: [create, patch, delete]}
+  - {apiGroups: [""], resources: [services], resourceNames: [berth-0, berth-1, berth-2], verbs: [create, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-installation], verbs: [create, patch]}
+  # An interrupted `kubectl berth uninstall --purge` leaves this.
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [berth-purge], verbs: [delete]}
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -1692,19 +1717,28 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-op
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: berth}
 ---
-# Where the servers are.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: berth-removal
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-removal}
+subjects:
+  - {kind: ServiceAccount, name: berth-operator, namespace: berth}
+---
+# Where the servers are, and whether a pod stops because Berth was deleted.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: berth-agent
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 rules:
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [berth-hosts]
     verbs: [list, watch]
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [berth-agent], verbs: [get, watch]}
 ---
 # Kubernetes cannot restrict "create" to names. The role names all three servers, because some may outlast a lower `replicas`.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -1713,7 +1747,7 @@ metadata:
   name: berth-operator
   namespace: berth
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -1825,6 +1859,15 @@ rules:
   - {apiGroups: [""], resources: [pods/binding], resourceNames: [berth-0, berth-1, berth-2], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: berth-removal
+  namespace: berth
+rules:
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [berth-finalizers], verbs: [create, patch, delete]}
+  - {apiGroups: [""], resources: [serviceaccounts/token], resourceNames: [berth-finalizers], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: berth-agent
@@ -1839,6 +1882,15 @@ metadata:
   name: berth-operator
   namespace: berth
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-operator}
+subjects:
+  - {kind: ServiceAccount, name: berth-operator, namespace: berth}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: berth-removal
+  namespace: berth
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: berth-removal}
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: berth}
 ---
@@ -1921,7 +1973,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: agent
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
     "berth.io/replicas": "3"
 spec:
   selector:
@@ -1936,7 +1988,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: agent
       annotations:
-        berth.io/max-cluster-version: "11"
+        berth.io/max-cluster-version: "12"
     spec:
       serviceAccountName: berth-agent
       # Only the two containers that speak with Kubernetes have a token.
@@ -1982,6 +2034,8 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_HOSTS_FILE
               value: /var/lib/berth-agent/hosts
+            - name: BERTH_AGENT_BESIDE_CIDRS
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_BESIDE_CIDRS, optional: true}}
             - name: BERTH_CLUSTER
               value: "default"
             - name: BERTH_LOG_FORMAT
@@ -2148,7 +2202,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: operator
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
     "berth.io/replicas": "3"
 spec:
   # The operator sets its own replicas: a second pod without a node would block every rollout.
@@ -2166,7 +2220,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: operator
       annotations:
-        berth.io/max-cluster-version: "11"
+        berth.io/max-cluster-version: "12"
     spec:
       serviceAccountName: berth-operator
       priorityClassName: "system-cluster-critical"
@@ -2276,7 +2330,7 @@ metadata:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: server
   annotations:
-    berth.io/max-cluster-version: "11"
+    berth.io/max-cluster-version: "12"
     "berth.io/replicas": "3"
 spec:
   serviceName: berth
@@ -2294,7 +2348,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
       annotations:
-        berth.io/max-cluster-version: "11"
+        berth.io/max-cluster-version: "12"
         "berth.io/config": "572372ce93a4ecb8"
     spec:
       serviceAccountName: berth
@@ -2747,7 +2801,7 @@ spec:
     # An image of an unknown release is assumed to support every cluster version.
     - name: byImage
       expression: >-
-        variables.releases.map(release, {"0.1":4,"0.2":5,"0.3":6,"0.4":7,"0.5":8,"0.6":9,"0.7":10,"0.8":11,"0.9":11}[?release].orValue(1000))
+        variables.releases.map(release, {"0.1":4,"0.2":5,"0.3":6,"0.4":7,"0.5":8,"0.6":9,"0.7":10,"0.8":11,"0.9":12}[?release].orValue(1000))
     - name: isImageTooOld
       expression: >-
         variables.byImage[0] < variables.needed &&

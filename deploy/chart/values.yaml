@@ -84,7 +84,7 @@ network:
   # If `mode` is set: extra settings for its CNI plugin, such as {uplink: eth1}; ../docs/reference/node-network.md lists those of berth-cni.
   # If `mode` is empty: a main plugin of your choice, such as {type: macvlan, master: eth1}. The default type is bridge.
   plugin: {}
-  # Pods' routes. Default: a default route of each address family that the subnets have.
+  # Pods' routes. Default: a default route for each address family that the pod has.
   #   routes: [{dst: 10.0.0.0/8}]
   # CNI plugins to chain after the main one, such as {type: bandwidth, capabilities: {bandwidth: true}}.
   chained: []

@@ -8,11 +8,17 @@ columns:
   - {name: Used, type: string, jsonPath: .status.used}
   - {name: Free, type: string, jsonPath: .status.free}
   - {name: Announce, type: string, priority: 1, jsonPath: .status.announce}
+rules:
+  # The status shows which families are in effect. A family that the servers have refused may be removed again.
+  - rule: >-
+      (has(self.spec.cloudID) || has(self.spec.cidr) || !has(oldSelf.spec.cidr)
+      || has(oldSelf.status) && has(oldSelf.status.cidr) && size(oldSelf.status.cidr) == 0)
+      && (has(self.spec.ipv6Cidr) || !has(oldSelf.spec.ipv6Cidr)
+      || has(oldSelf.status) && has(oldSelf.status.ipv6Cidr) && size(oldSelf.status.ipv6Cidr) == 0)
+    message: a vSwitch cannot lose an IP family; put cidr or ipv6Cidr back, or create another vSwitch
 spec:
   x-kubernetes-validations:
     - {rule: has(self.cidr) || has(self.ipv6Cidr) || has(self.cloudID), message: "set cidr, ipv6Cidr or both, or cloudID"}
-    - rule: (has(self.cloudID) || has(self.cidr) || !has(oldSelf.cidr)) && (has(self.ipv6Cidr) || !has(oldSelf.ipv6Cidr))
-      message: a vSwitch cannot lose an IP family; put cidr or ipv6Cidr back, or create another vSwitch
     - rule: "!has(self.cloudID) || !has(self.ipv6Cidr) || has(oldSelf.ipv6Cidr)"
       message: a vSwitch with cloudID cannot gain IPv6; remove ipv6Cidr, or create another vSwitch
     - rule: "self.zone == oldSelf.zone && (has(self.cloudID) ? has(oldSelf.cloudID) && self.cloudID == oldSelf.cloudID : !has(oldSelf.cloudID))"

@@ -33,6 +33,10 @@ spec:
           description: {{ quote $kind.description }}
           type: object
           required: [spec]
+          {{- with $kind.rules }}
+          x-kubernetes-validations:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           properties:
             spec:
               type: object

@@ -27,8 +27,11 @@ const VARIABLES: [&str; 5] = [
 ];
 /// Labels and annotations with these words say which tool manages an object. A copy of them would
 /// make that tool delete or restore the wrong object.
-const TRACKING: [&str; 7] = [
+const TRACKING: [&str; 10] = [
     "argoproj.io/",
+    "app.kubernetes.io/instance",
+    "kapp.k14s.io/",
+    "objectset.rio.cattle.io/",
     "fluxcd.io/",
     "applyset.kubernetes.io/",
     "kubectl.kubernetes.io/",

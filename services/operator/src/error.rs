@@ -35,7 +35,9 @@ pub enum Error {
     #[error("cannot get a certificate")]
     Denied(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// `delete-folders` could not delete a folder.
-    #[error("cannot delete Berth's data on this node (run `kubectl berth uninstall --purge` again)")]
+    #[error(
+        "cannot delete Berth's data on this node (run `kubectl berth uninstall --purge` again)"
+    )]
     Folders(#[source] std::io::Error),
     /// `remove-finalizers` could not update every object.
     #[error(

@@ -292,8 +292,7 @@ impl Values {
     }
 
     /// Adds the settings that the operator chose automatically: the subnets, and the setting for
-    /// running beside another network. It also adds a default route for each IP family of the
-    /// subnets, unless the Helm value `network.routes` is set.
+    /// running beside another network.
     pub fn apply_decision(&mut self, decision: &Data) {
         let chosen = recorded_subnets(decision).unwrap_or_default();
         let mut chosen = self.subnets.default_subnet.adjust(chosen);
@@ -303,18 +302,6 @@ impl Values {
             .iter()
             .flat_map(|subnet| [&subnet.cidr, &subnet.ipv6_cidr]);
         self.pod_cidrs.extend(cidrs.flatten().cloned());
-        if self.subnets.has_default_routes {
-            let has_family = |is_ipv6| {
-                self.pod_cidrs
-                    .iter()
-                    .any(|cidr| cidr.contains(':') == is_ipv6)
-            };
-            let routes = [("0.0.0.0/0", false), ("::/0", true)]
-                .into_iter()
-                .filter(|&(_, is_ipv6)| has_family(is_ipv6))
-                .map(|(everything, _)| json!({"dst": everything}));
-            self.ipam.insert("routes".to_owned(), routes.collect());
-        }
         self.chosen = Some(chosen);
     }
 
@@ -545,7 +532,16 @@ impl Values {
         }
         let annotations = ("io.kubernetes.cri.pod-annotations".to_owned(), true.into());
         add_defaults(&mut main, "capabilities", &Map::from_iter([annotations]));
-        add_defaults(&mut main, "ipam", &self.ipam);
+        let mut ipam = self.ipam.clone();
+        // A vSwitch can gain an IP family at any time, so berth-cni gets a default route for both.
+        // It skips the route of a family that a pod lacks, which other plugins do not.
+        if self.subnets.has_default_routes && choice.plugin_type() == OUR_PLUGIN {
+            ipam.insert(
+                "routes".to_owned(),
+                json!([{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]),
+            );
+        }
+        add_defaults(&mut main, "ipam", &ipam);
         if let Some(setting) = &self.beside {
             beside::configure(&mut main, setting);
         }

@@ -32,8 +32,8 @@ const UNAUTHORIZED: u16 = 401;
 const WATCH_SECONDS: [u32; 2] = [289, 233];
 /// The time limit of each request after the signal. The kubelet kills the pod after 10 s.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// How long the DaemonSet must stay deleted. `kubectl replace --force` and GitOps tools delete it
-/// in an upgrade, and create it again at once.
+/// How long the DaemonSet must stay deleted. A tool may replace it by deleting it and creating it
+/// again at once. A slower replacement cannot be told from a deletion.
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 
 /// Completes after `stopped`. Before that it tells the container `install` if the DaemonSet is

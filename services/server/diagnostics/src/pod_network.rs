@@ -143,13 +143,13 @@ fn obstacle(
         "no node is both Ready and served by a berth-agent; see `kubectl describe nodes`, and the logs of the agents' pods".into()
     } else if let Some(cause) = causes.first() {
         format!(
-            "{cause}. Correct the Helm value subnets and run `helm upgrade`, or edit your own VSwitch object"
+            "{cause}. Correct the Helm value subnets or defaultSubnet and run `helm upgrade`, or edit your own VSwitch object"
         )
     } else if zones.is_empty() {
-        "there is no subnet; set the Helm value subnets, and see `kubectl get events --field-selector reason=ValuesRefused`".into()
+        "there is no subnet; follow the operator's finding InstallUndecided or ValuesRefused if there is one, or else set the Helm value subnets".into()
     } else {
         format!(
-            "no node is in a zone that has a subnet ({}); remove the zone from the Helm value subnets, or run `kubectl label node NODE \
+            "no node is in a zone that has a subnet ({}); remove the zone from the Helm value subnets or defaultSubnet, or run `kubectl label node NODE \
              {ZONE_LABEL}=ZONE`",
             Vec::from_iter(zones).join(", ")
         )

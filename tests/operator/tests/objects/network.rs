@@ -80,7 +80,7 @@ async fn a_new_cluster_gets_the_overlay() {
             "ipMasq": true,
             "node_cidrs": ["10.0.0.0/24"],
             "capabilities": {"portMappings": true, "io.kubernetes.cri.pod-annotations": true},
-            "ipam": {"type": "berth-cni", "endpoints": ["unix:///run/berth/agent.sock"], "routes": [{"dst": "0.0.0.0/0"}]},
+            "ipam": {"type": "berth-cni", "endpoints": ["unix:///run/berth/agent.sock"], "routes": [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]},
         });
         assert_eq!(
             first,

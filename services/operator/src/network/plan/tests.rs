@@ -277,7 +277,10 @@ fn values_complete_a_decision() {
         .choose_beside(&source, &Data::new(), &choice)
         .expect("good values");
     let plugin = main_plugin(&values.record(&choice, None, &[]));
-    assert_eq!(plugin["ipam"]["routes"], json!([{"dst": "0.0.0.0/0"}]));
+    assert_eq!(
+        plugin["ipam"]["routes"],
+        json!([{"dst": "0.0.0.0/0"}, {"dst": "::/0"}])
+    );
     let lists = ["cidrs", "namespaces", "optInNamespaces"].map(|key| &plugin["beside"][key][0]);
     assert_eq!(lists, ["10.244.0.0/16", "db", "*"]);
 }
