@@ -124,8 +124,8 @@ impl Subnets {
         }
         let is_wider = route.to.prefix_len() < subnet.prefix_len();
         let is_whole = route.to == subnet || self.vswitches.contains(&route.to);
-        // Routers know a routable subnet, so they do not use it elsewhere, and may pass their
-        // routes to its pods back to the nodes.
+        // Outside routers have a route to a routable subnet, and may advertise it back to the
+        // nodes. Such a route leads to Berth's pods, so it is no clash.
         let is_routable = self.compared.get(&subnet) == Some(&true);
         if is_routable && (is_wider || is_whole || is_learned) {
             Verdict::Harmless
@@ -185,7 +185,7 @@ impl Clashes {
         }
         let clash = clashes.list().map(|list| {
             let message = format!(
-                "on this node {list}. Pods and other hosts cannot share these addresses, so one of them is cut off. {remedy} {MOVE}"
+                "on this node {list}. Both Berth's pods and another network use these addresses, so this node reaches only one of the two. {remedy} {MOVE}"
             );
             Problem::new(Reason::SubnetClash, message)
         });

@@ -39,7 +39,7 @@ fn resolv_conf(root: &Path) -> PathBuf {
     if !etc.is_dir() {
         return root.join("etc/resolv.conf");
     }
-    // The file is often a symlink, whose target is meant from the node's root, not from the mount.
+    // The file is often a symlink, whose target must be resolved against the node's root.
     let file = etc.join("resolv.conf");
     let Ok(target) = fs::read_link(&file) else {
         return file;

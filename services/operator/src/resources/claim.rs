@@ -15,7 +15,7 @@ use berth_client::{Client, Error};
 use berth_conventions::generated_claim;
 use berth_proto::v1::{
     Claim, CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest,
-    GetClaimRequest, ListTroublesRequest, MoveClaimRequest, RefusalCode,
+    GetClaimRequest, GetVSwitchRequest, ListTroublesRequest, MoveClaimRequest, RefusalCode,
 };
 use kube::ResourceExt;
 use kube::core::DynamicObject;
@@ -194,11 +194,18 @@ impl IpClaim {
         let named = ranges("addresses", &self.addresses)?;
         let names_other_family = matches!(own[..], [only]
             if named.iter().any(|range| range.first.is_ipv4() != only.is_ipv4()));
-        if names_other_family && self.mismatched_field(settings)?.is_none() {
+        if !names_other_family || self.mismatched_field(settings)?.is_some() {
+            return Ok(());
+        }
+        let name = settings["vSwitch"].as_str().unwrap_or_default().to_owned();
+        let request = GetVSwitchRequest { name, stale: false };
+        let vswitch = at.berth.get_vswitch(request).await?;
+        // The spec may list ranges for several vSwitches, of which this one has only one family.
+        if !vswitch.ipv4_cidr.is_empty() && !vswitch.ipv6_cidr.is_empty() {
             let request = MoveClaimRequest {
                 change: at.change(),
                 name: self.name(at),
-                vswitch: settings["vSwitch"].as_str().unwrap_or_default().to_owned(),
+                vswitch: vswitch.name,
                 addresses: self.addresses.clone(),
             };
             at.berth.move_claim(request).await?;

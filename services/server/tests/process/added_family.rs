@@ -29,6 +29,7 @@ async fn pods_and_claims_gain_ipv6() {
         ..add(sandbox)
     };
     assert_eq!(start(add("a")).await, ["10.0.3.10"]);
+    let older = start(add("older")).await;
 
     let request = v1::SetVSwitchRequest {
         name: "pods".into(),
@@ -40,6 +41,9 @@ async fn pods_and_claims_gain_ipv6() {
     };
     admin.set_v_switch(request).await.expect("changed");
     assert_eq!(start(add("a")).await, ["10.0.3.10"]);
+    let adopting = claim("older", &["10.0.3.0/24", "fd00:3::/120"], "never");
+    let adopted = admin.create_claim(adopting).await.expect("created");
+    assert_eq!(adopted.into_inner().addresses, older);
     let new = start(add("new")).await;
     assert!(new[1].starts_with("fd00:3::"), "{new:?}");
 

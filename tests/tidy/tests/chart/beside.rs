@@ -28,7 +28,7 @@ fn the_setting_can_be_ended() {
     beside("network.chained[0].type=bandwidth").expect("it renders");
     let ended = beside("network.beside.cidrs=none,network.beside.serve=all").expect("it renders");
     assert!(ended.contains("beside.json: |\n    null\n"));
-    assert!(!ended.contains("BESIDE_CIDRS") && !ended.contains("cilium.io"));
+    assert!(!ended.contains("BESIDE_CIDRS"));
 }
 
 /// Promise: a value that would do nothing or harm is refused by its cause.

@@ -215,7 +215,15 @@ fn addresses_of_running_pod(
     let row = find_adoptable_allocation(ledger, claim)?;
     let vswitch = ledger.vswitch(row.vswitch).cloned()?;
     let is_in = |range: &AddressRange| { row.addresses.iter() }.any(|at| range.contains(*at));
-    let is_meant = names.contains(&vswitch.name) && ranges.iter().all(is_in);
+    // A pod that started before its vSwitch gained a family has no address in that family's ranges.
+    // A single address of that family still counts, because the claim would not get it.
+    let is_added = |range: &AddressRange| {
+        range.first != range.last
+            && vswitch.is_missing_added_family(&row.addresses)
+            && range.first.is_ipv4() != row.addresses[0].is_ipv4()
+    };
+    let is_meant =
+        names.contains(&vswitch.name) && ranges.iter().all(|range| is_in(range) || is_added(range));
     is_meant.then(|| Ok((vswitch, row.addresses.clone())))
 }
 

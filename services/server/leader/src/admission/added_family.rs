@@ -2,11 +2,12 @@
 //! next pod starts.
 
 use super::AdmissionGate;
+use super::missing_claim::entries_of_slot;
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::choose::complete_sets;
 use berth_domain::command::{Command, CreateClaim, MoveClaim};
-use berth_domain::id::Reason;
+use berth_domain::id::{ClaimIdentity, Reason};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, VSwitch};
 use berthd_replica::failure::Failure;
@@ -72,14 +73,24 @@ fn completion(
     };
     let is_added = |range: &AddressRange| range.first.is_ipv4() != claim.addresses[0].is_ipv4();
     let template = claim.name.template();
-    match template.and_then(|name| ledger.claim_template(&name)) {
-        Some(template) if template.ranges.iter().any(is_added) => {
-            limits.clone_from(&template.ranges)
+    let template = template.and_then(|name| ledger.claim_template(&name));
+    let mut preferred = None;
+    match (template, &claim.name.identity) {
+        (Some(template), ClaimIdentity::Slot { number, .. })
+            if template.ranges.iter().any(is_added) =>
+        {
+            limits.clone_from(&template.ranges);
+            // Pods restart in any order, but each slot should get the list's entry with its number.
+            preferred = Some(entries_of_slot(template, *number));
         }
         _ => limits.retain(|range| vswitch.contains(range.first)),
     }
-    let sets = vec![wanted.addresses.clone()];
-    let addresses = complete_sets(ledger, vswitch, &limits, &BTreeSet::new(), sets);
+    let choose_from = |ranges: &[AddressRange]| {
+        let sets = vec![wanted.addresses.clone()];
+        complete_sets(ledger, vswitch, ranges, &BTreeSet::new(), sets)
+    };
+    let addresses = preferred.and_then(|ranges| choose_from(&ranges).ok());
+    let addresses = addresses.map_or_else(|| choose_from(&limits), Ok);
     let addresses = addresses.map_err(|_| Refusal::Invalid {
         field: "claim",
         reason: format!(

@@ -133,18 +133,7 @@ fn choose(
     own_cooling: &BTreeSet<IpAddr>,
 ) -> Option<Command> {
     let vswitch = ledger.vswitch(template.vswitch)?;
-    let preferred: Vec<_> = Family::ALL
-        .into_iter()
-        .filter_map(|family| {
-            addresses_in_ranges(&template.ranges, family)
-                .take(number as usize + 1)
-                .last()
-        })
-        .map(|at| AddressRange {
-            first: at,
-            last: at,
-        })
-        .collect();
+    let preferred = entries_of_slot(template, number);
     let choose_from = |ranges: &[AddressRange]| {
         complete_sets(ledger, vswitch, ranges, own_cooling, vec![Vec::new()]).ok()
     };
@@ -155,6 +144,22 @@ fn choose(
         policy: template.policy,
         security_groups: template.security_groups.clone(),
     }))
+}
+
+/// Returns the address at index `number` in the template's list, for each IP family.
+pub(super) fn entries_of_slot(template: &ClaimTemplate, number: u32) -> Vec<AddressRange> {
+    let entry = |family| {
+        addresses_in_ranges(&template.ranges, family)
+            .take(number as usize + 1)
+            .last()
+    };
+    let entries = Family::ALL.into_iter().filter_map(entry);
+    entries
+        .map(|at| AddressRange {
+            first: at,
+            last: at,
+        })
+        .collect()
 }
 
 /// Returns the error for a claim that cannot be re-created because its claim template has no free

@@ -12,8 +12,8 @@ use berth_domain::row::Claim;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
-/// How long after its last pod a claim waits for an edit of its IPClaim to be applied. The operator
-/// retries such an edit every ten seconds.
+/// How long an ADD waits for the operator to apply an edit of the IPClaim, counted from the end of
+/// the claim's previous pod. The operator retries such an edit every ten seconds.
 const EDIT_WITHIN_MS: u64 = 25_000;
 /// The pause between two checks of whether the edit has been applied.
 const POLL_MS: u64 = 250;
