@@ -48,7 +48,14 @@ spec:
           readinessProbe: {tcpSocket: {port: 80}, periodSeconds: 2, timeoutSeconds: 5}
 END
 }
-object() { kubectl apply --filename - >/dev/null <<<"{apiVersion: berth.io/v1beta1, kind: $1, metadata: {name: $2}, spec: {$3}}"; }
+object() { # KIND NAME SPEC
+  kubectl apply --filename - >/dev/null <<END
+apiVersion: berth.io/v1beta1
+kind: $1
+metadata: {name: $2}
+spec: {$3}
+END
+}
 template() { object IPClaimTemplate "$1" "workload: {kind: Deployment, name: pay}, vSwitch: $2, slots: 2"; }
 claim() { object IPClaim vault-0 "vSwitchOptions: [$1], addresses: [$2]"; }
 

@@ -66,7 +66,7 @@ struct Uninstalled {
     nodes_clean: bool,
     /// True if the ledger was deleted too.
     purged: bool,
-    /// What remains, and what the user can do about it.
+    /// Describes what remains, and what the user can do about it.
     notes: Vec<String>,
 }
 

@@ -41,7 +41,7 @@ pub struct Clashes {
     static_servers: BTreeSet<IpAddr>,
 }
 
-/// What the node knows about an address in one of Berth's subnets.
+/// The way in which an address in one of Berth's subnets is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
     Free,
