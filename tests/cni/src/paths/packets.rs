@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use berth_testkit::namespace::Namespace;
+use berth_testkit::socket::uninterrupted;
 
 use crate::admin::patience;
 
@@ -111,14 +112,19 @@ fn datagrams(host: &Namespace, address: IpAddr) -> UdpSocket {
     socket
 }
 
-/// `recv_from` that goes on after a signal. On a socket with a timeout, even the SIGCHLD of another test's child can interrupt it.
+/// Calls `recv_from`, and repeats the call if a signal interrupts it.
 pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-    loop {
-        match socket.recv_from(buffer) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            result => return result,
-        }
-    }
+    uninterrupted(|| socket.recv_from(buffer))
+}
+
+/// Waits until the peer has closed its half of the connection. Panics if data arrive instead.
+#[track_caller]
+pub fn wait_for_fin(mut stream: &TcpStream) {
+    stream
+        .set_read_timeout(Some(patience()))
+        .expect("a timeout");
+    let bytes = uninterrupted(|| stream.read(&mut [0]));
+    assert_eq!(bytes.expect("the FIN arrives"), 0);
 }
 
 fn passes(sender: &UdpSocket, receiver: &UdpSocket) -> bool {

@@ -1,10 +1,9 @@
 //! Compares what conntrack keeps of a connection after each way of closing it.
 
-use std::io::Read;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
-use berth_cni_tests::paths::packets::{PORT, connect, round_trip};
-use berth_testkit::polling::{PATIENCE, wait_for};
+use berth_cni_tests::paths::packets::{PORT, connect, round_trip, wait_for_fin};
+use berth_testkit::polling::wait_for;
 use berth_testkit::shell::run;
 use rustix::net::connect_unspec;
 use rustix::process::Signal;
@@ -45,9 +44,7 @@ impl Connection {
             match *step {
                 Fin(end) => {
                     self.ends[end].shutdown(Shutdown::Write).expect("closed");
-                    let mut peer = &self.ends[1 - end];
-                    peer.set_read_timeout(Some(PATIENCE)).expect("an option");
-                    assert_eq!(peer.read(&mut [0]).expect("the FIN arrives"), 0);
+                    wait_for_fin(&self.ends[1 - end]);
                 }
                 Reset(end) => connect_unspec(&self.ends[end]).expect("reset"),
             }

@@ -17,6 +17,7 @@ pub mod polling;
 pub mod port;
 pub mod process;
 pub mod random;
+pub mod socket;
 
 /// `cargo xtask test --long` sets this variable.
 pub const LONG_RUN: &str = "BERTH_LONG";

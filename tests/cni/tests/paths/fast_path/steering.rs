@@ -10,6 +10,7 @@ use berth_cni_tests::paths::overlay::{Underlay, script};
 use berth_cni_tests::paths::packets::{PORT, connect};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
+use berth_testkit::socket::uninterrupted;
 use rustix::process::Signal;
 
 use super::life::exchange;
@@ -73,7 +74,8 @@ impl Site {
             end.write_all(&[7]).expect("sent");
         }
         assert!(
-            ends.iter().any(|end| end.peek(&mut [0]).is_err()),
+            ends.iter()
+                .any(|end| uninterrupted(|| end.peek(&mut [0])).is_err()),
             "{command}"
         );
         ip(

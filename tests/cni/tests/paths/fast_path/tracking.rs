@@ -3,11 +3,11 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr};
 
-use berth_cni_tests::admin::{PATIENCE, until};
+use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::node::Node;
 use berth_cni_tests::paths::overlay::{Underlay, script};
-use berth_cni_tests::paths::packets::{PORT, connect, listen, talk};
+use berth_cni_tests::paths::packets::{PORT, connect, listen, talk, wait_for_fin};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::shell::run;
@@ -64,7 +64,7 @@ fn a_lasting_connection_has_a_true_entry() {
         assert_eq!(state.expect("an entry").1, "SYN_SENT", "the control");
 
         closed.0.shutdown(Shutdown::Write).expect("closed");
-        assert_eq!((&closed.1).read(&mut [0]).expect("the FIN arrives"), 0);
+        wait_for_fin(&closed.1);
         connect_unspec(&reset.0).expect("reset");
         for node in &world.nodes {
             until("conntrack has seen both ends", || {
@@ -96,7 +96,7 @@ fn a_flush_loses_no_close() {
     let flush = |node: &Node| node.namespace.inside(|| run("conntrack", &["--flush"]));
     let ends = call();
     until("the connection is fast", || node.carries_fast(&ends));
-    let (mut client, server) = ends;
+    let (client, server) = ends;
     until("it has an entry", || is_established(node, own));
     // The first entry may be the kernel's. The agent's second one shows that it has told the programs of its first.
     for _ in 0..2 {
@@ -107,8 +107,7 @@ fn a_flush_loses_no_close() {
     node.agent.stop();
     flush(node);
     server.shutdown(Shutdown::Write).expect("closed");
-    client.set_read_timeout(Some(PATIENCE)).expect("an option");
-    assert_eq!(client.read(&mut [0]).expect("the FIN arrives"), 0);
+    wait_for_fin(&client);
     let rules = node
         .namespace
         .inside(|| run("nft", &["list table inet proxy"]));
@@ -192,12 +191,8 @@ fn a_late_note_of_the_agent_is_not_inherited() {
     drop(first);
     note();
     let second = call();
-    second
-        .1
-        .set_read_timeout(Some(PATIENCE))
-        .expect("an option");
     second.0.shutdown(Shutdown::Write).expect("closed");
-    assert_eq!((&second.1).read(&mut [0]).expect("the FIN arrives"), 0);
+    wait_for_fin(&second.1);
 
     note();
     let before = node.counted("ordinary path: a flow's first packet");
