@@ -2,7 +2,7 @@
 
 use crate::harness::*;
 use berth_proto::v1;
-use berth_testkit::socket::uninterrupted;
+use berth_testkit::socket::retry_if_interrupted;
 use tonic::Code;
 
 /// Promise: a message over 64 KiB is refused with its size and the limit, and the connection goes on.
@@ -156,7 +156,7 @@ fn silent_connections_keep_no_probe_out() {
     berthd.until("connection limit reached on this port");
     for mut connection in [&silent[0], &silent[silent.len() - 1]] {
         connection.set_read_timeout(Some(PATIENCE)).expect("set");
-        let bytes = uninterrupted(|| connection.read(&mut [0]));
+        let bytes = retry_if_interrupted(|| connection.read(&mut [0]));
         assert_eq!(bytes.expect("closed"), 0);
     }
 }

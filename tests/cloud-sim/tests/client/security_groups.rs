@@ -3,7 +3,7 @@
 use berth_cloud_sim::http::Server;
 use berth_cloud_sim::links::{self, Links};
 use berth_cloud_sim::{Setup, Simulator};
-use berth_testkit_core::socket::uninterrupted;
+use berth_testkit_core::socket::retry_if_interrupted;
 use serde_json::json;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
@@ -70,11 +70,11 @@ fn a_group_admits_only_what_its_rules_name() {
             let port = server.local_addr().unwrap().port();
             refused.send_to(b"-", (address, port)).unwrap();
             admitted.send_to(b"+", (address, port)).unwrap();
-            let (_, caller) = uninterrupted(|| server.recv_from(&mut byte)).unwrap();
+            let (_, caller) = retry_if_interrupted(|| server.recv_from(&mut byte)).unwrap();
             assert_eq!(&byte, b"+", "to {address} {port}");
             socket(&links, "i-db", 0).send_to(b"-", caller).unwrap();
             server.send_to(b"+", caller).unwrap();
-            uninterrupted(|| admitted.recv(&mut byte)).unwrap();
+            retry_if_interrupted(|| admitted.recv(&mut byte)).unwrap();
             assert_eq!(&byte, b"+", "from {address} {port}");
         }
     }
@@ -96,6 +96,6 @@ fn an_advanced_group_admits_only_cidrs() {
             .unwrap();
     }
     let mut byte = [0];
-    uninterrupted(|| server.recv(&mut byte)).unwrap();
+    retry_if_interrupted(|| server.recv(&mut byte)).unwrap();
     assert_eq!(&byte, b"+");
 }

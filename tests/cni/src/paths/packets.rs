@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use berth_testkit::namespace::Namespace;
-use berth_testkit::socket::uninterrupted;
+use berth_testkit::socket::retry_if_interrupted;
 
 use crate::admin::patience;
 
@@ -114,7 +114,7 @@ fn datagrams(host: &Namespace, address: IpAddr) -> UdpSocket {
 
 /// Calls `recv_from`, and repeats the call if a signal interrupts it.
 pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-    uninterrupted(|| socket.recv_from(buffer))
+    retry_if_interrupted(|| socket.recv_from(buffer))
 }
 
 /// Waits until the peer has closed its half of the connection. Panics if data arrive instead.
@@ -123,7 +123,7 @@ pub fn wait_for_fin(mut stream: &TcpStream) {
     stream
         .set_read_timeout(Some(patience()))
         .expect("a timeout");
-    let bytes = uninterrupted(|| stream.read(&mut [0]));
+    let bytes = retry_if_interrupted(|| stream.read(&mut [0]));
     assert_eq!(bytes.expect("the FIN arrives"), 0);
 }
 

@@ -11,13 +11,12 @@ use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::kubernetes::{self, Kubernetes, NAMESPACE};
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::overlay::{Underlay, script};
-use berth_cni_tests::paths::packets::{PORT, arrives, connect, is_cut_off, talk};
+use berth_cni_tests::paths::packets::{PORT, arrives, connect, is_cut_off, receive, talk};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{PodFact, VmInstanceFact, VmMigrationState, WorkloadFact};
 use berth_testkit::namespace::Namespace;
-use berth_testkit::socket::uninterrupted;
 use serde_json::Value;
 
 const PODS: [&str; 2] = ["virt-launcher-db-source", "virt-launcher-db-target"];
@@ -100,10 +99,10 @@ fn gap(
     let to = (address, echo.local_addr().expect("bound").port());
     let is_answered = || {
         drop(asking.send_to(&[1], to)); // unreachable while the routes change
-        if let Ok((_, from)) = uninterrupted(|| echo.recv_from(&mut [0])) {
+        if let Ok((_, from)) = receive(&echo, &mut [0]) {
             drop(echo.send_to(&[1], from));
         }
-        uninterrupted(|| asking.recv(&mut [0])).is_ok()
+        receive(&asking, &mut [0]).is_ok()
     };
     let (is_over, has_begun) = (AtomicBool::new(false), AtomicBool::new(false));
     thread::scope(|scope| {

@@ -12,7 +12,7 @@ use berth_cni_tests::paths::packets::{connect, round_trip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::Signal;
-use berth_testkit::socket::uninterrupted;
+use berth_testkit::socket::retry_if_interrupted;
 
 use super::{guarded_office, seen_as};
 use crate::restore::{back_up, restore, start_until};
@@ -63,7 +63,7 @@ fn outlive_the_announcer(mut world: World) {
     let silence = Duration::from_millis(500);
     client.set_read_timeout(Some(silence)).expect("a timeout");
     (&*partner).write_all(&[1]).expect("sent");
-    let received = uninterrupted(|| (&*client).read(&mut [0]));
+    let received = retry_if_interrupted(|| (&*client).read(&mut [0]));
     assert!(received.is_err(), "control");
 
     signal_others(Signal::CONT);

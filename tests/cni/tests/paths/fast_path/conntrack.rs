@@ -12,7 +12,7 @@ use berth_cni_tests::paths::packets::{PORT, connect, listen, receive};
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::shell::run;
-use berth_testkit::socket::uninterrupted;
+use berth_testkit::socket::retry_if_interrupted;
 use rustix::net::sockopt::{Timeout, set_socket_reuseaddr, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
 
@@ -41,7 +41,7 @@ pub fn dial(pod: &Running, from: SocketAddr, to: SocketAddr) -> TcpStream {
     set_socket_reuseaddr(&socket, true).expect("an option");
     set_socket_timeout(&socket, Timeout::Send, Some(PATIENCE)).expect("a timeout");
     bind(&socket, &from).expect("a shared port");
-    uninterrupted(|| rustix::net::connect(&socket, &to))
+    retry_if_interrupted(|| rustix::net::connect(&socket, &to))
         .unwrap_or_else(|error| panic!("{from} -> {to}: {error}"));
     socket.into()
 }

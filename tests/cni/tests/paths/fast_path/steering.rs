@@ -10,7 +10,7 @@ use berth_cni_tests::paths::overlay::{Underlay, script};
 use berth_cni_tests::paths::packets::{PORT, connect};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
-use berth_testkit::socket::uninterrupted;
+use berth_testkit::socket::retry_if_interrupted;
 use rustix::process::Signal;
 
 use super::life::exchange;
@@ -75,7 +75,7 @@ impl Site {
         }
         assert!(
             ends.iter()
-                .any(|end| uninterrupted(|| end.peek(&mut [0])).is_err()),
+                .any(|end| retry_if_interrupted(|| end.peek(&mut [0])).is_err()),
             "{command}"
         );
         ip(

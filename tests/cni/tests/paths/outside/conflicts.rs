@@ -15,7 +15,7 @@ use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::shell::run;
-use berth_testkit::socket::uninterrupted;
+use berth_testkit::socket::retry_if_interrupted;
 use berth_testkit_core::repetitions;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::{MsgFlags, recv, sendto};
@@ -59,7 +59,8 @@ fn arping(host: &Namespace, pod: &Running, claims: bool) -> bool {
             .expect("a timeout");
         sendto(socket.as_raw_fd(), &frame, &link, MsgFlags::empty()).expect("sent");
         while !claims
-            && uninterrupted(|| recv(socket.as_raw_fd(), &mut frame, MsgFlags::empty())).is_ok()
+            && retry_if_interrupted(|| recv(socket.as_raw_fd(), &mut frame, MsgFlags::empty()))
+                .is_ok()
         {
             if frame[..6] == own && frame[28..32] == target {
                 return true;

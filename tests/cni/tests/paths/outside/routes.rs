@@ -10,13 +10,12 @@ use berth_cni_tests::paths::kubernetes::{app, only, pod, policy};
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::office::{LAN_RANGE, node_number, on_lan};
 use berth_cni_tests::paths::overlay::{machine, script, sysctl};
-use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, talk};
+use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, receive, talk};
 use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip, variants};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::PolicyPeer;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::shell::run;
-use berth_testkit::socket::uninterrupted;
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, socket_with};
 use serde_json::json;
 
@@ -87,7 +86,7 @@ pub fn socket(host: &Namespace, family: usize, protocol: u32) -> UdpSocket {
 fn source_of(sender: &UdpSocket, receiver: &UdpSocket, bytes: usize) -> Option<IpAddr> {
     let (to, mut data) = (receiver.local_addr().expect("bound"), vec![0; bytes]);
     sender.send_to(&data, to).ok()?;
-    let (size, from) = uninterrupted(|| receiver.recv_from(&mut data)).ok()?;
+    let (size, from) = receive(receiver, &mut data).ok()?;
     (size == bytes).then_some(from.ip())
 }
 

@@ -12,7 +12,7 @@ use berth_cni_tests::paths::packets::listen;
 use berth_cni_tests::paths::services::*;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
-use berth_testkit::socket::uninterrupted;
+use berth_testkit::socket::retry_if_interrupted;
 
 use super::beside_kube_proxy::{KUBE_PROXY, translate_patiently};
 use super::{WEB, apply, in_every_form, web};
@@ -54,7 +54,7 @@ impl Server {
                 .expect("a timeout");
             let (mut server, _) = self.listener.accept().expect("a caller");
             server.write_all(GREETING.as_bytes()).expect("it is open");
-            uninterrupted(|| client.peek(&mut [0])).expect("the greeting");
+            retry_if_interrupted(|| client.peek(&mut [0])).expect("the greeting");
             Connection { client, server }
         }))
     }
