@@ -4,6 +4,7 @@
 //! This crate knows nothing of the ledger, of files or of wire formats, so every program can use
 //! it, including the small CNI plugin.
 
+pub mod egress;
 mod number;
 pub mod parse;
 mod range;
