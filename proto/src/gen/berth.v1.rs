@@ -1529,9 +1529,14 @@ pub struct EgressSpec {
     /// The addresses and CIDRs of the hosts that see the claim's addresses. Empty = all hosts outside the cluster.
     #[prost(string, repeated, tag = "2")]
     pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The size of each node's block of ports, from 32 to 64,512. 0 = 2,016, which allows 32 nodes.
+    /// The number of ports that a node starts with while ports are plentiful, from 32 to 64,512. 0 = 2,016.
+    /// A node gets more ports when it needs them, so this field rarely needs a value.
     #[prost(uint32, tag = "3")]
     pub ports_per_node: u32,
+    /// The addresses and CIDRs of hosts that never see the claim's addresses, even if `destinations` contains them.
+    /// Needs cluster version 12.
+    #[prost(string, repeated, tag = "4")]
+    pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The state of an egress claim.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1539,6 +1544,7 @@ pub struct EgressSpec {
 pub struct EgressStatus {
     #[prost(message, optional, tag = "1")]
     pub spec: ::core::option::Option<EgressSpec>,
+    /// The blocks of source ports that nodes use for new connections. A node can have several.
     #[prost(message, repeated, tag = "2")]
     pub blocks: ::prost::alloc::vec::Vec<PortBlock>,
     /// The nodes that announce the addresses. Each does so while those before it are silent.
@@ -1556,8 +1562,11 @@ pub struct EgressStatus {
     /// Why some selected pod may not call from the addresses, and what to do. Empty = all do.
     #[prost(string, tag = "7")]
     pub unready: ::prost::alloc::string::String,
+    /// The blocks that nodes will return when the last connection in them has ended.
+    #[prost(message, repeated, tag = "8")]
+    pub draining_blocks: ::prost::alloc::vec::Vec<PortBlock>,
 }
-/// The source ports that one node uses.
+/// A range of source ports that one node uses.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PortBlock {
@@ -1591,6 +1600,18 @@ pub struct NodeEgress {
     /// The oldest claim comes first, and wins where two have the same pod and destination.
     #[prost(message, repeated, tag = "2")]
     pub claims: ::prost::alloc::vec::Vec<EgressAssignment>,
+    /// The further addresses of each node. Calls to them are not translated.
+    #[prost(message, repeated, tag = "3")]
+    pub node_addresses: ::prost::alloc::vec::Vec<NodeAddresses>,
+}
+/// The addresses that a node has besides those of its uplink, such as floating addresses and those of a second network card.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeAddresses {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// What one node does for one egress claim.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1606,7 +1627,7 @@ pub struct EgressAssignment {
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "4")]
     pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The granted blocks of all nodes.
+    /// The blocks of all nodes, including those that are draining. An agent without `supports_many_blocks` gets one block for each node.
     #[prost(message, repeated, tag = "5")]
     pub blocks: ::prost::alloc::vec::Vec<PortBlock>,
     #[prost(message, repeated, tag = "6")]
@@ -1614,6 +1635,12 @@ pub struct EgressAssignment {
     /// The selected pods of this node. Without a block, their calls are dropped.
     #[prost(message, repeated, tag = "7")]
     pub pods: ::prost::alloc::vec::Vec<EgressPod>,
+    /// As in EgressSpec.
+    #[prost(string, repeated, tag = "8")]
+    pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The parts of this node's blocks that must get no new connection, because they are draining or an announcer does not know them yet.
+    #[prost(message, repeated, tag = "9")]
+    pub closed_blocks: ::prost::alloc::vec::Vec<PortBlock>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1643,6 +1670,44 @@ pub struct SyncEgressRequest {
     /// The claims whose addresses it announces now.
     #[prost(string, repeated, tag = "6")]
     pub announcing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the agent supports several blocks for one node, and `except`. Agents do from release 0.9.0 on.
+    #[prost(bool, tag = "7")]
+    pub supports_many_blocks: bool,
+    /// The node's use of ports, for each claim of which it has a block.
+    #[prost(message, repeated, tag = "8")]
+    pub demands: ::prost::alloc::vec::Vec<PortDemand>,
+    /// The node's further addresses, as in NodeAddresses.
+    #[prost(string, repeated, tag = "9")]
+    pub node_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The CIDRs of the networks that are directly connected to the node, and that its selected pods call without translation.
+    #[prost(string, repeated, tag = "10")]
+    pub connected_networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The claims whose address another host on the node's link uses.
+    #[prost(message, repeated, tag = "11")]
+    pub conflicts: ::prost::alloc::vec::Vec<EgressConflict>,
+}
+/// Another host's use of an egress claim's address.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EgressConflict {
+    #[prost(string, tag = "1")]
+    pub claim: ::prost::alloc::string::String,
+    /// Names the address and the host, and says what to do.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+}
+/// How a node uses its ports of one egress claim.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PortDemand {
+    #[prost(string, tag = "1")]
+    pub claim: ::prost::alloc::string::String,
+    /// The number of ports that the node should have: about twice its connections to the busiest destination.
+    #[prost(uint32, tag = "2")]
+    pub wanted_ports: u32,
+    /// The parts of the applied `closed_blocks` in which no connection is left.
+    #[prost(message, repeated, tag = "3")]
+    pub empty_blocks: ::prost::alloc::vec::Vec<PortBlock>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSessionRequest {

@@ -49,7 +49,7 @@ pub use model::attachment::{
 };
 pub use model::attachment::{GATEWAY_IPV4, NODE_LOCAL_DNS, gateway_for};
 pub use model::cluster::{Changes, ClusterState, Location, NodeId, Peer, Problem};
-pub use model::egress_claim::EgressClaim;
+pub use model::egress_claim::{EgressClaim, EgressPorts, OpenPorts};
 pub use model::encoded::Encoded;
 pub use model::error::Error;
 pub use model::kernel_feature::KernelFeature;

@@ -1,16 +1,18 @@
 //! Implements egress claims, which give selected pods a fixed source address for connections that
 //! leave the cluster.
 //!
-//! Several nodes share that address, and each uses its own block of source ports. Each node
+//! Several nodes share that address, and each uses its own blocks of source ports. Each node
 //! translates the traffic of its own selected pods. One node announces the address, and forwards
 //! each reply to the node that owns the reply's port.
 
 mod check;
+mod demand;
 mod election;
 mod orders;
+mod role;
 pub mod sync;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,6 +26,9 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
+pub use role::Role;
+
+use self::demand::Usage;
 use super::Parts;
 use crate::clock::boot_time_ms;
 use crate::journal::{self, Journal};
@@ -38,6 +43,7 @@ pub struct EgressClaims {
     /// here only after they have been written to both the kernel and the state file.
     applied: watch::Sender<NodeEgress>,
     role: watch::Sender<Role>,
+    usage: Usage,
     /// The routes for egress addresses. This lock is held for every change to the kernel, so that a
     /// periodic repair cannot undo newer assignments.
     routes: Mutex<EgressRoutes>,
@@ -50,15 +56,6 @@ pub struct EgressClaims {
     is_file_lost: AtomicBool,
 }
 
-/// This node's role for each egress claim (a fixed source address for selected pods). Lists the
-/// claims whose address the node is able to announce, and the claims whose address it is announcing
-/// now.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Role {
-    can_announce: BTreeSet<String>,
-    announcing: BTreeSet<String>,
-}
-
 impl EgressClaims {
     /// Loads the egress settings that an earlier run saved. If this node is first in the list of
     /// nodes that may announce an egress address, it resumes announcing that address immediately.
@@ -69,19 +66,13 @@ impl EgressClaims {
             .first()
             .and_then(|record| NodeEgress::decode(&record[..]).ok())
             .unwrap_or_default();
-        let mut role = Role::default();
-        for claim in &saved.claims {
-            if let Some(rank) = orders::rank(claim, node) {
-                role.can_announce.insert(claim.claim.clone());
-                role.announcing
-                    .extend((rank == 0).then(|| claim.claim.clone()));
-            }
-        }
+        let role = Role::restored(&saved, node);
         Self {
             node: node.to_owned(),
             file,
             applied: watch::Sender::new(saved),
             role: watch::Sender::new(role),
+            usage: Usage::default(),
             routes: Mutex::default(),
             leader_answered_at_ms: AtomicU64::new(boot_time_ms()),
             is_file_lost: AtomicBool::default(),
@@ -116,27 +107,15 @@ impl EgressClaims {
             .collect()
     }
 
-    /// Returns the egress addresses that this node should announce now. Each maps to its handover
-    /// number, which tells routers to prefer the node that was chosen last.
-    ///
-    /// An address is left out as soon as the servers remove this node from its list of announcers.
-    /// We do not wait for the next election round.
-    pub fn announced(&self) -> BTreeMap<IpAddr, u32> {
-        let announcing = self.role.borrow().announcing.clone();
-        let mut all = BTreeMap::new();
-        for claim in &self.applied.borrow().claims {
-            if let Some(rank) =
-                orders::rank(claim, &self.node).filter(|_| announcing.contains(&claim.claim))
-            {
-                let addresses = record::addresses(&claim.addresses).into_iter();
-                all.extend(addresses.map(|address| (address, claim.announcers[rank].handover)));
-            }
-        }
-        all
+    fn claims(&self) -> Vec<EgressClaim> {
+        self.decode(&self.applied.borrow())
     }
 
-    fn claims(&self) -> Vec<EgressClaim> {
-        orders::decode(&self.applied.borrow(), &self.node)
+    /// Converts the leader's assignments into the egress claims to configure in this node's kernel.
+    fn decode(&self, orders: &NodeEgress) -> Vec<EgressClaim> {
+        let mut claims = orders::decode(orders, &self.node);
+        self.usage.add_free_ports(&mut claims);
+        claims
     }
 
     fn save(&self, orders: &NodeEgress) -> io::Result<()> {
@@ -173,7 +152,7 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
     let egress = parts.egress_claims;
     let mut routes = egress.routes.lock();
     let before = egress.claims();
-    let claims = orders::decode(&orders, &egress.node);
+    let claims = egress.decode(&orders);
     let is_written = write(parts, &mut routes, &claims)?;
     if orders::changes_translation(&before, &claims) {
         let nat = parts.links.read(Node::egress_nat);
@@ -190,6 +169,7 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
         source,
     })?;
     egress.is_file_lost.store(false, Ordering::Relaxed);
+    egress.usage.forget_empty_blocks();
     egress.applied.send_replace(orders);
     Ok(())
 }
@@ -230,13 +210,13 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         write(parts, &mut routes, &claims).map(drop)
     })
     .on(Cause::Cluster, parts.cluster.check_now.subscribe());
-    let all = [
+    let mut all = vec![
         repair.on_host(Topic::Links),
-        election::ability(parts),
-        election::reconciler(parts),
         check::reconciler(parts),
+        demand::reconciler(parts),
     ];
-    let with_claims = all.map(|reconciler| {
+    all.extend(election::reconcilers(parts));
+    let with_claims = all.into_iter().map(|reconciler| {
         let has_claim = async {
             drop(
                 egress
@@ -249,5 +229,5 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             .after(has_claim)
             .on(Cause::Signal, egress.applied())
     });
-    with_claims.into()
+    with_claims.collect()
 }

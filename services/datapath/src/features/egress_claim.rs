@@ -5,12 +5,16 @@
 //! through the router of the address's subnet. The source NAT itself is in the nftables table
 //! `inet berth`.
 
+mod new_connections;
+mod replies;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+
+pub use new_connections::NewConnections;
 
 use crate::features::echo::{Hop, Hops};
 use crate::features::source_routes::Tables;
@@ -71,8 +75,9 @@ impl<'a> Plan<'a> {
                     .keys()
                     .find(|subnet| subnet.contains(&address));
                 subnets.extend(subnet.map(|subnet| (address, *subnet)));
-                for (node, ports) in &claim.other_ports {
-                    let slot = table::slot(ports);
+                for (node, blocks) in &claim.ports.others {
+                    // All blocks of a node share the route of its first block.
+                    let slot = table::slot(&blocks[0]);
                     let table = ADDRESS_TABLE + slot;
                     let route = ids
                         .get(node)

@@ -1,11 +1,14 @@
 //! An egress claim from one node's point of view. An egress claim is a fixed source address that
 //! selected pods share for their outgoing connections. This module does no I/O.
 
+mod ports;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
+
+pub use ports::{EgressPorts, OpenPorts};
 
 /// An egress claim: a fixed source address that selected pods share for their outgoing connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,11 +20,9 @@ pub struct EgressClaim {
     /// The destinations for which the claim's addresses are used. An empty list means all hosts
     /// outside the cluster.
     pub destinations: Vec<IpNet>,
-    /// The block of source ports that this node may use. If the node has no block, it drops the
-    /// outgoing connections of the selected pods.
-    pub own_ports: Option<RangeInclusive<u16>>,
-    /// The blocks of source ports that the other nodes use, keyed by node name.
-    pub other_ports: BTreeMap<String, RangeInclusive<u16>>,
+    /// The destinations for which the claim's addresses are never used.
+    pub except: Vec<IpNet>,
+    pub ports: EgressPorts,
     /// Maps the address of each selected pod on this node to its sandbox's container ID.
     pub pods: BTreeMap<IpAddr, String>,
 }

@@ -14,6 +14,7 @@ use crate::host::bridged::Bridges;
 use crate::kernel::Link;
 use crate::kernel::nftables::{Chain, Table};
 use crate::model::attachment::SIDE_PREFIX;
+use crate::pods::egress_nat::translation;
 use crate::pods::masquerade::{self, Masquerading};
 use crate::pods::peer_source::PeerSources;
 use crate::pods::sources::{self, SourceCheck};
@@ -114,8 +115,14 @@ impl Node {
         let was_unknown = self.table.written().is_none();
         if !must_stay && !self.egress_claims.is_unrecorded {
             // If the chains have changed, replace the whole table. That also empties the sets that
-            // record translated connections.
-            if self.table.written().map(|known| &known.chains) != Some(&wanted.chains) {
+            // record translated connections. The chains that choose source ports for egress claims
+            // change with the load, so they are updated in place.
+            let is_fixed = |chain: &&Chain| !translation::is_translation(chain);
+            let has_same_chains = self.table.written().is_some_and(|known| {
+                let known = known.chains.iter().filter(is_fixed);
+                known.eq(wanted.chains.iter().filter(is_fixed))
+            });
+            if !has_same_chains {
                 self.table.forget();
             }
             self.table.write(wanted)?;

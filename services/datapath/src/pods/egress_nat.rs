@@ -5,15 +5,16 @@
 //! The chains are in the same table (`inet berth`) as ordinary masquerading. So a repair can never
 //! restore masquerading without also restoring these chains.
 
+pub mod translation;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use crate::kernel::conntrack::{TCP, Translation, UDP};
+use crate::kernel::conntrack::Translation;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Set, Step, Table};
 use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, POD_LINKS, REPLY};
-use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{DEVICE, EgressClaim, PodRanges, Request};
 
 /// The name of the chain that drops a selected pod's outgoing packets if they do not have the
@@ -131,9 +132,7 @@ impl EgressNat {
         let mut claims = self.claims.iter();
         match claims.find(|claim| !is_inside && claim.covers(connection.source, to)) {
             Some(claim) => {
-                let mut ports = claim.own_ports.iter();
-                !(claim.addresses.contains(&seen_as.ip())
-                    && ports.any(|own| own.contains(&seen_as.port())))
+                !(claim.addresses.contains(&seen_as.ip()) && claim.ports.is_own(seen_as.port()))
             }
             None => former.contains(&seen_as.ip()) && connection.source != seen_as.ip(),
         }
@@ -153,8 +152,9 @@ impl EgressNat {
                 };
                 let source = Field::Source { is_ipv6 };
                 let original = Field::OriginalSource { is_ipv6 };
-                translations.push(selection.rule(source, &[Step::Goto(name.clone())]));
-                table.chains.push(translation(claim, &name, is_ipv6));
+                translations
+                    .push(selection.rule(source, &[Step::Goto(translation::chain_name(&name))]));
+                table.chains.push(translation::chain(claim, &name, is_ipv6));
                 if let Some(address) = claim.address(is_ipv6).map(IpNet::from) {
                     checks.push(selection.rule(original, &[Step::source(address), Step::Accept]));
                     // Drop any other packet that NAT has given the claim's address. A packet that
@@ -233,25 +233,4 @@ impl EgressNat {
         }
         rules
     }
-}
-
-/// Builds the chain that translates a connection's source to the claim's address, with a port from
-/// this node's block.
-///
-/// Only TCP, UDP and ICMP are translated, and other protocols are dropped. Those have no port or
-/// identifier by which their replies could be routed to this node.
-fn translation(claim: &EgressClaim, name: &str, is_ipv6: bool) -> Chain {
-    let mut rules = Vec::new();
-    if let Some((address, ports)) = claim.address(is_ipv6).zip(claim.own_ports.as_ref()) {
-        rules.extend([TCP, UDP, ICMP[usize::from(is_ipv6)]].map(|protocol| {
-            Rule::from([
-                Step::family(is_ipv6),
-                Field::Protocol.is(&[protocol]),
-                Step::RemoveMark(KUBE_PROXY_MARK),
-                Step::Snat(address, *ports.start(), *ports.end()),
-            ])
-        }));
-    }
-    rules.push(Rule::from([Step::Count, Step::Drop]));
-    Chain::regular(name, rules)
 }

@@ -212,6 +212,10 @@ pub fn check_egress_spec(spec: &EgressSpec) -> Result<(), Refusal> {
             format!("must be at most {DESTINATIONS_MAX}; use wider ranges, or leave the list out");
         return Err(invalid("destinations", reason));
     }
+    if spec.except.len() > DESTINATIONS_MAX {
+        let reason = format!("must be at most {DESTINATIONS_MAX}; use wider ranges");
+        return Err(invalid("except", reason));
+    }
     Ok(())
 }
 

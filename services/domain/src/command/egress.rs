@@ -4,6 +4,7 @@
 use crate::id::{ClaimId, NodeId, Revision, SessionEpoch};
 use crate::row::{EgressSpec, PortRange};
 use crate::stored::stored;
+use crate::version::{ClusterVersion, V11, V12};
 
 stored! {
     /// Changes an egress claim, which is an address that pods share for outgoing connections. The
@@ -45,5 +46,15 @@ stored! {
             node: NodeId = 1,
             ports: PortRange = 2,
         } = 7 hashed 7,
+    }
+}
+
+impl EgressChange {
+    /// Returns the cluster version that this change needs.
+    pub(super) fn min_version(&self) -> ClusterVersion {
+        match self {
+            Self::Configure(spec) if !spec.except.is_empty() => V12,
+            _ => V11,
+        }
     }
 }

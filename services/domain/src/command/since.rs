@@ -46,7 +46,7 @@ impl Command {
     pub fn min_version(&self) -> ClusterVersion {
         match self {
             Self::RefuseBoot(_) | Self::Forget(_) | Self::NoteClockStep(_) => V11,
-            Self::SetEgress(_) => V11,
+            Self::SetEgress(set) => set.change.min_version(),
             Self::CreateClaim(create) if create.name.is_egress() => V11,
             Self::DescribeClaim(describe) if describe.name.is_egress() => V11,
             Self::TransferClaim(transfer) if transfer.to.is_egress() => V11,

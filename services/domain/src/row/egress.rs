@@ -50,7 +50,10 @@ stored! {
         /// The destinations for which the address is used, sorted. If empty, it is used for all
         /// destinations outside the cluster.
         pub destinations: Vec<IpNet> = 2,
+        /// The number of ports that a node starts with while ports are plentiful.
         pub ports_per_node: u32 = 3,
+        /// The destinations for which the address is never used, sorted. Needs cluster version 12.
+        pub except: Vec<IpNet> = 4 => late,
     }
 }
 

@@ -7,8 +7,10 @@
 //! ADDs wait for that plan.
 
 mod claim;
+mod node_networks;
 mod plan;
 
+pub use node_networks::NodeNetworks;
 pub use plan::{ClaimStatus, Input, Plan, Report, Verdict};
 
 use crate::admission::AdmissionGate;
@@ -154,8 +156,10 @@ impl EgressController {
                 .flatten()
         };
         let mut published = self.published.subscribe();
-        let differs =
-            published.wait_for(|now| orders(now).is_some_and(|new| new.claims != applied.claims));
+        let is_new = |new: NodeEgress| {
+            new.claims != applied.claims || new.node_addresses != applied.node_addresses
+        };
+        let differs = published.wait_for(|now| orders(now).is_some_and(is_new));
         tokio::select! {
             _ = timeout(SYNC_WAIT_MAX, differs) => {}
             failure = reads.wait_until_not_leader() => return Err(failure),
@@ -347,6 +351,7 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Pl
         pod: &|row| facts.pod(&row.key.cluster, &row.pod.namespace, &row.pod.name),
         is_out_of_service: &is_off,
         is_outdated: &is_outdated,
+        zone: &|node| facts.node_registration_details(&node.name)?.zone,
     })
 }
 

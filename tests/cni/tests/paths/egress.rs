@@ -1,8 +1,11 @@
 //! Egress claims, by real packets through a stateful firewall.
 
 mod churn;
+mod conflicts;
 mod failover;
 mod findings;
+mod ports;
+mod scope;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 

@@ -206,6 +206,7 @@ impl Cluster {
             pod: &|_| Lookup::NoSource,
             is_out_of_service: &|_| false,
             is_outdated: &|_| self.has_old_agents,
+            zone: &|_| None,
         })
     }
 

@@ -1,10 +1,9 @@
 //! Detects problems that stop this node's pods from using their egress claim (their fixed source
 //! address):
-//! - the node has too few source ports,
 //! - the network drops packets from the claim's address, or
 //! - another plugin created the pod's interface.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, SocketAddr};
 
 use berth_conventions::reason::Reason;
@@ -30,8 +29,8 @@ struct Ping {
     address: IpAddr,
     hop: Hop,
     /// The ping's ICMP identifier. Replies to an egress address are forwarded to the node that owns
-    /// their port, and the identifier counts as a port. So we use the first port of this node's
-    /// block.
+    /// their port, and the identifier counts as a port. So we use the first port of one of this
+    /// node's blocks.
     identifier: u16,
 }
 
@@ -50,8 +49,6 @@ struct Check {
 struct Connections {
     /// The source address and ICMP identifier of each of our pings that got a reply.
     answered: HashSet<SocketAddr>,
-    /// The source ports in use for each combination of egress address, protocol and destination.
-    ports: HashMap<(IpAddr, u8, SocketAddr), HashSet<u16>>,
 }
 
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
@@ -73,7 +70,9 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
 impl Check {
     fn run(&mut self, parts: &Parts, claims: &[EgressClaim]) -> Result<Vec<Problem>, Error> {
         let mut connections = Connections::default();
-        sweep(|connection| connections.record(connection, claims, &self.pings))?;
+        if !self.pings.is_empty() {
+            sweep(|connection| connections.record(connection, &self.pings))?;
+        }
         let mut found = not_served(parts, claims)?;
         for ping in std::mem::take(&mut self.pings) {
             let is_answered = |source| {
@@ -102,13 +101,7 @@ impl Check {
             .faults
             .iter()
             .filter(|(_, rounds)| **rounds >= ROUNDS_MIN);
-        let mut problems = Vec::from_iter(lasting.map(|(fault, _)| fault.clone()));
-        problems.extend(
-            claims
-                .iter()
-                .filter_map(|claim| connections.ports_low(claim)),
-        );
-        Ok(problems)
+        Ok(lasting.map(|(fault, _)| fault.clone()).collect())
     }
 
     fn send_pings(&mut self, parts: &Parts, claims: &[EgressClaim]) -> Result<(), Error> {
@@ -128,10 +121,10 @@ impl Check {
                     .outside_of(address)
                     .map(|(subnet, _)| subnet);
                 let hop = subnet.map(router).transpose()?.flatten();
-                let Some((hop, ports)) = hop.zip(claim.own_ports.as_ref()) else {
+                let Some((hop, open)) = hop.zip(claim.ports.open.first()) else {
                     continue;
                 };
-                let identifier = *ports.start();
+                let identifier = *open.ports.start();
                 // Send the control ping, which comes from the node's own address, last. If a rate
                 // limit drops the first ping, it then drops the control ping too, and we report no
                 // fault.
@@ -157,7 +150,7 @@ impl Check {
 impl Connections {
     /// Records one conntrack entry. Returns true if it belongs to one of our pings, so that the
     /// caller deletes it before the next pings are sent.
-    fn record(&mut self, connection: &Translation, claims: &[EgressClaim], pings: &[Ping]) -> bool {
+    fn record(&mut self, connection: &Translation, pings: &[Ping]) -> bool {
         let seen_as = connection.seen_as;
         let is_own = pings.iter().any(|ping| {
             connection.destination == SocketAddr::new(ping.hop.router, 0)
@@ -167,29 +160,8 @@ impl Connections {
         if is_own {
             self.answered
                 .extend(connection.is_answered.then_some(seen_as));
-        } else if claims
-            .iter()
-            .any(|claim| claim.addresses.contains(&seen_as.ip()))
-        {
-            let key = (seen_as.ip(), connection.protocol, connection.destination);
-            self.ports.entry(key).or_default().insert(seen_as.port());
         }
         is_own
-    }
-
-    fn ports_low(&self, claim: &EgressClaim) -> Option<Problem> {
-        let size = claim.own_ports.as_ref()?.len();
-        let own = self
-            .ports
-            .iter()
-            .filter(|((address, ..), _)| claim.addresses.contains(address));
-        let ((.., destination), ports) = own.max_by_key(|(_, ports)| ports.len())?;
-        let message = format!(
-            "connections to {destination} use at least four fifths of this node's {size} ports of egress claim {}, and new ones fail \
-             without a free port; raise the claim's portsPerNode, or spread its pods over more nodes",
-            claim.name
-        );
-        (ports.len() * 5 >= size * 4).then(|| Problem::new(Reason::EgressPortsLow, message))
     }
 }
 

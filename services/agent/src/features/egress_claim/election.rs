@@ -49,9 +49,14 @@ struct Election {
     needed_at_ms: BTreeMap<String, u64>,
 }
 
+/// Creates the reconcilers that decide this node's role as an announcer.
+pub fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    vec![ability(parts), reconciler(parts)]
+}
+
 /// Creates the reconciler that determines which egress addresses this node is able to announce. The
 /// servers' leader uses the result when it chooses the nodes that announce each address.
-pub fn ability(parts: &'static Parts) -> Reconciler {
+fn ability(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_claims;
     let started_ms = boot_time_ms();
     let mut able_at_ms = BTreeMap::new();
@@ -86,7 +91,7 @@ pub fn ability(parts: &'static Parts) -> Reconciler {
         .on_host(Topic::Links)
 }
 
-pub fn reconciler(parts: &'static Parts) -> Reconciler {
+fn reconciler(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_claims;
     let mut election = Election::default();
     let reconciler = Reconciler::new("watch the announcers of egress claims", move |round| {

@@ -2,9 +2,10 @@
 //! no I/O.
 
 use berth_address::parse;
-use berth_datapath::EgressClaim;
+use berth_datapath::{EgressClaim, EgressPorts};
 use berth_proto::v1::{EgressAssignment, NodeEgress};
 
+use super::demand::blocks;
 use crate::pods::record;
 
 /// Converts the leader's assignments into the egress claims to configure in this node's kernel.
@@ -17,21 +18,15 @@ pub fn decode(orders: &NodeEgress, node: &str) -> Vec<EgressClaim> {
 }
 
 fn egress_claim(assignment: &EgressAssignment, node: &str) -> EgressClaim {
-    let destinations = assignment.destinations.iter();
+    let networks = |texts: &[String]| texts.iter().flat_map(|text| parse::network(text)).collect();
     let mut claim = EgressClaim {
         name: assignment.claim.clone(),
         addresses: record::addresses(&assignment.addresses),
-        destinations: destinations.flat_map(|text| parse::network(text)).collect(),
+        destinations: networks(&assignment.destinations),
+        except: networks(&assignment.except),
+        ports: blocks::decode(assignment, node),
         ..EgressClaim::default()
     };
-    for block in &assignment.blocks {
-        let ports = block.first_port as u16..=block.last_port as u16;
-        if block.node.eq_ignore_ascii_case(node) {
-            claim.own_ports = Some(ports);
-        } else {
-            claim.other_ports.insert(block.node.clone(), ports);
-        }
-    }
     for pod in &assignment.pods {
         let addresses = record::addresses(&pod.addresses).into_iter();
         claim
@@ -49,14 +44,18 @@ pub fn rank(claim: &EgressAssignment, node: &str) -> Option<usize> {
 }
 
 /// Returns true if the change may alter the source address or port of connections from this node's
-/// pods. Changes to other nodes' port blocks are ignored.
+/// pods. Changes to other nodes' port blocks are ignored, and so is the choice of ports for new
+/// connections.
 pub fn changes_translation(before: &[EgressClaim], after: &[EgressClaim]) -> bool {
     let own_part = |claims: &[EgressClaim]| {
         let used = claims
             .iter()
-            .filter(|claim| !claim.pods.is_empty() || claim.own_ports.is_some());
+            .filter(|claim| !claim.pods.is_empty() || !claim.ports.own.is_empty());
         Vec::from_iter(used.map(|claim| EgressClaim {
-            other_ports: Default::default(),
+            ports: EgressPorts {
+                own: claim.ports.own.clone(),
+                ..EgressPorts::default()
+            },
             ..claim.clone()
         }))
     };

@@ -27,6 +27,7 @@ pub async fn run(parts: &'static Parts, client: Client) {
         .tracking(parts.session.ledger.clone())
         .within(SYNC_TIMEOUT);
     let mut role = egress.role();
+    let mut demands = egress.usage.demands();
     let mut error = String::new();
     loop {
         let applied = egress.applied.borrow().clone();
@@ -46,17 +47,19 @@ pub async fn run(parts: &'static Parts, client: Client) {
         else {
             continue;
         };
-        let own = role.borrow_and_update().clone();
-        let request = SyncEgressRequest {
+        let mut request = SyncEgressRequest {
             node: egress.node.clone(),
             epoch,
             applied: Some(applied.clone()),
             error: error.clone(),
-            can_announce: own.can_announce.into_iter().collect(),
-            announcing: own.announcing.into_iter().collect(),
+            supports_many_blocks: true,
+            demands: demands.borrow_and_update().clone(),
+            ..SyncEgressRequest::default()
         };
+        role.borrow_and_update().add_to(&mut request);
         let answer = tokio::select! {
             answer = client.sync_egress(request) => answer,
+            _ = demands.changed() => continue,
             _ = role.changed() => {
                 parts.announcer.refresh(&egress.addresses()).await;
                 continue;
@@ -108,6 +111,7 @@ fn epoch_without_session(applied: &NodeEgress) -> Option<u64> {
 fn without_grants(mut orders: NodeEgress) -> NodeEgress {
     for claim in &mut orders.claims {
         claim.blocks.clear();
+        claim.closed_blocks.clear();
         claim.announcers.clear();
     }
     orders
@@ -121,7 +125,9 @@ async fn apply_assignments(
     orders: NodeEgress,
 ) -> Result<(), String> {
     let egress = parts.egress_claims;
-    if orders.claims == applied.claims && applied.revision != 0 {
+    let is_same =
+        orders.claims == applied.claims && orders.node_addresses == applied.node_addresses;
+    if is_same && applied.revision != 0 {
         egress.applied.send_if_modified(|applied| {
             applied.revision = orders.revision;
             false

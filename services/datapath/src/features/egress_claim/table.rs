@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use crate::kernel::conntrack::{TCP, UDP};
+use super::replies::{add_dispatch, arrival_chain};
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::kernel::{Mark, Selector};
-use crate::pods::egress_nat::{ICMP, Selection, name_prefix};
+use crate::pods::egress_nat::{Selection, name_prefix};
 use crate::pods::eni_marks;
 use crate::pods::netfilter::{POD_LINKS, REPLY, UNTRACKED};
 use crate::{DEVICE, EgressClaim};
@@ -24,13 +24,6 @@ const PORTS_PER_SLOT: u32 = 32;
 /// The bits of the packet mark that this table uses. They are the same bits that select an ENI on
 /// cloud nodes. There is no conflict, because a node with an overlay has no ENIs.
 const MASK: u32 = 0xfff0_1000;
-
-/// Describes one kind of reply packet: how to match it, and which field holds its port or ping
-/// identifier.
-struct ReplyKind {
-    matches: Vec<Step>,
-    port: Field,
-}
 
 pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-egress-ip")
@@ -65,53 +58,12 @@ pub fn selector(slot: u32, like: IpAddr) -> Selector {
     }
 }
 
-fn set_mark(slot: u32) -> [Step; 3] {
+pub(super) fn set_mark(slot: u32) -> [Step; 3] {
     [
         Step::RemoveMark(MASK),
         Step::AddMark(eni_marks::mark(slot)),
         Step::Accept,
     ]
-}
-
-/// Lists the kinds of reply that an egress address can receive: TCP, UDP, echo replies and ICMP
-/// errors. In an ICMP error, the port is in the quoted original packet, which follows the 8-byte
-/// ICMP header.
-fn reply_kinds(is_ipv6: bool) -> Vec<ReplyKind> {
-    let at = |offset, bytes| Field::Transport { offset, bytes };
-    let icmp = [ICMP[usize::from(is_ipv6)]];
-    let of_type = |first: u8, last: u8| {
-        vec![
-            Field::Protocol.is(&icmp),
-            Step::Between(Field::IcmpType, vec![first], vec![last]),
-        ]
-    };
-    let mut kinds = Vec::from([TCP, UDP].map(|protocol| ReplyKind {
-        matches: vec![Field::Protocol.is(&[protocol])],
-        port: Field::DestinationPort,
-    }));
-    let echo_reply = if is_ipv6 { 129 } else { 0 };
-    kinds.push(ReplyKind {
-        matches: of_type(echo_reply, echo_reply),
-        port: at(4, 2),
-    });
-    let errors = if is_ipv6 {
-        vec![of_type(1, 4)]
-    } else {
-        vec![of_type(3, 3), of_type(11, 12)]
-    };
-    let quotes_ping = at(if is_ipv6 { 14 } else { 17 }, 1).is(&icmp);
-    let quoted = if is_ipv6 { 48 } else { 28 };
-    for error in errors {
-        kinds.push(ReplyKind {
-            matches: [error.clone(), vec![quotes_ping.clone()]].concat(),
-            port: at(quoted + 4, 2),
-        });
-        kinds.push(ReplyKind {
-            matches: [error, vec![!quotes_ping.clone()]].concat(),
-            port: at(quoted, 2),
-        });
-    }
-    kinds
 }
 
 /// Builds the nftables table for `claims`. `routed` holds the egress addresses whose subnet has its
@@ -185,41 +137,4 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>) -> Table {
         ]);
     }
     table
-}
-
-/// Builds the chain that disables conntrack for packets to an egress address. Only replies to this
-/// node's own block of ports are still tracked.
-///
-/// The other replies belong to connections on other nodes. Conntrack would classify them as
-/// invalid, and kube-proxy would then drop them.
-fn arrival_chain(claim: &EgressClaim, name: &str, is_ipv6: bool) -> Chain {
-    let mut rules = Vec::new();
-    if let Some(ports) = &claim.own_ports {
-        for mut kind in reply_kinds(is_ipv6) {
-            kind.matches.extend([
-                kind.port.is_between(*ports.start(), *ports.end()),
-                Step::Accept,
-            ]);
-            rules.push(kind.matches.into());
-        }
-    }
-    rules.push(Rule::from([Step::NoTrack]));
-    Chain::regular(&format!("{name}_arrival"), rules)
-}
-
-/// Adds the chain `name` to `table`. For each reply, the chain finds the node that owns the
-/// destination port, and sets the packet mark that routes the reply to that node.
-fn add_dispatch(table: &mut Table, claim: &EgressClaim, name: &str, is_ipv6: bool) {
-    let mut by_kind = Vec::new();
-    for (number, mut kind) in reply_kinds(is_ipv6).into_iter().enumerate() {
-        let by_port = claim.other_ports.values().map(|ports| {
-            let is_in_block = kind.port.is_between(*ports.start(), *ports.end());
-            Rule::from([&[is_in_block], &set_mark(slot(ports))[..]].concat())
-        });
-        let chain = Chain::regular(&format!("{name}_kind{number}"), by_port.collect());
-        kind.matches.push(Step::Goto(chain.name.clone()));
-        by_kind.push(kind.matches.into());
-        table.chains.push(chain);
-    }
-    table.chains.push(Chain::regular(name, by_kind));
 }

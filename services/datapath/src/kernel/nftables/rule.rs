@@ -20,9 +20,8 @@ const THIRD_REGISTER: u32 = 3;
 const FIRST_WORD: u32 = 8;
 const SNAT: u32 = 0;
 const DNAT: u32 = 1;
-/// Flags for a NAT expression. Without `PORTS_SPECIFIED`, the kernel ignores a port range.
+/// A flag for a NAT expression. Without it, the kernel ignores a port range.
 const PORTS_SPECIFIED: u32 = 1 << 1;
-const FULLY_RANDOM: u32 = 1 << 4;
 const DROP: i32 = 0;
 const ACCEPT: i32 = 1;
 const JUMP: i32 = -3;
@@ -71,7 +70,8 @@ pub enum Step {
     /// Masquerades the connection, using a source port in this range.
     MasqueradePorts(u16, u16),
     Dnat(SocketAddr),
-    /// Translates the source to this address, with a random port in the given inclusive range.
+    /// Translates the source to this address, with a port in the given inclusive range. The kernel
+    /// keeps the packet's port if that is in the range and free, and otherwise picks a random one.
     Snat(IpAddr, u16, u16),
     /// Translates the destination to itself, which keeps later NAT chains from translating it.
     KeepDestination {
@@ -299,7 +299,7 @@ fn snat(address: IpAddr, first: u16, last: u16) -> Vec<Expression> {
     let nat = nat_to_register(SNAT, address.is_ipv6())
         .number(5, SECOND_REGISTER)
         .number(6, THIRD_REGISTER)
-        .number(7, PORTS_SPECIFIED | FULLY_RANDOM);
+        .number(7, PORTS_SPECIFIED);
     vec![
         immediate(REGISTER, data(&octets(address))),
         immediate(SECOND_REGISTER, data(&first.to_be_bytes())),

@@ -1,21 +1,17 @@
 //! Plans a single egress claim: which pods it selects, which nodes get a block of source ports, and
 //! which nodes announce its address. This module does no I/O.
 
+mod announcers;
+
 use super::plan::{
     CONNECTED_FOR_MS, ClaimStatus, Input, Plan, Report, Verdict, is_stray, recovered_revision,
 };
-use berth_domain::apply::ANNOUNCERS_MAX;
 use berth_domain::command::{EgressChange, SetEgress};
 use berth_domain::id::{NodeId, NodeName, Revision, SessionEpoch};
 use berth_domain::row::{Allocation, Claim, Egress, Node};
-use berth_proto::v1::{EgressAnnouncer, EgressAssignment, EgressPod, PortBlock};
+use berth_proto::v1::{EgressAssignment, EgressPod, PortBlock};
 use berthd_facts::Lookup;
 use std::collections::BTreeSet;
-
-/// How long a node that has stopped reporting stays in the list of nodes that announce the egress
-/// address. This is long enough for its agent to restart. Failover does not wait for this time: the
-/// next node in the list takes over earlier.
-const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
 
 pub(super) struct ClaimPlanner<'a> {
     input: &'a Input<'a>,
@@ -40,20 +36,16 @@ impl<'a> ClaimPlanner<'a> {
                 last_port: block.ports.last.into(),
             })
         });
-        let announcers = egress.announcers.iter().filter_map(|announcer| {
-            Some(EgressAnnouncer {
-                node: name(announcer.node)?,
-                handover: announcer.handover,
-            })
-        });
         let shared = EgressAssignment {
             claim: claim.name.to_string(),
             recovered_revision: recovered_revision(input.ledger),
             addresses: texts(&claim.addresses),
             destinations: texts(&egress.spec.destinations),
             blocks: blocks.collect(),
-            announcers: announcers.collect(),
+            announcers: announcers::list(input, claim, egress),
             pods: Vec::new(),
+            except: texts(&egress.spec.except),
+            closed_blocks: Vec::new(),
         };
         Self {
             input,
@@ -262,46 +254,6 @@ impl<'a> ClaimPlanner<'a> {
         }
     }
 
-    fn check_announcement(&mut self) {
-        let announcers = self
-            .egress
-            .announcers
-            .iter()
-            .map(|announcer| announcer.node);
-        let active = announcers.filter(|node| {
-            let announced_claims = self.report(*node).map(|report| &report.request.announcing);
-            self.silent_ms(*node) < CONNECTED_FOR_MS
-                && announced_claims.is_some_and(|all| all.contains(&self.shared.claim))
-        });
-        self.status.announcing = active.filter_map(|node| self.name(node)).collect();
-        if !self.status.announcing.is_empty() {
-            return;
-        }
-        let mut reports = self.input.reports.values();
-        let has_candidate =
-            reports.any(|report| report.request.can_announce.contains(&self.shared.claim));
-        let mut nodes = self.input.reports.keys();
-        let is_new = nodes
-            .any(|node| self.silent_ms(*node) < CONNECTED_FOR_MS && self.applied(*node).is_none());
-        if has_candidate || is_new || self.input.now_ms < self.input.began_ms + CONNECTED_FOR_MS {
-            let why = format!(
-                "no node announces egress claim {} yet; if this lasts, run `berthctl check`",
-                self.claim.name
-            );
-            self.status.pending.get_or_insert(why);
-        } else {
-            self.status.fault = Some(self.no_announcer_message());
-        }
-    }
-
-    fn no_announcer_message(&self) -> String {
-        format!(
-            "no node can announce egress claim {}; its vSwitch must be announced, and a node with the overlay needs an interface on that \
-             link, or a session with a BGP peer (see `berthctl bgp sessions`)",
-            self.claim.name
-        )
-    }
-
     /// Returns the changes that free a node's port block, or end its role of announcing the egress
     /// address. This needs proof that the node has stopped using them. Either the node has
     /// confirmed it, or the node is removed or out of service.
@@ -357,51 +309,6 @@ impl<'a> ClaimPlanner<'a> {
         changes
     }
 
-    /// Chooses the nodes that announce the claim's address, and returns a change if the list
-    /// differs from the current one.
-    ///
-    /// Nodes stay in the list as long as they can announce the address. When adding nodes, prefers
-    /// those that have a port block. They run selected pods, so replies to those pods need no
-    /// second hop.
-    fn announcers(&self) -> Option<EgressChange> {
-        let current = Vec::from_iter(
-            self.egress
-                .announcers
-                .iter()
-                .map(|announcer| announcer.node),
-        );
-        if self.egress.is_ending {
-            // The claim is being deleted, so no node should announce its address. Send the command
-            // even if the list is already empty. The deletion may have been waiting for a recovery,
-            // and this command completes it.
-            let is_over = self.egress.holders().next().is_none()
-                && self.input.ledger.unreported_nodes().next().is_none();
-            return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));
-        }
-        let can_announce = |node: NodeId| {
-            let report = self.report(node).filter(|_| self.applied(node).is_some());
-            report.map(|report| report.request.can_announce.contains(&self.shared.claim))
-        };
-        let mut wanted = current.clone();
-        wanted.retain(|node| {
-            self.input.ledger.node(*node).is_some()
-                && self.silent_ms(*node) < ANNOUNCER_KEPT_FOR_MS
-                && can_announce(*node) != Some(false)
-        });
-        let with_blocks = self.egress.granted().map(|block| block.node);
-        for node in with_blocks.chain(self.input.reports.keys().copied()) {
-            if wanted.len() < ANNOUNCERS_MAX
-                && !wanted.contains(&node)
-                && self.input.ledger.node(node).is_some()
-                && self.silent_ms(node) < CONNECTED_FOR_MS
-                && can_announce(node) == Some(true)
-            {
-                wanted.push(node);
-            }
-        }
-        (wanted != current).then_some(EgressChange::Announce(wanted))
-    }
-
     /// Returns true if `node` has reported that it applied the port block currently assigned to the
     /// node `holder`.
     fn has_block(&self, node: NodeId, holder: &NodeName) -> bool {
@@ -412,6 +319,16 @@ impl<'a> ClaimPlanner<'a> {
             .find(|block| block.node == holder.as_str());
         let both = self.applied(node).zip(block);
         both.is_some_and(|(applied, block)| applied.blocks.contains(block))
+    }
+
+    /// Returns false if the node would lose replies as an announcer. That is the case if its agent
+    /// knows only one block for each node, and some node has several.
+    fn can_forward_replies(&self, node: NodeId) -> bool {
+        let is_old = self
+            .report(node)
+            .is_some_and(|report| !report.request.supports_many_blocks);
+        let holders = BTreeSet::from_iter(self.shared.blocks.iter().map(|block| &block.node));
+        !is_old || holders.len() == self.shared.blocks.len()
     }
 
     fn report(&self, node: NodeId) -> Option<&'a Report> {

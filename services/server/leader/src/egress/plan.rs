@@ -3,9 +3,10 @@
 //! complete, and the commands to propose next. This module does no I/O.
 
 use super::claim::ClaimPlanner;
+use super::node_networks::NodeNetworks;
 use berth_domain::Ledger;
 use berth_domain::command::SetEgress;
-use berth_domain::id::{ClaimName, Generation, NodeId, NodeName, Revision, SessionEpoch};
+use berth_domain::id::{ClaimName, Generation, NodeId, NodeName, Revision, SessionEpoch, Zone};
 use berth_domain::row::{Allocation, EgressSpec, Node};
 use berth_proto::v1::{EgressAssignment, EgressPod, NodeEgress, SyncEgressRequest};
 use berthd_facts::Lookup;
@@ -36,6 +37,8 @@ pub struct Input<'a> {
     pub is_out_of_service: &'a dyn Fn(&Node) -> bool,
     /// Returns true if the agent of this session is too old to support egress claims.
     pub is_outdated: &'a dyn Fn(SessionEpoch) -> bool,
+    /// Returns the zone in the labels of the node's Node object.
+    pub zone: &'a dyn Fn(&Node) -> Option<Zone>,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +49,7 @@ pub struct Plan {
     /// The egress claims that a recovery failed to restore in the ledger, although pods that they
     /// selected are still running.
     pub lost: BTreeSet<String>,
+    pub node_networks: NodeNetworks,
     /// The part of each claim's configuration that is the same on all nodes. The oldest claim comes
     /// first.
     pub(super) assignments: Vec<(ClaimName, EgressAssignment)>,
@@ -101,11 +105,12 @@ impl Report {
     /// Returns true if both reports have the same content. Ignores the ledger revision, which
     /// changes whenever any pod in the cluster starts or stops.
     pub(super) fn has_same_content(&self, other: &Self) -> bool {
-        self.claims() == other.claims()
-            && self.request.epoch == other.request.epoch
-            && self.request.error == other.request.error
-            && self.request.can_announce == other.request.can_announce
-            && self.request.announcing == other.request.announcing
+        let content = |report: &Self| {
+            let mut request = (*report.request).clone();
+            request.applied.get_or_insert_default().revision = 0;
+            request
+        };
+        content(self) == content(other)
     }
 }
 
@@ -114,6 +119,7 @@ impl Plan {
         let ledger = input.ledger;
         let mut plan = Self {
             revision: ledger.revision(),
+            node_networks: NodeNetworks::new(input),
             is_recovering: ledger.is_recovering(),
             nodes: ledger.nodes().map(|node| node.id).collect(),
             ..Self::default()
@@ -200,6 +206,7 @@ impl Plan {
         (!self.is_recovering).then(|| NodeEgress {
             revision: self.revision.0,
             claims: own.chain(kept).collect(),
+            node_addresses: self.node_networks.addresses(),
         })
     }
 

@@ -16,6 +16,8 @@ use berthd_api::grpc::decode::{self, Decoded, invalid};
 use berthd_api::grpc::principal::Caller;
 use berthd_leader::egress::ClaimStatus;
 use berthd_replica::failure::Failure;
+use ipnet::IpNet;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -65,20 +67,23 @@ pub(crate) async fn set(
 
 fn spec(message: &v1::EgressSpec) -> Decoded<EgressSpec> {
     let selector = LabelSelector::parse(&message.pod_selector);
-    let destinations =
-        decode::items(&message.destinations).map(|text| destination("destinations", text));
-    let mut spec = EgressSpec {
+    let spec = EgressSpec {
         selector: selector.map_err(|why| invalid("pod_selector", why))?,
-        destinations: destinations.collect::<Decoded<_>>()?,
+        destinations: networks("destinations", &message.destinations)?,
         ports_per_node: match message.ports_per_node {
             0 => PORTS_PER_NODE,
             ports => ports,
         },
+        except: networks("except", &message.except)?,
     };
-    spec.destinations.sort();
-    spec.destinations.dedup();
     check_egress_spec(&spec)?;
     Ok(spec)
+}
+
+/// Parses a list of addresses and CIDRs. The result is sorted, and has no duplicates.
+fn networks(field: &'static str, texts: &[String]) -> Decoded<Vec<IpNet>> {
+    let parsed = decode::items(texts).map(|text| destination(field, text));
+    Ok(Vec::from_iter(parsed.collect::<Decoded<BTreeSet<_>>>()?))
 }
 
 /// Refuses an egress claim if no node uses Berth's overlay network, because replies can only reach

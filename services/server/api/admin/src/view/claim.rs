@@ -155,6 +155,7 @@ fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
             pod_selector: state.spec.selector.to_string(),
             destinations: texts(&state.spec.destinations),
             ports_per_node: state.spec.ports_per_node,
+            except: texts(&state.spec.except),
         }),
         blocks: blocks.collect(),
         announcers: state

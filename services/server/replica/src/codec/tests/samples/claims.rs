@@ -305,6 +305,7 @@ fn egress_spec(number: u64) -> EgressSpec {
         selector: LabelSelector::parse("app=billing").expect("a selector"),
         destinations: vec!["203.0.113.0/24".parse().expect("a CIDR")],
         ports_per_node: number as u32,
+        except: vec!["203.0.113.8/32".parse().expect("a CIDR"); (number % 2) as usize],
     }
 }
 

@@ -1,0 +1,248 @@
+//! Measures how this node uses its source ports of each egress claim (a fixed source address for
+//! selected pods).
+//!
+//! The leader uses the result to grant more ports and to take drained ones back. The node itself
+//! uses it to give new connections the ranges that have free ports.
+
+pub(super) mod blocks;
+mod census;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use berth_conventions::reason::Reason;
+use berth_datapath::egress_claim::{NewConnections, sweep};
+use berth_datapath::{EgressClaim, Error, Problem};
+use berth_proto::v1::{EgressAssignment, PortBlock, PortDemand};
+use tokio::sync::watch;
+
+use self::census::{Census, Counter};
+use super::write;
+use crate::features::Parts;
+use crate::mutex::Mutex;
+use crate::runner::{Reconciler, USUAL_INTERVAL};
+
+/// How often the counters of new connections are read. A burst of connections is noticed within
+/// this time.
+const POLL_EVERY: Duration = Duration::from_millis(250);
+/// After a pass over the conntrack table, the next one waits this many times as long as the pass
+/// took. That limits the processor time on a node with many connections.
+const PAUSE_FACTOR: u32 = 4;
+/// How long the ports must stay nearly full before that is reported. The leader normally grants
+/// more within a second.
+const LOW_AFTER: Duration = Duration::from_secs(10);
+
+/// The results of the latest measurement.
+#[derive(Default)]
+pub(super) struct Usage {
+    /// The census of each claim, keyed by the claim's name.
+    censuses: Mutex<BTreeMap<String, Census>>,
+    demands: watch::Sender<Vec<PortDemand>>,
+}
+
+/// Decides when to measure, and does so.
+#[derive(Default)]
+struct Meter {
+    new_connections: NewConnections,
+    /// The number of connections that each claim has got since the last census.
+    uncounted: BTreeMap<String, u64>,
+    /// The blocks that were closed at the last census.
+    closed_blocks: Vec<PortBlock>,
+    /// When the last census ended, and how long it took.
+    last: Option<(Instant, Duration)>,
+    /// For each claim whose ports are nearly full, the time since which they have been.
+    low_since: BTreeMap<String, Instant>,
+}
+
+impl Usage {
+    /// Subscribes to the demands that the node reports to the leader.
+    pub fn demands(&self) -> watch::Receiver<Vec<PortDemand>> {
+        self.demands.subscribe()
+    }
+
+    /// Records in each open range of `claims` how much of it is free.
+    pub fn add_free_ports(&self, claims: &mut [EgressClaim]) {
+        let censuses = self.censuses.lock();
+        for claim in claims {
+            if let Some(census) = censuses.get(&claim.name) {
+                for open in &mut claim.ports.open {
+                    open.free_eighths = census.free_eighths(&open.ports);
+                }
+            }
+        }
+    }
+
+    /// Stops reporting blocks as empty until the next census. Call this when new assignments are
+    /// applied, because they may open those blocks for connections again.
+    pub fn forget_empty_blocks(&self) {
+        self.demands.send_modify(|demands| {
+            for demand in demands {
+                demand.empty_blocks.clear();
+            }
+        });
+    }
+}
+
+pub fn reconciler(parts: &'static Parts) -> Reconciler {
+    let mut meter = Meter::default();
+    let reconciler = Reconciler::new("count the ports of egress claims", move |round| {
+        let claims = parts.egress_claims.claims();
+        if claims.iter().all(|claim| claim.ports.own.is_empty()) {
+            round.interval = None;
+            round.problems.clear();
+            meter = Meter::default();
+            parts.egress_claims.usage.censuses.lock().clear();
+            publish(parts, Vec::new());
+            return Ok(());
+        }
+        round.interval = Some(POLL_EVERY);
+        if meter.is_census_due(parts, &claims) {
+            meter.take_census(parts)?;
+            round.problems = meter.ports_low(parts, &claims);
+        }
+        Ok(())
+    });
+    reconciler.at_least_every(POLL_EVERY)
+}
+
+impl Meter {
+    /// Returns true if the conntrack table should be read now. That is expensive, so it is done
+    /// early only if the new connections could have taken half of the free ports, or if a block has
+    /// begun to drain.
+    fn is_census_due(&mut self, parts: &Parts, claims: &[EgressClaim]) -> bool {
+        let egress = parts.egress_claims;
+        let closed_blocks = all_closed_blocks(&egress.applied.borrow().claims);
+        let mut is_urgent = closed_blocks != self.closed_blocks;
+        let mut is_in_use = !closed_blocks.is_empty();
+        for (place, claim) in claims.iter().enumerate() {
+            if claim.ports.own.is_empty() {
+                continue;
+            }
+            let uncounted = self.uncounted.entry(claim.name.clone()).or_default();
+            *uncounted += self.new_connections.count(place);
+            let censuses = egress.usage.censuses.lock();
+            let used = censuses.get(&claim.name).map_or(0, |census| census.used);
+            is_urgent |= *uncounted * 2 > open_ports(claim).saturating_sub(used).into();
+            is_in_use |= *uncounted > 0 || used > 0;
+        }
+        self.last.is_none_or(|(ended_at, took)| {
+            let waited = ended_at.elapsed();
+            waited >= took * PAUSE_FACTOR && (is_urgent || is_in_use && waited >= USUAL_INTERVAL)
+        })
+    }
+
+    /// Reads the conntrack table, publishes the node's demands, and updates the rules that choose
+    /// the ports of new connections. Blocks the thread.
+    fn take_census(&mut self, parts: &Parts) -> Result<(), Error> {
+        let egress = parts.egress_claims;
+        let begun_at = Instant::now();
+        let mut applied = egress.applied();
+        let orders = applied.borrow_and_update().clone();
+        let claims = egress.decode(&orders);
+        let censuses = count(&claims)?;
+        self.uncounted.clear();
+        self.last = Some((Instant::now(), begun_at.elapsed()));
+
+        let mut routes = egress.routes.lock();
+        // A block counts as empty only if it was closed during the whole census.
+        let is_current = applied.has_changed().is_ok_and(|has_changed| !has_changed);
+        if is_current {
+            self.closed_blocks = all_closed_blocks(&orders.claims);
+        }
+        let before = egress.claims();
+        let previous = std::mem::replace(&mut *egress.usage.censuses.lock(), censuses.clone());
+        let demands = orders.claims.iter().filter_map(|assignment| {
+            let census = censuses.get(&assignment.claim)?;
+            let previous = previous.get(&assignment.claim).cloned().unwrap_or_default();
+            let closed = assignment.closed_blocks.iter().filter(|_| is_current);
+            Some(PortDemand {
+                claim: assignment.claim.clone(),
+                wanted_ports: census.wanted_ports(&previous),
+                empty_blocks: closed
+                    .flat_map(|block| empty_parts(census, block))
+                    .collect(),
+            })
+        });
+        publish(parts, demands.collect());
+        let after = egress.claims();
+        if after != before && after.iter().any(|claim| claim.ports.open.len() > 1) {
+            write(parts, &mut routes, &after)?;
+        }
+        Ok(())
+    }
+
+    /// Reports the claims whose ports have stayed nearly full, which means that the leader has
+    /// granted no more.
+    fn ports_low(&mut self, parts: &Parts, claims: &[EgressClaim]) -> Vec<Problem> {
+        let censuses = parts.egress_claims.usage.censuses.lock();
+        let earlier = std::mem::take(&mut self.low_since);
+        let mut problems = Vec::new();
+        for claim in claims {
+            let size: usize = claim.ports.own.iter().map(ExactSizeIterator::len).sum();
+            let Some(destination) = censuses
+                .get(&claim.name)
+                .filter(|census| census.used as usize * 5 >= size * 4)
+                .and_then(|census| census.busiest)
+            else {
+                continue;
+            };
+            let since = earlier
+                .get(&claim.name)
+                .copied()
+                .unwrap_or_else(Instant::now);
+            self.low_since.insert(claim.name.clone(), since);
+            if since.elapsed() >= LOW_AFTER {
+                let message = format!(
+                    "connections to {destination} use at least four fifths of this node's {size} ports of egress claim {}, and the node \
+                     has got no more; new connections fail without a free port. Let the pods reuse their connections, or move some pods to \
+                     another egress claim",
+                    claim.name
+                );
+                problems.push(Problem::new(Reason::EgressPortsLow, message));
+            }
+        }
+        problems
+    }
+}
+
+/// Takes the census of each claim of which this node has a block. Blocks the thread.
+fn count(claims: &[EgressClaim]) -> Result<BTreeMap<String, Census>, Error> {
+    let with_blocks = claims.iter().filter(|claim| !claim.ports.own.is_empty());
+    let mut counters = Vec::from_iter(with_blocks.map(|claim| (claim, Counter::default())));
+    sweep(|connection| {
+        for (claim, counter) in &mut counters {
+            if claim.addresses.contains(&connection.seen_as.ip()) {
+                counter.add(connection);
+            }
+        }
+        false
+    })?;
+    let censuses = counters.into_iter();
+    Ok(censuses
+        .map(|(claim, counter)| (claim.name.clone(), counter.finish()))
+        .collect())
+}
+
+fn publish(parts: &Parts, demands: Vec<PortDemand>) {
+    let sender = &parts.egress_claims.usage.demands;
+    sender.send_if_modified(|known| std::mem::replace(known, demands) != *known);
+}
+
+fn empty_parts(census: &Census, block: &PortBlock) -> Vec<PortBlock> {
+    let parts = census.empty_parts(&blocks::range(block)).into_iter();
+    Vec::from_iter(parts.map(|part| PortBlock {
+        node: block.node.clone(),
+        first_port: (*part.start()).into(),
+        last_port: (*part.end()).into(),
+    }))
+}
+
+fn all_closed_blocks(assignments: &[EgressAssignment]) -> Vec<PortBlock> {
+    let closed = assignments.iter().flat_map(|claim| &claim.closed_blocks);
+    closed.cloned().collect()
+}
+
+fn open_ports(claim: &EgressClaim) -> u32 {
+    let sizes = claim.ports.open.iter().map(|open| open.ports.len() as u32);
+    sizes.sum()
+}

@@ -1,0 +1,160 @@
+//! Counts which source ports of an egress claim this node's connections use. This module does no
+//! I/O.
+//!
+//! Connections to different destinations can share a source port. So the ports run out only for the
+//! destination that has the most connections.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+
+use berth_datapath::egress_claim::Translation;
+
+/// Ports are counted in cells of this many. It is also the size of the smallest block that the
+/// leader takes back.
+const CELL_PORTS: u32 = 32;
+/// The smallest value of [`Census::wanted_ports`] besides 0. Doubling it five times gives the
+/// default size of a node's first block.
+const WANTED_MIN: u32 = 63;
+
+/// A protocol and a destination. Each has all the source ports to itself.
+type Target = (u8, SocketAddr);
+
+/// Collects the connections of one claim during a pass over the conntrack table.
+#[derive(Default)]
+pub struct Counter {
+    /// For each target and cell, a bit for each port in use. Bits are used instead of counts,
+    /// because a pass can visit an entry twice.
+    cells: HashMap<(Target, u32), u32>,
+}
+
+/// The use of one claim's ports at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Census {
+    /// Maps each cell that is in use to the most ports that one target uses in it.
+    cells: HashMap<u32, u32>,
+    /// The destination that uses the most ports.
+    pub busiest: Option<SocketAddr>,
+    /// The number of ports that the busiest destination uses.
+    pub used: u32,
+}
+
+impl Counter {
+    pub fn add(&mut self, connection: &Translation) {
+        let port = u32::from(connection.seen_as.port());
+        let target = (connection.protocol, connection.destination);
+        *self.cells.entry((target, port / CELL_PORTS)).or_default() |= 1 << (port % CELL_PORTS);
+    }
+
+    pub fn finish(self) -> Census {
+        let mut census = Census::default();
+        let mut totals = HashMap::<Target, u32>::new();
+        for ((target, cell), bits) in self.cells {
+            let most = census.cells.entry(cell).or_default();
+            *most = bits.count_ones().max(*most);
+            *totals.entry(target).or_default() += bits.count_ones();
+        }
+        if let Some(((_, destination), used)) = totals.into_iter().max_by_key(|(_, used)| *used) {
+            census.busiest = Some(destination);
+            census.used = used;
+        }
+        census
+    }
+}
+
+impl Census {
+    /// Returns the number of ports that the node should have. That is twice the number that will be
+    /// in use if it grows once more as it did since the `previous` census.
+    ///
+    /// The result is rounded up in steps that double, so that the report to the leader rarely
+    /// changes.
+    pub fn wanted_ports(&self, previous: &Self) -> u32 {
+        if self.used == 0 {
+            return 0;
+        }
+        let expected = self.used + self.used.saturating_sub(previous.used);
+        (2 * expected).div_ceil(WANTED_MIN).next_power_of_two() * WANTED_MIN
+    }
+
+    /// Returns how much of the range is free, in whole eighths.
+    pub fn free_eighths(&self, ports: &RangeInclusive<u16>) -> u8 {
+        let size = ports.len() as u32;
+        let used = self.used_between((*ports.start()).into(), (*ports.end()).into());
+        ((size.saturating_sub(used) * 8 + size / 2) / size) as u8
+    }
+
+    /// Returns the parts of a block that no connection uses. Each part, and each piece of the block
+    /// between them, has at least `CELL_PORTS` ports.
+    ///
+    /// A long-lived connection therefore keeps only its neighbouring ports from being returned.
+    pub fn empty_parts(&self, block: &RangeInclusive<u16>) -> Vec<RangeInclusive<u16>> {
+        let end = u32::from(*block.end());
+        let mut parts: Vec<RangeInclusive<u16>> = Vec::new();
+        let mut first = u32::from(*block.start());
+        while first <= end {
+            let is_last_piece = first + 2 * CELL_PORTS - 1 > end;
+            let last = if is_last_piece {
+                end
+            } else {
+                first + CELL_PORTS - 1
+            };
+            if self.used_between(first, last) == 0 {
+                let adjacent = parts.pop_if(|part| u32::from(*part.end()) + 1 == first);
+                parts.push(adjacent.map_or(first as u16, |part| *part.start())..=last as u16);
+            }
+            first = last + 1;
+        }
+        parts
+    }
+
+    /// Returns an upper bound for the ports that one target uses in this inclusive range.
+    fn used_between(&self, first: u32, last: u32) -> u32 {
+        let cells = first / CELL_PORTS..=last / CELL_PORTS;
+        cells.filter_map(|cell| self.cells.get(&cell)).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Counts TCP connections from these source ports to each of these ports of one host.
+    fn census(ports: impl Iterator<Item = u16>, servers: RangeInclusive<u16>) -> Census {
+        let mut counter = Counter::default();
+        for port in ports {
+            for server in servers.clone() {
+                counter.add(&Translation {
+                    source: [10, 0, 0, 1].into(),
+                    seen_as: ([198, 51, 100, 1], port).into(),
+                    destination: ([192, 0, 2, 1], server).into(),
+                    protocol: 6,
+                    is_answered: true,
+                });
+            }
+        }
+        counter.finish()
+    }
+
+    /// Promise: a node wants more ports once one destination uses half of them, and earlier while
+    /// the use grows. Connections to several destinations do not add up (control).
+    #[test]
+    fn a_node_wants_twice_what_its_busiest_destination_uses() {
+        let steady = |census: Census| census.wanted_ports(&census);
+        assert_eq!(steady(census(1_024..2_032, 80..=89)), 2_016);
+        assert_eq!(steady(census(1_024..2_033, 80..=80)), 4_032);
+        let sudden = census(1_024..2_033, 80..=80);
+        assert_eq!(sudden.wanted_ports(&Census::default()), 8_064);
+        assert_eq!(sudden.free_eighths(&(1_024..=3_039)), 4);
+        assert_eq!(Census::default().wanted_ports(&sudden), 0);
+    }
+
+    /// Promise: only parts without a connection are offered back, and no piece is too small to be a
+    /// block.
+    #[test]
+    fn a_connection_keeps_only_its_neighbouring_ports() {
+        let census = census([1_100, 1_230].into_iter(), 80..=80);
+        let parts = census.empty_parts(&(1_024..=1_233));
+        assert_eq!(parts, [1_024..=1_087, 1_120..=1_183]);
+        assert_eq!(census.empty_parts(&(65_000..=65_535)), [65_000..=65_535]);
+    }
+}

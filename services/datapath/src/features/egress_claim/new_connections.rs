@@ -1,0 +1,39 @@
+//! Counts the connections that this node translates to egress addresses. Reading these counters is
+//! much cheaper than reading the conntrack table.
+
+use std::collections::BTreeMap;
+
+use crate::kernel::nftables::ManagedTable;
+use crate::pods::egress_nat::{name_prefix, translation};
+use crate::pods::netfilter;
+
+/// Reads the counters of the translation chains, in the calling thread's network namespace.
+#[derive(Debug, Default)]
+pub struct NewConnections {
+    /// Only this value's socket is used.
+    table: ManagedTable,
+    /// Maps each chain to its counter at the previous reading.
+    counters: BTreeMap<String, u64>,
+}
+
+impl NewConnections {
+    /// Returns the number of connections that the claim at this index has got since the previous
+    /// call. A chain that does not exist counts as having none. The call blocks.
+    pub fn count(&mut self, claim_index: usize) -> u64 {
+        let mut total = 0;
+        for is_ipv6 in [false, true] {
+            let chain = translation::chain_name(&name_prefix(claim_index, is_ipv6));
+            let counter = self.read(&chain).unwrap_or(0);
+            let previous = self.counters.insert(chain, counter).unwrap_or(0);
+            // The counter restarts at 0 whenever its chain is rewritten.
+            total += counter.checked_sub(previous).unwrap_or(counter);
+        }
+        total
+    }
+
+    fn read(&mut self, chain: &str) -> Option<u64> {
+        let socket = self.table.socket().ok()?;
+        let rules = socket.rules(&netfilter::id(), Some(chain)).ok()?;
+        rules.first()?.packets()
+    }
+}

@@ -1,0 +1,116 @@
+//! Chooses the nodes that announce an egress claim's address, and finds out which of them do so
+//! now. This module does no I/O.
+
+use super::ClaimPlanner;
+use crate::egress::plan::{CONNECTED_FOR_MS, Input};
+use berth_domain::apply::ANNOUNCERS_MAX;
+use berth_domain::command::EgressChange;
+use berth_domain::id::NodeId;
+use berth_domain::row::{Claim, Egress};
+use berth_proto::v1::EgressAnnouncer;
+
+/// How long a node that has stopped reporting stays in the list of nodes that announce the egress
+/// address. This is long enough for its agent to restart. Failover does not wait for this time: the
+/// next node in the list takes over earlier.
+const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
+
+/// Returns the claim's announcers in the form that is sent to the nodes.
+pub(super) fn list(input: &Input, _claim: &Claim, egress: &Egress) -> Vec<EgressAnnouncer> {
+    let announcers = egress.announcers.iter().filter_map(|announcer| {
+        Some(EgressAnnouncer {
+            node: input.ledger.node(announcer.node)?.name.to_string(),
+            handover: announcer.handover,
+        })
+    });
+    announcers.collect()
+}
+
+impl ClaimPlanner<'_> {
+    pub(super) fn check_announcement(&mut self) {
+        let announcers = self
+            .egress
+            .announcers
+            .iter()
+            .map(|announcer| announcer.node);
+        let active = announcers.filter(|node| {
+            let announced_claims = self.report(*node).map(|report| &report.request.announcing);
+            self.silent_ms(*node) < CONNECTED_FOR_MS
+                && announced_claims.is_some_and(|all| all.contains(&self.shared.claim))
+        });
+        self.status.announcing = active.filter_map(|node| self.name(node)).collect();
+        if !self.status.announcing.is_empty() {
+            return;
+        }
+        let mut reports = self.input.reports.values();
+        let has_candidate =
+            reports.any(|report| report.request.can_announce.contains(&self.shared.claim));
+        let mut nodes = self.input.reports.keys();
+        let is_new = nodes
+            .any(|node| self.silent_ms(*node) < CONNECTED_FOR_MS && self.applied(*node).is_none());
+        if has_candidate || is_new || self.input.now_ms < self.input.began_ms + CONNECTED_FOR_MS {
+            let why = format!(
+                "no node announces egress claim {} yet; if this lasts, run `berthctl check`",
+                self.claim.name
+            );
+            self.status.pending.get_or_insert(why);
+        } else {
+            self.status.fault = Some(self.no_announcer_message());
+        }
+    }
+
+    pub(super) fn no_announcer_message(&self) -> String {
+        format!(
+            "no node can announce egress claim {}; its vSwitch must be announced, and a node with the overlay needs an interface on that \
+             link, or a session with a BGP peer (see `berthctl bgp sessions`)",
+            self.claim.name
+        )
+    }
+
+    /// Chooses the nodes that announce the claim's address, and returns a change if the list
+    /// differs from the current one.
+    ///
+    /// Nodes stay in the list as long as they can announce the address. When adding nodes, prefers
+    /// those that have a port block. They run selected pods, so replies to those pods need no
+    /// second hop.
+    pub(super) fn announcers(&self) -> Option<EgressChange> {
+        let current = Vec::from_iter(
+            self.egress
+                .announcers
+                .iter()
+                .map(|announcer| announcer.node),
+        );
+        if self.egress.is_ending {
+            // The claim is being deleted, so no node should announce its address. Send the command
+            // even if the list is already empty. The deletion may have been waiting for a recovery,
+            // and this command completes it.
+            let is_over = self.egress.holders().next().is_none()
+                && self.input.ledger.unreported_nodes().next().is_none();
+            return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));
+        }
+        let can_announce = |node: NodeId| {
+            let report = self.report(node).filter(|_| self.applied(node).is_some());
+            report.map(|report| {
+                report.request.can_announce.contains(&self.shared.claim)
+                    && self.can_forward_replies(node)
+            })
+        };
+        let mut wanted = current.clone();
+        wanted.retain(|node| {
+            self.input.ledger.node(*node).is_some()
+                && self.silent_ms(*node) < ANNOUNCER_KEPT_FOR_MS
+                && can_announce(*node) != Some(false)
+        });
+        let with_blocks = self.egress.granted().map(|block| block.node);
+        for node in with_blocks.chain(self.input.reports.keys().copied()) {
+            if wanted.len() < ANNOUNCERS_MAX
+                && !wanted.contains(&node)
+                && self.input.ledger.node(node).is_some()
+                && self.silent_ms(node) < CONNECTED_FOR_MS
+                && can_announce(node) == Some(true)
+            {
+                wanted.push(node);
+            }
+        }
+        (wanted != current).then_some(EgressChange::Announce(wanted))
+    }
+}

@@ -1,0 +1,1 @@
+//! Other hosts that answer for an egress claim's address.

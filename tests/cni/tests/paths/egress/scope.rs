@@ -1,0 +1,1 @@
+//! Which calls of a selected pod get an egress claim's address.
