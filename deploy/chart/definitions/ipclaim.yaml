@@ -55,7 +55,8 @@ spec:
                   operator: {type: string, maxLength: 16, enum: [In, NotIn, Exists, DoesNotExist], description: How the label is compared with the values.}
                   values: {type: array, items: *value, description: The label values for In and NotIn.}
         destinations: {type: array, maxItems: 256, items: {type: string}, description: "The addresses and CIDRs of the hosts that see the address. Defaults to all hosts outside the cluster."}
-        portsPerNode: {type: integer, minimum: 32, maximum: 64512, description: "The size of each node's block of source ports. Defaults to 2016, which allows 32 nodes. A change ends open connections."}
+        except: {type: array, maxItems: 256, items: {type: string}, description: "The addresses and CIDRs of hosts that never see the address, even if destinations contains them. Needs cluster version 12."}
+        portsPerNode: {type: integer, minimum: 32, maximum: 64512, description: "The number of ports that a node starts with while ports are plentiful. Defaults to 2016. Nodes get more on demand, so it rarely needs a value."}
 status:
   vSwitch: {type: string, description: The vSwitch that the addresses belong to.}
   addresses: {type: array, items: {type: string}, description: The claimed addresses.}
@@ -75,4 +76,4 @@ status:
           type: object
           properties:
             name: {type: string, description: The node's name.}
-            ports: {type: string, description: The node's block of source ports.}
+            ports: {type: string, description: "The node's source ports, as ranges that are separated by commas, such as 1024-5055,9088-11103."}

@@ -205,14 +205,33 @@ export function claim({ name }) {
   return [`Claim ${name}`, section("Now", now), timeline({ claim: name })];
 }
 
+// Returns one line for each node: its ranges of ports, with adjacent blocks merged, and their total.
+function portsByNode(blocks) {
+  const nodes = new Map();
+  for (const { node, first_port, last_port } of [...blocks].sort((one, other) => one.first_port - other.first_port)) {
+    const ranges = nodes.get(node) ?? [];
+    if (ranges.at(-1)?.last === first_port - 1) ranges.at(-1).last = last_port;
+    else ranges.push({ first: first_port, last: last_port });
+    nodes.set(node, ranges);
+  }
+  return [...nodes.keys()].sort().map((node) => {
+    const ranges = nodes.get(node);
+    const total = ranges.reduce((sum, { first, last }) => sum + last - first + 1, 0);
+    const texts = ranges.map(({ first, last }) => `${first}-${last}`);
+    return [`${texts.join(", ")} on `, link("node", node), ` (${total} ports)`];
+  });
+}
+
 function egressFacts({ cluster, namespace, egress }) {
   const lines = (all) => all.map((parts) => h("div", parts));
   const podLink = ({ name }) => link("pod", `${cluster}/${namespace}/${name}`, name);
   return {
     Selects: egress.spec.pod_selector || "all pods",
     Destinations: egress.spec.destinations.join(", "),
+    Except: egress.spec.except.join(", "),
     Pods: lines(egress.pods.map((pod) => [podLink(pod), " on ", link("node", pod.node)])),
-    Ports: lines(egress.blocks.map((block) => [`${block.first_port}-${block.last_port} on `, link("node", block.node)])),
+    Ports: lines(portsByNode(egress.blocks)),
+    "Draining ports": lines(portsByNode(egress.draining_blocks)),
     "Announced by": links("node", egress.announcing),
     Announcers: links("node", egress.announcers),
     "Not ready": egress.unready,

@@ -157,7 +157,7 @@ pub enum Noun {
     /// List the nodes' agents, and when each was last seen
     #[command(subcommand)]
     Session(sessions::Command),
-    /// Manage claims: static addresses that pods keep across restarts
+    /// Manage claims: static addresses that pods keep across restarts, or share for outgoing calls
     #[command(subcommand)]
     Claim(claim::Command),
     /// List, explain and release the addresses that pods have now

@@ -162,6 +162,9 @@ impl Csv {
             .await
             .map_err(with_filter_hint)?;
         for result in response.results {
+            if result.action == "create" {
+                all.notes.extend(all.notes_if_new.remove(&result.row));
+            }
             if let Some(row) = all.rows.get_mut(result.row as usize) {
                 row.action = result.action;
                 row.cause = result.cause;

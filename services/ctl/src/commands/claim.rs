@@ -1,8 +1,10 @@
 //! Implements `berthctl claim`. A claim reserves a static address, so that the address survives pod
-//! restarts. It serves either one pod or several pods in turn.
+//! restarts. It serves either one pod or several pods in turn. An egress claim's address is shared
+//! by many pods for their outgoing calls.
 
 mod create;
 mod delete;
+mod egress;
 mod extend;
 mod list;
 pub mod name;

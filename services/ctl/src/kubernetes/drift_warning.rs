@@ -22,6 +22,7 @@ const CHANGES: &[(&str, &str)] = &[
     ("pool delete", "NodePool"),
     ("policy set", "PodNetworking"),
     ("policy delete", "PodNetworking"),
+    ("claim set", "IPClaim"),
     ("claim extend", "IPClaim"),
     ("claim transfer", "IPClaim"),
     ("claim delete", "IPClaim"),
@@ -98,7 +99,9 @@ impl<'a> Change<'a> {
             kind,
             options,
         };
-        (!change.has("dry_run")).then_some(change)
+        // An IPClaim declares an egress claim's settings, but no claim's description.
+        let is_only_description = change.command == "claim set" && !change.has("egress");
+        (!change.has("dry_run") && !is_only_description).then_some(change)
     }
 
     fn has(&self, option: &str) -> bool {
@@ -167,6 +170,7 @@ impl<'a> Change<'a> {
             text(&spec["key"]).as_str(),
             text(&spec["interface"]).as_str(),
         ) {
+            ("IPClaim", ..) if spec["egress"].is_object() => format!("{namespace}/egress={name}"),
             ("IPClaim", "", "" | "eth0") => format!("{namespace}/{pod}"),
             ("IPClaim", "", interface) => format!("{namespace}/{pod}@{interface}"),
             ("IPClaim", key, _) => format!("{namespace}/key={key}"),
@@ -230,5 +234,18 @@ mod tests {
             json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": {"pod": "db-0"}});
         assert!(warning("claim delete default/shop/db-0", &claim).contains("db --namespace shop"));
         assert_eq!(warning("claim delete bank/db-0", &claim), "");
+
+        let egress =
+            json!({"metadata": {"name": "out", "namespace": "shop"}, "spec": {"egress": {}}});
+        for (line, is_undone) in [
+            ("claim set shop/egress=out --except 10.0.0.1", true),
+            ("claim set shop/egress=out --all-pods", true),
+            ("claim delete shop/egress=out", true),
+            ("claim set shop/egress=out --description partner", false),
+            ("claim set shop/egress=other --all-pods", false),
+            ("claim delete shop/out", false),
+        ] {
+            assert_eq!(!warning(line, &egress).is_empty(), is_undone, "{line}");
+        }
     }
 }

@@ -142,6 +142,12 @@ fn a_claim() {
     compare("claim", &makers::claim());
 }
 
+/// Promise: an egress claim shows its exceptions, and one line of ports for each node, with adjacent blocks merged and their total.
+#[test]
+fn an_egress_claim() {
+    compare("claim_egress", &makers::egress_claim());
+}
+
 /// Promise: an agent that is silent shows when its session ends, and none says who asks instead.
 #[test]
 fn a_list_of_sessions() {

@@ -135,6 +135,10 @@ impl Spec for IpClaim {
         Ok(())
     }
 
+    fn is_incomplete(&self, row: &Row) -> bool {
+        self.egress.iter().any(|egress| egress.is_incomplete(row))
+    }
+
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
         let request = DeleteClaimRequest {
             change: at.change(),

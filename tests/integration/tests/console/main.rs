@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clock;
+mod egress_claims;
 mod flows;
 mod history;
 mod holdings;

@@ -1,6 +1,8 @@
 //! An IPClaim's field `egress`.
 
+use berth_proto::v1::{Claim, SetClusterVersionRequest, SetEgressClaimRequest};
 use berth_testkit::polling::eventually;
+use berth_testkit::process::Setup;
 use serde_json::json;
 
 use crate::world::{World, path};
@@ -47,4 +49,66 @@ async fn an_egress_claim_follows_its_object() {
     api.kubernetes.delete(&path(CLAIM)).await;
     api.gone(CLAIM).await;
     assert_eq!(spec().await, None);
+}
+
+/// Promise: an object with `except` is not applied below cluster version 12, and its status says why. From that version on, the ledger
+/// follows the list, also after a change outside Kubernetes. The operator leaves an egress claim alone that no object declares.
+#[tokio::test(flavor = "multi_thread")]
+async fn exceptions_wait_for_their_cluster_version() {
+    let world = World::start_with(Setup::default().flag("--hold-cluster-version", "11")).await;
+    let api = &world.api;
+    let _operator = world.operator(&[]);
+    let announced = json!({"spec": {"announce": "link"}});
+    api.kubernetes
+        .patch(&path("vswitches/storage"), &announced)
+        .await;
+    let declare = |except: &str| {
+        let spec = format!("{PLACE}, egress: {{podSelector: {{}}, except: [{except}]}}");
+        api.declare("IPClaim", "partner", &spec)
+    };
+    let spec = async || world.claim("egress=partner").await?.egress?.spec;
+    let await_except = async |expected: &[&str]| {
+        let matching = async || spec().await.filter(|spec| spec.except == expected);
+        eventually(&format!("the exceptions are {expected:?}"), matching).await
+    };
+    let set_directly = |name: &str, spec| SetEgressClaimRequest {
+        name: format!("default/shop/egress={name}"),
+        vswitches: vec!["storage".into()],
+        spec,
+        ..Default::default()
+    };
+    let refusal = declare(&["192.0.2.10"; 257].join(",")).expect_err("refused");
+    assert!(refusal.contains("256"), "{refusal}");
+
+    declare("192.0.2.10").expect("accepted");
+    let status = api.reason(CLAIM, "ClusterVersion").await.to_string();
+    assert!(status.contains("egress.except needs"), "{status}");
+    assert_eq!(world.claim("egress=partner").await, None);
+    let raise = SetClusterVersionRequest {
+        to: 12,
+        ..Default::default()
+    };
+    world
+        .berth
+        .set_cluster_version(raise)
+        .await
+        .expect("raised");
+    let mut stored = await_except(&["192.0.2.10/32"]).await;
+    let undeclared = world
+        .berth
+        .set_egress_claim(set_directly("manual", Some(stored.clone())));
+    let undeclared = undeclared.await.expect("created");
+
+    stored.except = vec!["192.0.2.99".into()];
+    let edit = set_directly("partner", Some(stored));
+    world.berth.set_egress_claim(edit).await.expect("changed");
+    await_except(&["192.0.2.10/32"]).await;
+    declare("192.0.2.0/28, 192.0.2.77").expect("accepted");
+    await_except(&["192.0.2.0/28", "192.0.2.77/32"]).await;
+    declare("").expect("accepted");
+    await_except(&[]).await;
+
+    let kept = world.claim("egress=manual").await.expect("it stays");
+    let spec_of = |claim: Claim| claim.egress?.spec;
+    assert_eq!(spec_of(kept), spec_of(undeclared));
 }

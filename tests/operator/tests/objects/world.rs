@@ -215,12 +215,17 @@ impl Api {
 impl World {
     /// With the examples and one node, and without an operator.
     pub async fn start() -> Self {
+        Self::start_with(Setup::default()).await
+    }
+
+    /// Like `start`, but the server runs with this setup.
+    pub async fn start_with(setup: Setup) -> Self {
         let api = Api::start().await;
         api.apply_examples();
         let authority = Authority::new();
         let [member, admin, operator_files] = ["member/berth-1", "admin/eve", "operator/one"]
             .map(|name| authority.issue(name, api.folder.path()));
-        let setup = Setup::default().client_tls(&member, &admin);
+        let setup = setup.client_tls(&member, &admin);
         let cluster = tokio::task::spawn_blocking(move || Cluster::start_with(1, &setup)).await;
         let cluster = cluster.expect("no panic").expect("berthd");
         let options = Options {

@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 256;
 pub struct Description {
     /// A description, up to 256 bytes, shown by `whohas`; '' removes it
     #[arg(long = "description", value_name = "TEXT", value_parser = text)]
-    description: Option<String>,
+    pub description: Option<String>,
 }
 
 /// Validates a description and normalizes its whitespace.

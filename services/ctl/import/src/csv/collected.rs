@@ -55,6 +55,8 @@ pub(super) struct Prepared {
     pub request: v1::ImportRowsRequest,
     pub rows: Vec<Row>,
     pub notes: Vec<String>,
+    /// Maps an index into `rows` to a note that is shown only if the import creates that row.
+    pub notes_if_new: HashMap<u32, String>,
 }
 
 impl Collected {
@@ -302,6 +304,13 @@ impl Collected {
             ..Prepared::default()
         };
         for (place, (row, entry)) in (0..).zip(self.rows) {
+            if let Some(Entry::Claim {
+                note_if_new: Some(note),
+                ..
+            }) = &entry
+            {
+                prepared.notes_if_new.insert(place, note.clone());
+            }
             if let Some(entry) = entry {
                 entry.add_to(&mut prepared.request, place);
             }

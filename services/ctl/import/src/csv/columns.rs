@@ -53,6 +53,10 @@ pub(super) enum Column {
     Cluster,
     Policy,
     SecurityGroups,
+    EgressSelector,
+    EgressDestinations,
+    EgressExcept,
+    EgressPortsPerNode,
     /// A computed or transient value in an export, such as a count or a state. It is ignored
     /// without a warning.
     Derived,
@@ -111,11 +115,16 @@ const NAMES: &[(Column, &str)] = &[
     (Column::Cluster, "cluster"),
     (Column::Policy, "policy"),
     (Column::SecurityGroups, "securitygroups"),
+    (Column::EgressSelector, "egressspecpodselector"),
+    (Column::EgressDestinations, "egressspecdestinations"),
+    (Column::EgressExcept, "egressspecexcept"),
+    (Column::EgressPortsPerNode, "egressspecportspernode"),
     (
         Column::Derived,
         "id revision size free idle bound held excluded other state node endsin endsinms awaits awaitsms generation holder holderpod \
          lostto lostsincems releaseatms children utilization depth created lastupdated assigned \
-         available availableipaddresscount availableipv4addresses mastersubnet warnings",
+         available availableipaddresscount availableipv4addresses mastersubnet warnings \
+         egressannouncers egressannouncing egressisending egressunready",
     ),
 ];
 

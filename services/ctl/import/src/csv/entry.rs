@@ -2,6 +2,7 @@
 
 mod cells;
 mod date;
+mod egress;
 pub(super) mod implied;
 mod reservation;
 mod subnet;
@@ -34,7 +35,11 @@ pub(super) enum Entry {
     /// above the table.
     Implied(Box<v1::CreateVSwitchRequest>, Origin),
     Reservation(Reservation),
-    Claim(v1::ImportClaimRequest),
+    Claim {
+        request: v1::ImportClaimRequest,
+        /// A note for the report, which is shown only if the claim does not exist yet.
+        note_if_new: Option<String>,
+    },
     Skipped {
         kind: &'static str,
         name: String,
@@ -252,7 +257,10 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>
     {
         entries.push(subnet);
     }
-    entries.push(Entry::Claim(v1::ImportClaimRequest {
+    let note_if_new = v1::is_egress_claim(&name)
+        .then(|| egress::completion_note(cells, &name))
+        .transpose()?;
+    let request = v1::ImportClaimRequest {
         row: 0,
         name,
         vswitch: cells.vswitch()?,
@@ -260,7 +268,11 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>
         policy: cells.one(Column::Policy)?.to_lowercase(),
         security_groups: split_list(cells.one(Column::SecurityGroups)?),
         description: cells.all(Column::Description).join("; "),
-    }));
+    };
+    entries.push(Entry::Claim {
+        request,
+        note_if_new,
+    });
     Ok(entries)
 }
 
@@ -281,7 +293,7 @@ impl Entry {
                 ("subnet", self.settings().map(label).unwrap_or_default())
             }
             Self::Reservation(inner) => ("reservation", inner.request.range.clone()),
-            Self::Claim(inner) => ("claim", inner.name.clone()),
+            Self::Claim { request, .. } => ("claim", request.name.clone()),
             Self::Skipped { kind, name, .. } => (kind, name.clone()),
         }
     }
@@ -326,7 +338,9 @@ impl Entry {
                 row,
                 ..inner.request
             }),
-            Self::Claim(inner) => request.claims.push(v1::ImportClaimRequest { row, ..inner }),
+            Self::Claim { request: inner, .. } => {
+                request.claims.push(v1::ImportClaimRequest { row, ..inner })
+            }
             Self::Skipped { .. } => {}
         }
     }

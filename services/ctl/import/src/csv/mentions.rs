@@ -183,7 +183,7 @@ fn unavailable_to_pods(
     for entry in entries(rows) {
         match entry {
             Entry::Reservation(reservation) => kept.push(reservation.range),
-            Entry::Claim(claim) => texts.extend(&claim.addresses),
+            Entry::Claim { request, .. } => texts.extend(&request.addresses),
             _ => {}
         }
         if let Some(new) = entry.settings() {

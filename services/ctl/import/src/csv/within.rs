@@ -49,7 +49,7 @@ impl Within {
     fn entry(&self, entry: Entry) -> Option<Entry> {
         let ranges = match &entry {
             Entry::Reservation(inner) => vec![inner.range],
-            Entry::Claim(inner) => addresses(&inner.addresses),
+            Entry::Claim { request, .. } => addresses(&request.addresses),
             Entry::Skipped { name, prefixes, .. } if prefixes.is_empty() => {
                 addresses(std::slice::from_ref(name))
             }

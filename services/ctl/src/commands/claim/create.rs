@@ -1,10 +1,12 @@
-//! Implements `berthctl claim create`, which reserves a static address. The claim is either for one
-//! pod, or for a key that pods request with the annotation `berth.io/claim`.
+//! Implements `berthctl claim create`, which reserves a static address. The claim is for one
+//! pod, for a key that pods request with the annotation `berth.io/claim`, or for the outgoing calls
+//! of many pods.
 
 use berth_conventions::output::note;
 use berth_proto::v1;
 use clap::Args;
 
+use super::egress;
 use crate::commands::allocation::pod::PodName;
 use berthctl_common::error::Error;
 use berthctl_common::options::change::Change;
@@ -18,17 +20,21 @@ Examples:
   berthctl claim create shop/db-0 --vswitch zone-a --vswitch zone-a-more
   berthctl claim create shop/db-0@net1 --vswitch storage
   berthctl claim create shop/key=vip --vswitch zone-a --address 10.0.3.10-10.0.3.20
+  berthctl claim create shop/egress=partner --vswitch office --address 198.51.100.130 --pod-labels app=billing
+  berthctl claim create shop/egress=all --vswitch office --all-pods --except 10.20.0.0/16
 
-The last example creates a claim for any one pod at a time in the namespace that has the annotation berth.io/claim=vip.
+shop/key=vip is a claim for any one pod at a time in the namespace that has the annotation berth.io/claim=vip.
+shop/egress=partner is an egress claim: hosts outside the cluster see its address as the source of the selected pods' calls.
+It needs an announced vSwitch and the overlay.
 For the pods of a Deployment, use a template: `berthctl claim template set`.";
 
-/// Create a claim, which reserves a static address for a pod or for a key that pods request by
-/// annotation. The pod need not exist yet
+/// Create a claim, which reserves a static address for a pod, for a key that pods request by
+/// annotation, or for the outgoing calls of many pods. The pods need not exist yet
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Create {
-    /// The pod (NAMESPACE/NAME), one of its secondary interfaces (NAMESPACE/NAME@INTERFACE), or a
-    /// key (NAMESPACE/key=KEY)
+    /// The pod (NAMESPACE/NAME), one of its secondary interfaces (NAMESPACE/NAME@INTERFACE), a key
+    /// (NAMESPACE/key=KEY), or an egress claim's name (NAMESPACE/egress=NAME)
     pod: PodName,
     /// The name of the Kubernetes cluster, if this Berth installation serves several
     #[arg(long, value_name = "NAME", default_value = "default")]
@@ -54,40 +60,76 @@ pub struct Create {
     description: berthctl_common::options::description::Description,
     #[command(flatten)]
     change: Change,
+    #[command(flatten)]
+    egress: egress::Settings,
 }
 
 // === impl Create ===
 
 impl Create {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let (pod, key) = match self.pod.name.strip_prefix("key=") {
-            Some(key) => (String::new(), key.to_owned()),
-            None => (self.pod.name, String::new()),
+        let name = format!("{}/{}", self.cluster, self.pod);
+        let made = if v1::is_egress_claim(&name) {
+            self.egress
+                .create(session, self.to_egress_request(name)?)
+                .await?
+        } else if self.egress.is_given() {
+            return Err(egress::not_an_egress_claim(&name));
+        } else {
+            let client = session.client_with_long_timeout();
+            client.create_claim(self.to_request()).await?
         };
-        let mut vswitches = self.vswitches.into_iter();
-        let request = v1::CreateClaimRequest {
-            change: Some(self.change.to_wire()),
-            cluster: self.cluster,
-            namespace: self.pod.namespace,
-            pod,
-            vswitch: vswitches.next().unwrap_or_default(),
-            addresses: self.addresses,
-            policy: self.policy,
-            key,
-            security_groups: self.security_groups,
-            other_vswitches: vswitches.collect(),
-            declared_wall_ms: 0,
-        };
-        let made = session
-            .client_with_long_timeout()
-            .create_claim(request)
-            .await?;
         let made = self
             .description
             .apply_to_claim(session, made, &self.change)
             .await?;
         warn_of_new_address(session, &made).await;
         Ok(Box::new(made))
+    }
+
+    fn to_request(&self) -> v1::CreateClaimRequest {
+        let (pod, key) = match self.pod.name.strip_prefix("key=") {
+            Some(key) => (String::new(), key.to_owned()),
+            None => (self.pod.name.clone(), String::new()),
+        };
+        let mut vswitches = self.vswitches.iter().cloned();
+        v1::CreateClaimRequest {
+            change: Some(self.change.to_wire()),
+            cluster: self.cluster.clone(),
+            namespace: self.pod.namespace.clone(),
+            pod,
+            vswitch: vswitches.next().unwrap_or_default(),
+            addresses: self.addresses.clone(),
+            policy: self.policy.clone(),
+            key,
+            security_groups: self.security_groups.clone(),
+            other_vswitches: vswitches.collect(),
+            declared_wall_ms: 0,
+        }
+    }
+
+    /// Builds the request for an egress claim, still without its spec. Fails if the command line has
+    /// an option that such a claim cannot have.
+    fn to_egress_request(&self, name: String) -> Result<v1::SetEgressClaimRequest, Error> {
+        if !["never", "keep"].contains(&self.policy.trim().to_lowercase().as_str()) {
+            return Err(Error::with_remedy(
+                "an egress claim keeps its address until it is deleted",
+                "leave out --policy",
+            ));
+        }
+        if !self.security_groups.is_empty() {
+            return Err(Error::with_remedy(
+                "an egress claim's address is not on an ENI",
+                "leave out --security-group",
+            ));
+        }
+        Ok(v1::SetEgressClaimRequest {
+            change: Some(self.change.to_wire()),
+            name,
+            vswitches: self.vswitches.clone(),
+            addresses: self.addresses.clone(),
+            spec: None,
+        })
     }
 }
 

@@ -37,7 +37,7 @@ fn no_template(text: &str) -> String {
 
 fn no_claim(text: &str) -> String {
     format!(
-        "{text:?} is not a valid claim name; write NAMESPACE/POD or CLUSTER/NAMESPACE/POD (NAMESPACE/key=KEY for a key), as `berthctl claim list` shows them"
+        "{text:?} is not a valid claim name; write NAMESPACE/POD or CLUSTER/NAMESPACE/POD (NAMESPACE/key=KEY for a key, NAMESPACE/egress=NAME for an egress claim), as `berthctl claim list` shows them"
     )
 }
 

@@ -16,8 +16,10 @@ use berthctl_common::time::Moment;
 
 mod bgp;
 mod cloud;
+mod egress;
 pub use bgp::*;
 pub use cloud::*;
+pub use egress::egress_claim;
 
 /// 2026-01-31T14:02:11.250Z
 const WALL_MS: u64 = 1_769_868_131_250;

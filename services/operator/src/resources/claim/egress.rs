@@ -1,7 +1,11 @@
 //! Handles the `egress` field of an `IPClaim`, which declares a source address that the selected
 //! pods share for outgoing connections.
 
-use berth_proto::v1::{EgressSpec, EgressStatus, SetEgressClaimRequest};
+use std::collections::HashMap;
+
+use berth_proto::v1::{
+    ClusterStatusRequest, EgressSpec, EgressStatus, PortBlock, SetEgressClaimRequest,
+};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -13,12 +17,15 @@ use crate::resources::spec::{Problem, Row, Spec, Target};
 /// The most pod names to list in the object's status, to keep it small. `berthctl claim show` lists
 /// the rest.
 const PODS_MAX: usize = 100;
+/// The cluster version from which the servers store the list `except`.
+const EXCEPT_VERSION: u32 = 12;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Egress {
     pod_selector: Option<LabelSelector>,
     destinations: Vec<String>,
+    except: Vec<String>,
     ports_per_node: u32,
 }
 
@@ -26,6 +33,39 @@ impl Egress {
     /// Returns the pod selector in the text form that `kubectl --selector` accepts.
     pub fn selector(&self) -> Result<String, Problem> {
         Ok(selector_text("egress.podSelector", &self.pod_selector)?.unwrap_or_default())
+    }
+
+    /// Returns true if `except` names a host. The servers ignore empty items and separators.
+    fn has_exceptions(&self) -> bool {
+        self.except
+            .iter()
+            .any(|item| item.contains(char::is_alphanumeric))
+    }
+
+    /// Returns true if the ledger's `row` lacks the list `except`. That happens if an operator of
+    /// release 0.8.0, which ignores the field, has applied the object during an upgrade.
+    pub fn is_incomplete(&self, row: &Row) -> bool {
+        self.has_exceptions() && row.settings["egress"]["except"].is_null()
+    }
+
+    /// Fails if the servers cannot store the list `except`.
+    ///
+    /// This is checked first, because a server of release 0.8.0 would apply the rest of the spec
+    /// without an error. The hosts that were meant to be left out would then see the address.
+    async fn check_version(&self, at: &Target<'_>) -> Result<(), Problem> {
+        if !self.has_exceptions() {
+            return Ok(());
+        }
+        let status = at.berth.cluster_status(ClusterStatusRequest {}).await?;
+        let current = status.cluster_version;
+        if current < EXCEPT_VERSION {
+            let message = format!(
+                "egress.except needs cluster version {EXCEPT_VERSION}, but the cluster is at {current}, so this spec is not applied yet; \
+                 upgrade all servers to 0.9.0 or later (see `berthctl version show`), or remove the field"
+            );
+            return Err(Problem::new("ClusterVersion", message));
+        }
+        Ok(())
     }
 
     pub async fn put(
@@ -44,6 +84,7 @@ impl Egress {
             );
             return Err(Problem::new("Conflict", message));
         }
+        self.check_version(at).await?;
         let request = SetEgressClaimRequest {
             change: at.change(),
             name: claim.name(at),
@@ -53,6 +94,7 @@ impl Egress {
                 pod_selector: self.selector()?,
                 destinations: self.destinations.clone(),
                 ports_per_node: self.ports_per_node,
+                except: self.except.clone(),
             }),
         };
         at.berth.set_egress_claim(request).await?;
@@ -67,14 +109,102 @@ pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     row.settings["egress"] = json!({
         "podSelector": spec.pod_selector, "destinations": spec.destinations, "portsPerNode": spec.ports_per_node, "deleted": state.is_ending,
     });
+    // An empty list is left out, so that the digest of the settings stays as release 0.8.0 wrote it
+    // into the object's status. Otherwise an upgrade would apply every object again.
+    if !spec.except.is_empty() {
+        row.settings["egress"]["except"] = spec.except.into();
+    }
     let pods = state.pods.iter().take(PODS_MAX).map(|pod| &pod.name);
-    let nodes = state.blocks.iter().map(|block| {
-        json!({"name": block.node, "ports": format!("{}-{}", block.first_port, block.last_port)})
-    });
     row.status["state"] = "egress".into();
     row.status["node"] = state.announcing.join(",").into();
     row.status["egress"] = json!({
-        "pods": Vec::from_iter(pods), "nodes": Value::from_iter(nodes), "announcers": state.announcers,
+        "pods": Vec::from_iter(pods), "nodes": ports_by_node(state.blocks), "announcers": state.announcers,
     });
     row.unservable = Some(state.unready).filter(|why| !why.is_empty());
+}
+
+/// Returns the status field `egress.nodes`, which has one entry for each node, in the order of their
+/// lowest ports. A node's adjacent blocks are merged, and its ranges are joined with commas.
+fn ports_by_node(mut blocks: Vec<PortBlock>) -> Value {
+    blocks.sort_by_key(|block| block.first_port);
+    let mut nodes = HashMap::<String, Vec<[u32; 2]>>::new();
+    for block in blocks {
+        let ranges = nodes.entry(block.node).or_default();
+        match ranges.last_mut() {
+            Some([_, last]) if *last + 1 == block.first_port => *last = block.last_port,
+            _ => ranges.push([block.first_port, block.last_port]),
+        }
+    }
+    let mut nodes = Vec::from_iter(nodes);
+    nodes.sort_by_key(|(_, ranges)| ranges.first().copied());
+    Value::from_iter(nodes.into_iter().map(|(name, ranges)| {
+        let texts = Vec::from_iter(ranges.iter().map(|[first, last]| format!("{first}-{last}")));
+        json!({"name": name, "ports": texts.join(",")})
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::v1::{Claim, EgressSpec, EgressStatus, PortBlock};
+    use serde_json::json;
+
+    use super::{Egress, Row};
+
+    fn row(except: &[&str], blocks: Vec<PortBlock>) -> Row {
+        let spec = EgressSpec {
+            except: Vec::from_iter(except.iter().map(ToString::to_string)),
+            ports_per_node: 2_016,
+            ..EgressSpec::default()
+        };
+        let status = EgressStatus {
+            spec: Some(spec),
+            blocks,
+            ..EgressStatus::default()
+        };
+        Row::from(Claim {
+            egress: Some(Box::new(status)),
+            ..Claim::default()
+        })
+    }
+
+    /// Promise: a claim without exceptions has the settings that release 0.8.0 hashed, so an upgrade
+    /// applies no object again. A claim with exceptions has other settings.
+    #[test]
+    fn an_upgrade_keeps_the_digest() {
+        let released =
+            json!({"podSelector": "", "destinations": [], "portsPerNode": 2016, "deleted": false});
+        assert_eq!(row(&[], Vec::new()).settings["egress"], released);
+        assert_ne!(
+            row(&["10.0.0.0/8"], Vec::new()).settings["egress"],
+            released
+        );
+    }
+
+    /// Promise: an object is applied again if the ledger lacks its exceptions, and only then.
+    #[test]
+    fn ignored_exceptions_are_applied_again() {
+        let declared = |item: &str| Egress {
+            except: vec![item.to_owned()],
+            ..Egress::default()
+        };
+        let without = row(&[], Vec::new());
+        assert!(declared("10.0.0.1").is_incomplete(&without));
+        assert!(!declared("10.0.0.1").is_incomplete(&row(&["10.0.0.1/32"], Vec::new())));
+        assert!(!declared(" ,").is_incomplete(&without));
+    }
+
+    /// Promise: the status has one entry for each node, however many blocks the node has.
+    #[test]
+    fn a_node_has_one_entry() {
+        let blocks = [("b", 1_056), ("b", 1_024), ("a", 1_088), ("b", 1_120)];
+        let blocks = blocks.map(|(node, first_port)| PortBlock {
+            node: node.to_owned(),
+            first_port,
+            last_port: first_port + 31,
+        });
+        assert_eq!(
+            row(&[], blocks.into()).status["egress"]["nodes"],
+            json!([{"name": "b", "ports": "1024-1087,1120-1151"}, {"name": "a", "ports": "1088-1119"}])
+        );
+    }
 }

@@ -13,12 +13,14 @@ use crate::output::table;
 
 /// The JSON fields that were added to a list in a later release, oldest first. Their columns come
 /// after all others, so that scripts that read CSV columns by position keep working.
-const ADDED_FIELDS: [&str; 5] = [
+const ADDED_FIELDS: [&str; 7] = [
     "last_holding",
     "outside.routers",
     "endpoint.macs",
     "other_network",
     "beside",
+    "egress.spec.except",
+    "egress.draining_blocks",
 ];
 
 /// The table rows of a list, together with the key under which the list's JSON stores the same

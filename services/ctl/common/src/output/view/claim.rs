@@ -1,6 +1,7 @@
 //! Displays claims. A claim reserves static addresses, so that they survive pod restarts. It serves
 //! either one pod or several pods in turn.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_proto::v1;
@@ -51,11 +52,18 @@ impl Item for v1::Claim {
     }
 
     fn in_full(&self) -> String {
-        let egress = self
-            .egress
-            .as_deref()
-            .map(egress_fields)
-            .unwrap_or_default();
+        let egress = match &self.egress {
+            Some(status) => egress_fields(status),
+            // An imported egress claim has only its address.
+            None if v1::is_egress_claim(&self.name) => {
+                let name = &self.name;
+                let why = format!(
+                    "it selects no pods yet; run `berthctl claim set {name} --pod-labels SELECTOR`"
+                );
+                vec![("not ready", why)]
+            }
+            None => Vec::new(),
+        };
         let own = [
             ("name", self.name.clone()),
             ("description", self.description.clone()),
@@ -94,10 +102,6 @@ fn egress_fields(egress: &v1::EgressStatus) -> Vec<(&'static str, String)> {
         .pods
         .iter()
         .map(|pod| format!("{} on {}", pod.name, pod.node));
-    let blocks = egress
-        .blocks
-        .iter()
-        .map(|block| format!("{}-{} on {}", block.first_port, block.last_port, block.node));
     let ending = if egress.is_ending {
         "once its nodes have confirmed"
     } else {
@@ -106,14 +110,40 @@ fn egress_fields(egress: &v1::EgressStatus) -> Vec<(&'static str, String)> {
     vec![
         ("selects", selector.to_owned()),
         ("destinations", spec.destinations.join(", ")),
+        ("except", spec.except.join(", ")),
         ("pods", Vec::from_iter(pods).join(", ")),
         ("ports per node", spec.ports_per_node.to_string()),
-        ("ports", Vec::from_iter(blocks).join(", ")),
+        ("ports", ports_by_node(&egress.blocks)),
+        ("draining ports", ports_by_node(&egress.draining_blocks)),
         ("announced by", egress.announcing.join(", ")),
         ("announcers", egress.announcers.join(", ")),
         ("not ready", egress.unready.clone()),
         ("ends", ending.to_owned()),
     ]
+}
+
+/// Formats one line for each node, such as "1024-5055, 9088-11103 on worker-1 (6048 ports)". A
+/// node's adjacent blocks are shown as one range.
+fn ports_by_node(blocks: &[v1::PortBlock]) -> String {
+    let mut blocks = Vec::from_iter(blocks);
+    blocks.sort_by_key(|block| block.first_port);
+    let mut nodes = BTreeMap::<&str, Vec<[u32; 2]>>::new();
+    for block in blocks {
+        let ranges = nodes.entry(&block.node).or_default();
+        match ranges.last_mut() {
+            Some([_, last]) if *last + 1 == block.first_port => *last = block.last_port,
+            _ => ranges.push([block.first_port, block.last_port]),
+        }
+    }
+    let lines = nodes.iter().map(|(node, ranges)| {
+        let total: usize = ranges
+            .iter()
+            .map(|&[first, last]| (first..=last).count())
+            .sum();
+        let texts = Vec::from_iter(ranges.iter().map(|[first, last]| format!("{first}-{last}")));
+        format!("{} on {node} ({total} ports)", texts.join(", "))
+    });
+    Vec::from_iter(lines).join("\n")
 }
 
 fn in_cloud(claim: &v1::Claim) -> &'static str {
