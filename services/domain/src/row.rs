@@ -42,8 +42,8 @@ pub use change::{Change, Record};
 pub use claim::{Claim, ClaimState, LastUse, LifeCycle, Lost, Migration, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
 pub use egress::{
-    Announcer, BlockState, EGRESS_PORTS, Egress, EgressSpec, PORTS_PER_NODE, PORTS_PER_NODE_MIN,
-    PortBlock, PortRange,
+    Announcer, BlockState, BlocksChange, EGRESS_PORTS, Egress, EgressSpec, PORTS_PER_NODE,
+    PORTS_PER_NODE_MIN, PortBlock, PortRange,
 };
 pub use endpoint::NodeEndpoint;
 pub use eni::{Eni, EniKind, EniState, LateDetach, NO_NODE};

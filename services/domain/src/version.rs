@@ -105,6 +105,7 @@ pub const V10: ClusterVersion = ClusterVersion(10);
 /// - egress claims.
 pub const V11: ClusterVersion = ClusterVersion(11);
 /// Cluster version 12 added:
+/// - several port blocks for a node of an egress claim, and that claim's list `except`,
 /// - a second IP family for an existing vSwitch, and
 /// - an address of that family for the vSwitch's older claims (`move-claim`).
 pub const V12: ClusterVersion = ClusterVersion(12);

@@ -1,6 +1,8 @@
 //! Changes an egress claim, which is an address that pods share for outgoing connections. Each node
-//! uses its own block of source ports on that address. A block is freed only after its node has
+//! uses its own blocks of source ports on that address. A block is freed only after its node has
 //! confirmed that it no longer uses the block, or is known to be dead.
+
+mod blocks;
 
 use super::{Context, Decided, Decision, delete_claim, ending, extend_claim, invalid, recovering};
 use crate::address::NetworkKind;
@@ -8,17 +10,21 @@ use crate::command::{Command, EgressChange, SetEgress};
 use crate::id::NodeId;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{
-    Announcer, BlockState, Change, Claim, EGRESS_PORTS, Egress, EgressSpec, PORTS_PER_NODE_MIN,
-    Policy, PortBlock, PortRange, VSwitch,
+    Announcer, BlockState, BlocksChange, Change, Claim, EGRESS_PORTS, Egress, EgressSpec,
+    PORTS_PER_NODE_MIN, Policy, VSwitch,
 };
+use crate::version::V12;
 use std::sync::Arc;
 
 /// The maximum number of nodes that announce one egress address. Only the leader can appoint new
 /// ones. With three, the address stays reachable even if two of them fail while there is no leader.
 pub const ANNOUNCERS_MAX: usize = 3;
 /// The maximum number of destinations of an egress claim. It keeps the row small, because every
-/// change of a port block stores the whole row twice in the history.
+/// change of its announcers stores the whole row twice in the history.
 const DESTINATIONS_MAX: usize = 256;
+/// The longest cooling period of a drained block. The tracked connections in such a block have
+/// already expired, and another node is waiting for it.
+const DRAINED_COOLING_MS: u64 = 2_000;
 
 pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
     let claim = extend_claim::find_claim(context, command.claim)?;
@@ -39,10 +45,10 @@ pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
             egress.spec = spec.clone();
             egress.is_ending = false;
         }
-        EgressChange::Grant(node) => grant(context, claim, &mut egress, *node)?,
+        EgressChange::Grant(node) => blocks::grant(context, claim, &mut egress, *node)?,
         EgressChange::Revoke(node) => {
             for block in &mut egress.blocks {
-                if block.node == *node && block.state == BlockState::Granted {
+                if block.node == *node && block.is_in_use() {
                     block.state = BlockState::Revoked;
                     egress.revoked_at = context.revision;
                 }
@@ -56,7 +62,7 @@ pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
         } => {
             let open = context.ledger.open_session(*node);
             if open.is_some_and(|row| row.epoch == *session) && *seen >= egress.revoked_at {
-                free_revoked(&mut egress, *node, cooling);
+                free_revoked(&mut egress, *node, context.now_ms, cooling_ms);
             }
         }
         EgressChange::NodeDead(node) => {
@@ -71,7 +77,19 @@ pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
                 egress.former_announcers.retain(|former| former != node);
             }
         }
-        EgressChange::Reported { node, ports } => adopt(context, &mut egress, *node, *ports)?,
+        EgressChange::Reported { node, ports } => {
+            blocks::adopt_single(context, &mut egress, *node, *ports)?
+        }
+        EgressChange::ReportedAll { node, blocks } => {
+            blocks::adopt(context, &mut egress, *node, blocks)?
+        }
+        EgressChange::Add { node, ports } => {
+            blocks::add(context, claim, &mut egress, *node, *ports)?
+        }
+        EgressChange::Drain { node, ports } => blocks::drain(context, &mut egress, *node, *ports)?,
+        EgressChange::Return { node, ports, seen } => {
+            blocks::take_back(context, &mut egress, *node, *ports, *seen)?
+        }
     }
     Ok(store(context, claim, egress))
 }
@@ -93,11 +111,7 @@ fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
         delete_claim::cool(context, &mut changes, claim);
         changes.push(ending::claim_removal(claim));
     } else if claim.egress.as_deref() != Some(&egress) {
-        let after = Claim {
-            egress: Some(Arc::new(egress)),
-            ..(**claim).clone()
-        };
-        changes.push(ending::claim_change(claim, after));
+        changes.push(smallest_change(context, claim, egress));
     }
     Decision {
         changes,
@@ -105,46 +119,26 @@ fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
     }
 }
 
+/// Returns the change that gives the claim this state. If only port blocks differ, the change lists
+/// only those.
+fn smallest_change(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Change {
+    if context.ledger.version() >= V12
+        && let Some(change) = BlocksChange::between(claim, &egress)
+    {
+        return Change::PortBlocks(Arc::new(change));
+    }
+    let after = Claim {
+        egress: Some(Arc::new(egress)),
+        ..(**claim).clone()
+    };
+    ending::claim_change(claim, after)
+}
+
 fn check_all_reported(context: &Context) -> Result<(), Refusal> {
     match context.ledger.unreported_nodes().next() {
         Some(silent) => recovering::check_node_reported(context, silent.id),
         None => recovering::check_not_recovering(context),
     }
-}
-
-fn grant(
-    context: &Context,
-    claim: &Claim,
-    egress: &mut Egress,
-    node: NodeId,
-) -> Result<(), Refusal> {
-    context.node(node)?;
-    if egress.is_ending || egress.block_of(node).is_some() {
-        return Ok(());
-    }
-    check_all_reported(context)?;
-    let ports = egress.free_ports(node, context.now_ms).ok_or_else(|| Refusal::InUse {
-        what: "claim",
-        name: claim.name.to_string(),
-        by: "all its blocks of ports are taken or cooling; lower its portsPerNode, or run its pods on fewer nodes".into(),
-    })?;
-    egress.blocks.retain(|block| match block.state {
-        BlockState::Cooling(until_ms) => context.now_ms < until_ms,
-        _ => true,
-    });
-    insert(egress, node, ports);
-    Ok(())
-}
-
-/// Grants these ports to the node, and removes all blocks that overlap them.
-fn insert(egress: &mut Egress, node: NodeId, ports: PortRange) {
-    egress.blocks.retain(|block| !block.ports.overlaps(ports));
-    egress.blocks.push(PortBlock {
-        ports,
-        node,
-        state: BlockState::Granted,
-    });
-    egress.blocks.sort_by_key(|block| block.ports);
 }
 
 fn announce(context: &Context, egress: &mut Egress, nodes: &[NodeId]) -> Result<(), Refusal> {
@@ -171,33 +165,16 @@ fn announce(context: &Context, egress: &mut Egress, nodes: &[NodeId]) -> Result<
     Ok(())
 }
 
-fn free_revoked(egress: &mut Egress, node: NodeId, cooling: BlockState) {
-    for block in &mut egress.blocks {
-        if block.node == node && block.state == BlockState::Revoked {
-            block.state = cooling;
-        }
+fn free_revoked(egress: &mut Egress, node: NodeId, now_ms: u64, cooling_ms: u64) {
+    for block in egress.blocks.iter_mut().filter(|block| block.node == node) {
+        let cooling_ms = match block.state {
+            BlockState::Revoked => cooling_ms,
+            BlockState::Drained => cooling_ms.min(DRAINED_COOLING_MS),
+            _ => continue,
+        };
+        block.state = BlockState::Cooling(now_ms.saturating_add(cooling_ms));
     }
     egress.former_announcers.retain(|former| *former != node);
-}
-
-/// Records the port block that a node reports after a recovery, and drops any stored blocks that
-/// overlap it. That is safe, because the node was granted these ports only after their previous
-/// users had given them up.
-fn adopt(
-    context: &Context,
-    egress: &mut Egress,
-    node: NodeId,
-    ports: PortRange,
-) -> Result<(), Refusal> {
-    if ports.size() < PORTS_PER_NODE_MIN {
-        return Err(invalid("ports", format!("{ports} is no block")));
-    }
-    let recovery = context.ledger.recovery();
-    if recovery.is_some_and(|row| row.waiting.contains(&node)) {
-        egress.blocks.retain(|block| block.node != node);
-        insert(egress, node, ports);
-    }
-    Ok(())
 }
 
 /// Validates an egress claim's settings. Callers can use this to reject invalid settings before

@@ -22,9 +22,10 @@ stored! {
     pub enum EgressChange {
         /// Sets the claim's settings, and cancels its deletion if that is pending.
         Configure(spec: EgressSpec = 1) = 1 hashed 1,
-        /// Grants the node a block of source ports, which the ledger chooses.
+        /// Grants the node a block of source ports, which the ledger chooses. From cluster version
+        /// 12 on, the leader uses `Add` instead.
         Grant(node: NodeId = 1) = 2 hashed 2,
-        /// Requires the node to stop using its block of source ports.
+        /// Requires the node to stop using all its blocks of source ports.
         Revoke(node: NodeId = 1) = 3 hashed 3,
         /// Sets the nodes that announce the address. Existing announcers keep their order, and new
         /// ones are added after them.
@@ -38,14 +39,40 @@ stored! {
             seen: Revision = 3,
         } = 5 hashed 5,
         /// The node was removed, or an administrator has confirmed that it is off. It loses its
-        /// port block and its role as announcer.
+        /// port blocks and its role as announcer.
         NodeDead(node: NodeId = 1) = 6 hashed 6,
         /// After a recovery, the node reports that it has this port block. The report overrides the
-        /// ledger if the recovery is still waiting for that node.
+        /// ledger if the recovery is still waiting for that node. From cluster version 12 on, the
+        /// leader uses `ReportedAll` instead.
         Reported {
             node: NodeId = 1,
             ports: PortRange = 2,
         } = 7 hashed 7,
+        /// Grants the node these ports, in addition to those that it has. Each port must be free,
+        /// or have been this node's last.
+        Add {
+            node: NodeId = 1,
+            ports: PortRange = 2,
+        } = 8 hashed 8,
+        /// Tells the node to give no new connection these ports, which must be part of one granted
+        /// block. It has no effect if the node would be left without a granted block.
+        Drain {
+            node: NodeId = 1,
+            ports: PortRange = 2,
+        } = 9 hashed 9,
+        /// Takes these ports from the node, because no connection uses them any more. They must be
+        /// part of one draining block.
+        Return {
+            node: NodeId = 1,
+            ports: PortRange = 2,
+            /// The revision that the node had applied when it found the ports unused.
+            seen: Revision = 3,
+        } = 10 hashed 10,
+        /// Like `Reported`, but for a node with any number of port blocks.
+        ReportedAll {
+            node: NodeId = 1,
+            blocks: Vec<PortRange> = 2,
+        } = 11 hashed 11,
     }
 }
 
@@ -54,7 +81,17 @@ impl EgressChange {
     pub(super) fn min_version(&self) -> ClusterVersion {
         match self {
             Self::Configure(spec) if !spec.except.is_empty() => V12,
-            _ => V11,
+            Self::Add { .. }
+            | Self::Drain { .. }
+            | Self::Return { .. }
+            | Self::ReportedAll { .. } => V12,
+            Self::Configure(_)
+            | Self::Grant(_)
+            | Self::Revoke(_)
+            | Self::Announce(_)
+            | Self::Confirm { .. }
+            | Self::NodeDead(_)
+            | Self::Reported { .. } => V11,
         }
     }
 }

@@ -64,6 +64,12 @@ impl Ledger {
                 self.install_allocation(key, after.as_ref());
             }
             Change::Claim { id, after, .. } => self.claims.set(*id, after.clone()),
+            Change::PortBlocks(change) => {
+                let after = self
+                    .claim(change.claim)
+                    .map(|row| Arc::new(change.apply_to(row)));
+                self.claims.set(change.claim, after);
+            }
             Change::Node { id, after, .. } => self.install_node(*id, after.clone()),
             Change::VSwitch { id, after, .. } => self.install_vswitch(*id, after.as_ref()),
             Change::Tombstone { key, after, .. } => {

@@ -2,9 +2,9 @@
 //! are generated from the table of row kinds at the end of this file.
 
 use super::{
-    Acknowledgement, AddressState, Allocation, BgpPeer, Claim, ClaimTemplate, Cluster, Eni,
-    Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery, RequestResult, Session,
-    Stray, Tombstone, VSwitch,
+    Acknowledgement, AddressState, Allocation, BgpPeer, BlocksChange, Claim, ClaimTemplate,
+    Cluster, Eni, Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery,
+    RequestResult, Session, Stray, Tombstone, VSwitch,
 };
 use crate::id::*;
 use crate::ledger::SnapshotHeader;
@@ -55,6 +55,8 @@ macro_rules! kinds {
                     /// Whether the node's report is outstanding after the change.
                     after: bool = 3,
                 } = 11 hashed 10,
+                /// A change of an egress claim that concerns only some of its port blocks.
+                PortBlocks(change: Arc<BlocksChange>) = 594 hashed 194,
                 $($(#[$doc])* $kind {
                     $(
                         /// The key of the row that changed.
@@ -121,7 +123,7 @@ macro_rules! kinds {
                 match &mut key {
                     Self::Address { after, .. } => *after = None,
                     Self::Cluster { after, .. } => *after = Cluster::default(),
-                    Self::OwedReport { .. } => {}
+                    Self::OwedReport { .. } | Self::PortBlocks(_) => {}
                     $(Self::$kind { after, .. } => *after = None,)*
                 }
                 key

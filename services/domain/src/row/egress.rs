@@ -1,18 +1,20 @@
 //! The state of egress claims. An egress claim is an address that selected pods share for their
-//! outgoing connections. Each node gets its own block of source ports.
+//! outgoing connections. Each node gets its own blocks of source ports.
+
+mod blocks;
+
+pub use blocks::{BlockState, BlocksChange, PortBlock, PortRange};
 
 use super::LabelSelector;
 use crate::id::{NodeId, Revision};
-use crate::planted::{self, Planted};
 use crate::stored::stored;
 use ipnet::IpNet;
-use std::fmt;
 
 /// The lowest source port that a block may contain. Firewalls treat lower ports as server ports.
 const FIRST_PORT: u32 = 1_024;
 /// The number of source ports that can be divided into blocks for the nodes.
 pub const EGRESS_PORTS: u32 = (1 << 16) - FIRST_PORT;
-/// The default number of source ports in a node's block. It allows 32 nodes to share one address.
+/// The default number of source ports that a node starts with.
 pub const PORTS_PER_NODE: u32 = 2_016;
 /// The smallest allowed block of source ports. Nodes derive a routing table number by dividing a
 /// block's first port by this value.
@@ -58,38 +60,6 @@ stored! {
 }
 
 stored! {
-    /// A range of source ports of a shared egress address that is assigned to one node.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct PortBlock {
-        pub ports: PortRange = 1,
-        pub node: NodeId = 2,
-        pub state: BlockState = 3,
-    }
-}
-
-stored! {
-    /// An inclusive range of ports.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-    pub struct PortRange {
-        pub first: u16 = 1,
-        pub last: u16 = 2,
-    }
-}
-
-stored! {
-    /// The state of a node's block of source ports.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub enum BlockState {
-        /// The node uses the block for source NAT.
-        Granted = 1 hashed 1,
-        /// The node must stop using the block, but has not confirmed that yet.
-        Revoked = 2 hashed 2,
-        /// The block was released. Until this ledger time, only the same node can get it again.
-        Cooling(until_ms: u64 = 1) = 3 hashed 3,
-    }
-}
-
-stored! {
     /// A node that announces a shared egress address, so that it receives the reply packets and
     /// forwards them.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,13 +72,13 @@ stored! {
 }
 
 impl Egress {
-    /// Returns the port blocks that nodes currently use for source NAT.
+    /// Returns the port blocks that nodes use for new connections.
     pub fn granted(&self) -> impl Iterator<Item = &PortBlock> {
         let all = self.blocks.iter();
         all.filter(|block| block.state == BlockState::Granted)
     }
 
-    /// Returns the port block that this node currently uses for source NAT, if any.
+    /// Returns the first of the port blocks that this node uses for new connections, if it has any.
     pub fn block_of(&self, node: NodeId) -> Option<&PortBlock> {
         self.granted().find(|block| block.node == node)
     }
@@ -125,75 +95,57 @@ impl Egress {
     /// Returns true if the node has lost its port block or its role as announcer, and has not
     /// confirmed that yet.
     pub fn awaits_confirmation_from(&self, node: NodeId) -> bool {
-        let is_revoked =
-            |block: &PortBlock| block.node == node && block.state == BlockState::Revoked;
+        let is_revoked = |block: &PortBlock| block.node == node && block.awaits_confirmation();
         self.former_announcers.contains(&node) || self.blocks.iter().any(is_revoked)
-    }
-
-    /// Returns the number of port blocks that the address can be divided into.
-    pub fn capacity(&self) -> u32 {
-        EGRESS_PORTS / self.spec.ports_per_node
     }
 
     /// Returns a range of ports that this node could be granted at `now_ms`, or `None` if all are
     /// taken. The node's previous block is preferred, because no other node has used it since.
+    ///
+    /// Only [`crate::command::EgressChange::Grant`] chooses ports in this way.
     pub fn free_ports(&self, node: NodeId, now_ms: u64) -> Option<PortRange> {
         let size = self.spec.ports_per_node;
         let mut own = self.blocks.iter().filter(|block| block.node == node);
         if let Some(block) = own.find(|block| block.ports.size() == size) {
             return Some(block.ports);
         }
-        let is_taken = |block: &&PortBlock| match block.state {
-            BlockState::Granted => true,
-            BlockState::Revoked => !planted::has(Planted::RevokedBlockFree),
-            BlockState::Cooling(until_ms) => now_ms < until_ms,
-        };
-        let mut ranges = (0..self.capacity()).map(|place| {
+        let mut ranges = (0..EGRESS_PORTS / size).map(|place| {
             let first = FIRST_PORT + place * size;
             PortRange {
                 first: first as u16,
                 last: (first + size - 1) as u16,
             }
         });
-        let taken = Vec::from_iter(self.blocks.iter().filter(is_taken));
+        let taken = Vec::from_iter(self.blocks.iter().filter(|block| block.is_taken(now_ms)));
         ranges.find(|range| !taken.iter().any(|block| block.ports.overlaps(*range)))
+    }
+
+    /// Returns the ranges of ports that any node could be granted at `now_ms`, in ascending order.
+    pub fn free_ranges(&self, now_ms: u64) -> Vec<PortRange> {
+        let mut free = Vec::new();
+        let mut next = FIRST_PORT;
+        for block in self.blocks.iter().filter(|block| block.is_taken(now_ms)) {
+            free.extend(PortRange::between(next, block.ports.first.into()));
+            next = u32::from(block.ports.last) + 1;
+        }
+        free.extend(PortRange::between(next, FIRST_PORT + EGRESS_PORTS));
+        free
     }
 }
 
 impl EgressSpec {
-    /// Returns true if the two egress claims have a destination in common. An empty list matches
-    /// every destination.
+    /// Returns true if the two egress claims have a destination in common that neither excepts.
     pub fn overlaps(&self, other: &Self) -> bool {
-        let meets = |own: &IpNet| {
-            let mut others = other.destinations.iter();
-            others.any(|other| own.contains(other) || other.contains(own))
+        let excepted = IpNet::aggregate(&[&self.except[..], &other.except].concat());
+        let is_excepted = |network: &IpNet| excepted.iter().any(|wider| wider.contains(network));
+        let is_within = |network: &IpNet, spec: &Self| {
+            let mut destinations = spec.destinations.iter();
+            spec.destinations.is_empty() || destinations.any(|wider| wider.contains(network))
         };
-        self.destinations.is_empty()
-            || other.destinations.is_empty()
-            || self.destinations.iter().any(meets)
-    }
-}
-
-impl PortBlock {
-    /// Returns true if the node may still send from these ports.
-    pub fn is_held(&self) -> bool {
-        !matches!(self.state, BlockState::Cooling(_))
-    }
-}
-
-impl PortRange {
-    /// Returns the number of ports in the range.
-    pub fn size(self) -> u32 {
-        (u32::from(self.last) + 1).saturating_sub(self.first.into())
-    }
-
-    pub fn overlaps(self, other: Self) -> bool {
-        self.first <= other.last && other.first <= self.last
-    }
-}
-
-impl fmt::Display for PortRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.first, self.last)
+        // Of two networks that overlap, one contains the other. So it is enough to try each listed
+        // network.
+        let mut listed = self.destinations.iter().chain(&other.destinations);
+        self.destinations.is_empty() && other.destinations.is_empty()
+            || listed.any(|to| is_within(to, self) && is_within(to, other) && !is_excepted(to))
     }
 }

@@ -1,5 +1,6 @@
 //! Reports problems with egress claims, which give selected pods a shared source address.
 
+pub(crate) mod coverage;
 mod explain;
 
 pub use explain::{explain, names_a_claim};
@@ -30,7 +31,10 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         found.extend(
             fault.map(|message| Finding::new(Reason::EgressFailed, subject(name), message)),
         );
-        found.extend(blocks_low(name, egress));
+        let shortage = status.shortage.clone();
+        found.extend(
+            shortage.map(|message| Finding::new(Reason::EgressBlocksLow, subject(name), message)),
+        );
         found.extend(missing_family(ledger, claim));
         found.extend(not_served(ledger, backend.reads.facts(), name, egress));
         for pod in status.pods.values().flatten() {
@@ -76,17 +80,6 @@ fn subject(name: &ClaimName) -> Subject {
         namespace: name.namespace.to_string(),
         ..Subject::named("IPClaim", object)
     }
-}
-
-fn blocks_low(name: &ClaimName, egress: &Egress) -> Option<Finding> {
-    let held = egress.granted().count() as u32;
-    let capacity = egress.capacity();
-    let message = format!(
-        "nodes hold {held} of the {capacity} blocks of ports of egress claim {name}, and a pod on a node without one cannot start; lower \
-         the claim's portsPerNode"
-    );
-    (held * 5 >= capacity * 4)
-        .then(|| Finding::new(Reason::EgressBlocksLow, subject(name), message))
 }
 
 /// Reports an egress claim that lacks the IP family which was added to its vSwitch. Berth does not

@@ -1,5 +1,5 @@
 //! The controller for egress claims. An egress claim gives selected pods a shared source address
-//! for outgoing connections. Each node gets its own block of source ports. Some nodes, called
+//! for outgoing connections. Each node gets its own blocks of source ports. Some nodes, called
 //! announcers, announce the address to the network and forward the replies.
 //!
 //! The controller works in rounds. Each round compares the ledger and the Kubernetes state with the
@@ -8,6 +8,7 @@
 
 mod claim;
 mod node_networks;
+mod older_agents;
 mod plan;
 
 pub use node_networks::NodeNetworks;
@@ -20,10 +21,12 @@ use berth_domain::command::{Command, EgressChange, SetEgress};
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeId, NodeName, SessionEpoch};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, Claim, Node, PortRange};
-use berth_proto::v1::{NodeEgress, SyncEgressRequest};
+use berth_domain::version::V12;
+use berth_proto::v1::{NodeEgress, PortBlock, SyncEgressRequest};
 use berthd_facts::NodeGone;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
+use berthd_replica::journal::LedgerClock;
 use berthd_replica::request::Allocated;
 use berthd_replica::versions::server_proposal;
 use std::collections::BTreeMap;
@@ -62,6 +65,8 @@ pub struct EgressController {
 struct Reports {
     term: u64,
     began_ms: u64,
+    /// Estimates the ledger time, which stands still in the ledger between log entries.
+    clock: Option<LedgerClock>,
     /// Counts the reports that differed from the same node's previous report.
     changes: u64,
     nodes: BTreeMap<NodeId, Report>,
@@ -110,7 +115,8 @@ impl EgressController {
         if has_claims.await? || !reports.nodes.is_empty() {
             let ledger = reads.read(Ledger::clone).await?;
             let admission = Arc::clone(&self.admission);
-            plan = blocking(move || Ok(new_plan(&admission, &ledger, &reports))).await?;
+            let ledger_ms = self.ledger_time_ms(&ledger);
+            plan = blocking(move || Ok(new_plan(&admission, &ledger, &reports, ledger_ms))).await?;
             let now_ms = reads.facts().now_ms();
             self.reports()
                 .nodes
@@ -313,6 +319,17 @@ impl EgressController {
         Ok(())
     }
 
+    /// Returns an estimate of the current ledger time. It is never too late, so a block that has
+    /// cooled by this time can be granted.
+    fn ledger_time_ms(&self, ledger: &Ledger) -> u64 {
+        let now_ms = self.admission.reads.facts().now_ms();
+        let mut reports = self.reports();
+        let estimate_ms = reports.clock.map_or(0, |clock| clock.ledger_ms(now_ms));
+        let ledger_ms = estimate_ms.max(ledger.ledger_time_ms());
+        reports.clock = Some(LedgerClock::start(ledger_ms, now_ms));
+        ledger_ms
+    }
+
     /// Locks and returns the nodes' reports. Discards them first if they are from an earlier raft
     /// term.
     fn reports(&self) -> MutexGuard<'_, Reports> {
@@ -330,7 +347,7 @@ impl EgressController {
     }
 }
 
-fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Plan {
+fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports, ledger_ms: u64) -> Plan {
     let facts = admission.reads.facts();
     let is_off = |node: &Node| {
         let mut clusters = facts.clusters_with_source().into_iter();
@@ -348,6 +365,7 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Pl
         reports: &reports.nodes,
         began_ms: reports.began_ms,
         now_ms: facts.now_ms(),
+        ledger_ms,
         pod: &|row| facts.pod(&row.key.cluster, &row.pod.namespace, &row.pod.name),
         is_out_of_service: &is_off,
         is_outdated: &is_outdated,
@@ -383,21 +401,27 @@ pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -
     let commands = ledger.egress_claims().filter_map(|(claim, _)| {
         let text = claim.name.to_string();
         let assignment = applied.claims.iter().find(|known| known.claim == text)?;
-        let mut blocks = assignment.blocks.iter();
-        let block = blocks.find(|block| node.name.matches_lenient(&block.node))?;
-        let ports = PortRange {
-            first: block.first_port.try_into().ok()?,
-            last: block.last_port.try_into().ok()?,
+        let own = assignment
+            .blocks
+            .iter()
+            .filter(|block| node.name.matches_lenient(&block.node));
+        let blocks = Vec::from_iter(own.filter_map(port_range));
+        let ports = *blocks.first()?;
+        let node = node.id;
+        let change = if ledger.version() >= V12 {
+            EgressChange::ReportedAll { node, blocks }
+        } else {
+            EgressChange::Reported { node, ports }
         };
-        Some(SetEgress {
-            claim: claim.id,
-            change: EgressChange::Reported {
-                node: node.id,
-                ports,
-            },
-        })
+        let claim = claim.id;
+        Some(SetEgress { claim, change })
     });
     commands.collect()
+}
+
+/// Returns the ports of a block that a node has reported, or `None` if they are invalid.
+fn port_range(block: &PortBlock) -> Option<PortRange> {
+    PortRange::between(block.first_port, block.last_port.checked_add(1)?)
 }
 
 /// Returns the text that the history shows as the reason for this change.
@@ -405,10 +429,15 @@ fn reason(change: &EgressChange) -> &'static str {
     match change {
         EgressChange::Configure(_) => "the claim has a new spec",
         EgressChange::Grant(_) => "a node has a selected pod",
-        EgressChange::Revoke(_) => "a node no longer needs its block",
+        EgressChange::Revoke(_) => "a node no longer needs its ports",
+        EgressChange::Add { .. } => "a node needs ports for its selected pods",
+        EgressChange::Drain { .. } => "other nodes need ports",
+        EgressChange::Return { .. } => "no connection uses the ports any more",
         EgressChange::Announce(_) => "the claim needs other announcers",
         EgressChange::Confirm { .. } => "a node has given up its block or its announcement",
         EgressChange::NodeDead(_) => "a node is removed or out of service",
-        EgressChange::Reported { .. } => "a node has reported its block after a recovery",
+        EgressChange::Reported { .. } | EgressChange::ReportedAll { .. } => {
+            "a node has reported its ports after a recovery"
+        }
     }
 }

@@ -158,6 +158,7 @@ impl Batches {
             Change::Tombstone { .. }
             | Change::Request { .. }
             | Change::Identity { .. }
+            | Change::PortBlocks(_)
             | Change::BgpPeer { .. }
             | Change::Acknowledgement { .. }
             | Change::Quota { .. }

@@ -203,6 +203,7 @@ impl Cluster {
             reports: &self.reports,
             began_ms: self.began_ms,
             now_ms: self.now_ms,
+            ledger_ms: self.now_ms,
             pod: &|_| Lookup::NoSource,
             is_out_of_service: &|_| false,
             is_outdated: &|_| self.has_old_agents,

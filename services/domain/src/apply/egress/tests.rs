@@ -4,7 +4,7 @@ use crate::id::*;
 use crate::lending::{Pods, pods_needing_leader};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::*;
-use crate::version::{V10, V11};
+use crate::version::{V10, V11, V12};
 
 const ADDRESS: &str = "10.0.0.130";
 
@@ -38,6 +38,10 @@ fn spec(ports_per_node: u32) -> EgressChange {
     })
 }
 
+fn range(first: u16, last: u16) -> PortRange {
+    PortRange { first, last }
+}
+
 impl Site {
     fn new() -> Self {
         let mut world = World::new();
@@ -63,6 +67,25 @@ impl Site {
     fn is_granted(&mut self, node: NodeId) -> bool {
         let grant = self.command(EgressChange::Grant(node));
         self.world.apply(grant).result.is_ok()
+    }
+
+    /// Creates a site at the cluster version from which a node can have several blocks.
+    fn with_many_blocks() -> Self {
+        let mut site = Self::new();
+        site.world.raise(V12);
+        site
+    }
+
+    fn is_added(&mut self, node: NodeId, ports: PortRange) -> bool {
+        let add = self.command(EgressChange::Add { node, ports });
+        self.world.apply(add).result.is_ok()
+    }
+
+    /// Returns the ports that the node is allowed to send from.
+    fn ports_in_use(&self, node: NodeId) -> Vec<PortRange> {
+        let blocks = self.egress().expect("a claim").blocks.iter();
+        let own = blocks.filter(|block| block.node == node && block.is_in_use());
+        own.map(|block| block.ports).collect()
     }
 
     fn egress(&self) -> Option<&Egress> {
@@ -199,4 +222,118 @@ fn a_claim_that_cannot_work_is_refused() {
         refusal.contains("announce: link") || refusal.contains("NAT gateway"),
         "{refusal}"
     );
+}
+
+/// Promise (A21): part of a block goes to another node only after it has drained, its node has
+/// confirmed that, and it has cooled. A report from before the draining takes nothing.
+#[test]
+fn a_block_drains_before_it_goes_back() {
+    let mut site = Site::with_many_blocks();
+    let [node, other] = site.world.nodes;
+    assert!(site.is_added(node, range(1_024, 3_039)));
+    let ports = range(2_032, 3_039);
+    let seen = site.world.ledger.revision();
+    site.done(EgressChange::Return { node, ports, seen });
+    site.done(EgressChange::Drain { node, ports });
+    site.done(EgressChange::Return { node, ports, seen });
+    assert_eq!(site.ports_in_use(node), [range(1_024, 2_031), ports]);
+    assert!(!site.is_added(other, ports));
+
+    let seen = site.world.ledger.revision();
+    site.done(EgressChange::Return { node, ports, seen });
+    assert_eq!(site.ports_in_use(node), [range(1_024, 2_031)]);
+    site.world.now_ms += COOLING_MS;
+    assert!(!site.is_added(other, ports), "the node has not confirmed");
+    site.confirm(node, site.world.ledger.revision());
+    assert!(!site.is_added(other, ports), "the block cools");
+    site.world.now_ms += 2_000;
+    assert!(site.is_added(other, ports), "control");
+}
+
+/// Promise: a node never drains its last block, and no split leaves a block of fewer than 32 ports.
+#[test]
+fn a_node_keeps_some_ports() {
+    let mut site = Site::with_many_blocks();
+    let [node, _] = site.world.nodes;
+    let ports = range(1_024, 3_039);
+    assert!(site.is_added(node, ports));
+    site.done(EgressChange::Drain { node, ports });
+    assert!(
+        site.egress()
+            .is_some_and(|egress| egress.block_of(node).is_some())
+    );
+    let ports = range(1_030, 3_039);
+    site.world
+        .refused(site.command(EgressChange::Drain { node, ports }));
+}
+
+/// Promise: the event of a grant stores only the new block, however many the claim has. Before
+/// cluster version 12 it stores the whole claim (control).
+#[test]
+fn an_event_stores_only_the_block_that_changed() {
+    let mut site = Site::new();
+    let [node, _] = site.world.nodes;
+    site.done(spec(32));
+    let changes = |site: &mut Site, change| {
+        let header = Header {
+            ledger_time_ms: site.world.now_ms,
+            wall_time_ms: site.world.now_ms,
+        };
+        let proposals = vec![proposal(site.command(change), "")];
+        let mut applied = site.world.ledger.apply(&header, proposals);
+        applied.groups.remove(0).changes
+    };
+    let first = changes(&mut site, EgressChange::Grant(node));
+    assert!(matches!(first[..], [Change::Claim { .. }]));
+    site.world.raise(V12);
+    for first in (2_000..6_000).step_by(100) {
+        let ports = range(first, first + 31);
+        let stored = changes(&mut site, EgressChange::Add { node, ports });
+        let [Change::PortBlocks(change)] = &stored[..] else {
+            panic!("{stored:?}")
+        };
+        assert_eq!([change.before.len(), change.after.len()], [0, 1]);
+    }
+    assert_eq!(site.ports_in_use(node).len(), 41);
+}
+
+/// Promise: after a restore, a node's report takes only the reported ports from another node's block.
+#[test]
+fn a_recovery_adopts_parts_of_blocks() {
+    let mut site = Site::with_many_blocks();
+    let [node, other] = site.world.nodes;
+    assert!(site.is_added(other, range(1_024, 3_039)));
+    site.world.done(Command::Recover(Recover {
+        cluster: name("other", ClusterId::new),
+        kind: RecoveryKind::Restored,
+        revision_jump: crate::apply::JUMP_MIN,
+        unknown_nodes: false,
+    }));
+    let blocks = vec![range(2_032, 3_039), range(60_000, 61_000)];
+    site.done(EgressChange::ReportedAll {
+        node,
+        blocks: blocks.clone(),
+    });
+    assert_eq!(site.ports_in_use(node), blocks);
+    assert_eq!(site.ports_in_use(other), [range(1_024, 2_031)]);
+}
+
+/// Promise: two claims do not overlap where one of them excepts the other's destinations.
+#[test]
+fn an_exception_ends_an_overlap() {
+    let networks = |texts: &[&str]| {
+        texts
+            .iter()
+            .map(|text| text.parse().expect("a CIDR"))
+            .collect()
+    };
+    let spec = |destinations, except| EgressSpec {
+        destinations: networks(destinations),
+        except: networks(except),
+        ..EgressSpec::default()
+    };
+    let partner = spec(&["192.0.2.0/24"], &[]);
+    assert!(spec(&[], &["192.0.2.0/25"]).overlaps(&partner));
+    assert!(!spec(&[], &["192.0.2.0/25", "192.0.2.128/25"]).overlaps(&partner));
+    assert!(!spec(&["198.51.100.0/24"], &[]).overlaps(&partner));
 }

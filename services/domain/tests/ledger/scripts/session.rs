@@ -308,6 +308,7 @@ fn changed(change: &Change) -> String {
             Some(row) => format!("  recovery {} of {} is closed\n", row.number, row.cluster),
             None => "  no recovery\n".into(),
         },
+        Change::PortBlocks(change) => format!("  port blocks of {}\n", change.name),
         Change::OwedReport { node, after, .. } => {
             if *after {
                 format!("  node {node} owes a report\n")

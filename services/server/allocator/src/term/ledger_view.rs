@@ -461,6 +461,7 @@ impl LedgerView {
             | Change::Tombstone { .. }
             | Change::Request { .. }
             | Change::Identity { .. }
+            | Change::PortBlocks(_)
             | Change::BgpPeer { .. }
             | Change::Acknowledgement { .. }
             | Change::Quota { .. }

@@ -140,6 +140,10 @@ impl Names {
                             }),
                     );
                 }
+                Change::PortBlocks(change) => {
+                    let blocks = change.before.iter().chain(&change.after);
+                    ids.extend(blocks.map(|block| block.node));
+                }
                 Change::OwedReport { node, .. }
                 | Change::Stray { node, .. }
                 | Change::Session { node, .. } => {
@@ -220,6 +224,15 @@ impl Writer<'_> {
                     name.unwrap_or_else(|| format!("claim {id}")),
                     before.as_ref().map(|row| self.claim(row)),
                     after.as_ref().map(|row| self.claim(row)),
+                )
+            }
+            Change::PortBlocks(change) => {
+                let text = |blocks| Some(rows::changed_blocks(blocks, |node| self.node_name(node)));
+                sides(
+                    "claim",
+                    change.name.to_string(),
+                    text(&change.before),
+                    text(&change.after),
                 )
             }
             Change::Node { id, before, after } => {

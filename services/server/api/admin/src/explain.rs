@@ -93,9 +93,10 @@ pub(super) async fn pod(
         .extend(egress::explain(&ledger, backend, &pod));
     let asked = pod.clone();
     let shared = backend.clone();
-    explained.outside =
-        blocking(move || Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked)))
-            .await?;
+    explained.outside = blocking(move || {
+        Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked, &shared.egress))
+    })
+    .await?;
     if explained.allocations.is_empty() {
         let past = tokio::time::timeout(HISTORY_TIMEOUT, last_addresses(service, caller, &request));
         let unread = || {

@@ -39,7 +39,10 @@ pub(super) fn is_bookkeeping(group: &EventGroup) -> bool {
     let is_routine = ROUTINE.contains(&group.cause);
     group.changes.iter().all(|change| match change {
         Change::Tombstone { .. } | Change::Request { .. } => true,
-        Change::Allocation { .. } | Change::Claim { .. } | Change::Stray { .. } => false,
+        Change::Allocation { .. }
+        | Change::Claim { .. }
+        | Change::PortBlocks(_)
+        | Change::Stray { .. } => false,
         Change::Node {
             before: Some(before),
             after: Some(after),
@@ -117,6 +120,7 @@ fn namespace_of(change: &Change) -> Option<&Namespace> {
         Change::Allocation { before, after, .. } => &either(before, after)?.pod.namespace,
         Change::Stray { before, after, .. } => &either(before, after)?.pod.namespace,
         Change::Claim { before, after, .. } => &either(before, after)?.name.namespace,
+        Change::PortBlocks(change) => &change.name.namespace,
         Change::ClaimTemplate { name, .. } => &name.namespace,
         _ => return None,
     })

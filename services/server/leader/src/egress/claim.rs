@@ -1,15 +1,17 @@
-//! Plans a single egress claim: which pods it selects, which nodes get a block of source ports, and
+//! Plans a single egress claim: which pods it selects, which nodes get which source ports, and
 //! which nodes announce its address. This module does no I/O.
 
 mod announcers;
+mod ports;
 
 use super::plan::{
-    CONNECTED_FOR_MS, ClaimStatus, Input, Plan, Report, Verdict, is_stray, recovered_revision,
+    Assignment, CONNECTED_FOR_MS, ClaimStatus, Input, Plan, Report, Verdict, is_stray,
+    recovered_revision,
 };
 use berth_domain::command::{EgressChange, SetEgress};
 use berth_domain::id::{NodeId, NodeName, Revision, SessionEpoch};
 use berth_domain::row::{Allocation, Claim, Egress, Node};
-use berth_proto::v1::{EgressAssignment, EgressPod, PortBlock};
+use berth_proto::v1::{EgressAssignment, EgressPod};
 use berthd_facts::Lookup;
 use std::collections::BTreeSet;
 
@@ -28,20 +30,12 @@ pub(super) struct ClaimPlanner<'a> {
 
 impl<'a> ClaimPlanner<'a> {
     pub fn new(input: &'a Input<'a>, claim: &'a Claim, egress: &'a Egress) -> Self {
-        let name = |node| Some(input.ledger.node(node)?.name.to_string());
-        let blocks = egress.granted().filter_map(|block| {
-            Some(PortBlock {
-                node: name(block.node)?,
-                first_port: block.ports.first.into(),
-                last_port: block.ports.last.into(),
-            })
-        });
         let shared = EgressAssignment {
             claim: claim.name.to_string(),
             recovered_revision: recovered_revision(input.ledger),
             addresses: texts(&claim.addresses),
             destinations: texts(&egress.spec.destinations),
-            blocks: blocks.collect(),
+            blocks: ports::list(input.ledger, egress),
             announcers: announcers::list(input, claim, egress),
             pods: Vec::new(),
             except: texts(&egress.spec.except),
@@ -76,7 +70,7 @@ impl<'a> ClaimPlanner<'a> {
         }
         let claim = self.claim.id;
         let mut changes = self.release_confirmations();
-        changes.extend(self.blocks());
+        changes.extend(self.port_changes());
         changes.extend(self.announcers());
         plan.commands.extend(
             changes
@@ -88,9 +82,13 @@ impl<'a> ClaimPlanner<'a> {
             .into_iter()
             .filter_map(|node| self.name(node))
             .collect();
+        self.status.shortage = self.shortage();
+        plan.assignments.push(Assignment {
+            name: self.claim.name.clone(),
+            closed_blocks: self.closed_blocks(),
+            shared: self.shared,
+        });
         plan.claims.insert(self.claim.name.clone(), self.status);
-        plan.assignments
-            .push((self.claim.name.clone(), self.shared));
     }
 
     /// Adds the pod to its node's egress configuration if the claim selects the pod. Returns
@@ -155,36 +153,30 @@ impl<'a> ClaimPlanner<'a> {
             return Verdict::Refuse(why);
         }
         if self.egress.block_of(node.id).is_none() {
-            let capacity = self.egress.capacity();
             let why = if let Some(silent) = self.input.ledger.unreported_nodes().next() {
                 format!(
                     "node {} has not reported its ports of egress claim {claim} since the recovery; see `berthctl recover status`",
                     silent.name
                 )
-            } else if self.egress.free_ports(node.id, u64::MAX).is_none() {
+            } else if self.is_exhausted() {
                 format!(
-                    "all {capacity} blocks of ports of egress claim {claim} are held, and node {name} needs one; lower the claim's \
-                     portsPerNode, or run its pods on fewer nodes"
+                    "all ports of egress claim {claim} are held, and node {name} needs some; {}",
+                    self.shortage_remedy()
                 )
             } else {
-                return self.wait(format!("node {name} is getting a block of ports of egress claim {claim}; a freed block first cools"));
+                return self.wait(format!("node {name} is getting a block of ports of egress claim {claim}; a block of another node first drains and cools"));
             };
             self.status.fault = Some(why.clone());
             return Verdict::Wait(why);
         }
         let own = self.applied(node.id);
         let has_pod = own.is_some_and(|own| {
-            own.pods.contains(pod) && own.destinations == self.shared.destinations
+            own.pods.contains(pod)
+                && own.destinations == self.shared.destinations
+                && own.except == self.shared.except
         });
-        let announcers = self
-            .egress
-            .announcers
-            .iter()
-            .map(|announcer| announcer.node);
-        let mut awaited =
-            announcers.filter(|announcer| self.silent_ms(*announcer) < CONNECTED_FOR_MS);
-        let late = if has_pod && self.has_block(node.id, name) {
-            awaited.find(|announcer| !self.has_block(*announcer, name))
+        let late = if has_pod {
+            self.node_without_ports_of(node.id)
         } else {
             Some(node.id)
         };
@@ -223,7 +215,14 @@ impl<'a> ClaimPlanner<'a> {
         if session.is_some_and(|row| (self.input.is_outdated)(row.epoch)) {
             return Some("that node's berth-agent is too old; upgrade it".into());
         }
-        let error = &self.report(node.id)?.request.error;
+        let request = &self.report(node.id)?.request;
+        if !request.supports_many_blocks && !self.shared.except.is_empty() {
+            return Some(
+                "that node's berth-agent is too old for the claim's list `except`; upgrade it"
+                    .into(),
+            );
+        }
+        let error = &request.error;
         (!error.is_empty()).then(|| format!("that node has failed to apply it: {error}"))
     }
 
@@ -283,44 +282,6 @@ impl<'a> ClaimPlanner<'a> {
         holders.into_iter().filter_map(proof).collect()
     }
 
-    fn blocks(&self) -> Vec<EgressChange> {
-        let ledger = self.input.ledger;
-        let mut changes = Vec::new();
-        for block in self.egress.granted() {
-            // Don't revoke a node's port block if we cannot tell whether it is in use. That is the
-            // case if the node has not reported to this leader yet and runs pods whose labels are
-            // unknown.
-            let may_need = self.report(block.node).is_none()
-                && self.nodes_with_unknown_pods.contains(&block.node);
-            let is_needed = may_need || self.status.pods.contains_key(&block.node);
-            if !is_needed || block.ports.size() != self.egress.spec.ports_per_node {
-                changes.push(EgressChange::Revoke(block.node));
-            }
-        }
-        for &node in self.status.pods.keys() {
-            let is_possible = self.silent_ms(node) < CONNECTED_FOR_MS
-                && self.report(node).is_some()
-                && ledger.unreported_nodes().next().is_none()
-                && self.egress.free_ports(node, u64::MAX).is_some();
-            if is_possible && self.egress.block_of(node).is_none() {
-                changes.push(EgressChange::Grant(node));
-            }
-        }
-        changes
-    }
-
-    /// Returns true if `node` has reported that it applied the port block currently assigned to the
-    /// node `holder`.
-    fn has_block(&self, node: NodeId, holder: &NodeName) -> bool {
-        let block = self
-            .shared
-            .blocks
-            .iter()
-            .find(|block| block.node == holder.as_str());
-        let both = self.applied(node).zip(block);
-        both.is_some_and(|(applied, block)| applied.blocks.contains(block))
-    }
-
     /// Returns false if the node would lose replies as an announcer. That is the case if its agent
     /// knows only one block for each node, and some node has several.
     fn can_forward_replies(&self, node: NodeId) -> bool {
@@ -346,6 +307,11 @@ impl<'a> ClaimPlanner<'a> {
             .report(node)
             .map_or(self.input.began_ms, |report| report.received_at_ms);
         self.input.now_ms.saturating_sub(heard_at_ms)
+    }
+
+    /// Returns true if the node has reported to this leader recently.
+    fn is_connected(&self, node: NodeId) -> bool {
+        self.report(node).is_some() && self.silent_ms(node) < CONNECTED_FOR_MS
     }
 
     fn name(&self, node: NodeId) -> Option<NodeName> {

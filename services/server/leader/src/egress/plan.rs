@@ -4,11 +4,12 @@
 
 use super::claim::ClaimPlanner;
 use super::node_networks::NodeNetworks;
+use super::older_agents;
 use berth_domain::Ledger;
 use berth_domain::command::SetEgress;
 use berth_domain::id::{ClaimName, Generation, NodeId, NodeName, Revision, SessionEpoch, Zone};
 use berth_domain::row::{Allocation, EgressSpec, Node};
-use berth_proto::v1::{EgressAssignment, EgressPod, NodeEgress, SyncEgressRequest};
+use berth_proto::v1::{EgressAssignment, EgressPod, NodeEgress, PortBlock, SyncEgressRequest};
 use berthd_facts::Lookup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,6 +32,8 @@ pub struct Input<'a> {
     /// The time at which this leader began to accept the nodes' reports.
     pub began_ms: u64,
     pub now_ms: u64,
+    /// The current ledger time. It can be later than the time of the ledger's last entry.
+    pub ledger_ms: u64,
     /// Looks up the Kubernetes pod that an allocation belongs to.
     pub pod: &'a dyn Fn(&Allocation) -> Lookup,
     /// Returns true if an administrator has marked the node as out of service.
@@ -50,9 +53,8 @@ pub struct Plan {
     /// selected are still running.
     pub lost: BTreeSet<String>,
     pub node_networks: NodeNetworks,
-    /// The part of each claim's configuration that is the same on all nodes. The oldest claim comes
-    /// first.
-    pub(super) assignments: Vec<(ClaimName, EgressAssignment)>,
+    /// The nodes' configuration for each claim. The oldest claim comes first.
+    pub(super) assignments: Vec<Assignment>,
     /// Each node's configuration for the egress claims that were lost in a recovery. This
     /// configuration blocks the outgoing connections of the pods that those claims selected.
     lost_assignments: BTreeMap<NodeId, Vec<EgressAssignment>>,
@@ -61,6 +63,18 @@ pub struct Plan {
     /// the nodes keep their current configuration.
     is_recovering: bool,
     nodes: BTreeSet<NodeId>,
+    /// The nodes whose agent knows only one block of ports for each node, as in release 0.8.0.
+    single_block_nodes: BTreeSet<NodeId>,
+}
+
+/// The nodes' configuration for one egress claim, apart from their selected pods.
+#[derive(Debug)]
+pub(super) struct Assignment {
+    pub name: ClaimName,
+    /// The part that is the same on all nodes.
+    pub shared: EgressAssignment,
+    /// Each node's blocks that must get no new connection.
+    pub closed_blocks: BTreeMap<NodeId, Vec<PortBlock>>,
 }
 
 /// Says whether a pod's egress claims allow its ADD to complete. Each message completes the
@@ -88,6 +102,8 @@ pub struct ClaimStatus {
     pub fault: Option<String>,
     /// Describes a change that not all nodes have applied yet.
     pub pending: Option<String>,
+    /// Explains that few ports are left for new nodes, with advice for the user.
+    pub shortage: Option<String>,
 }
 
 impl Report {
@@ -124,6 +140,11 @@ impl Plan {
             nodes: ledger.nodes().map(|node| node.id).collect(),
             ..Self::default()
         };
+        for (node, report) in input.reports {
+            if !report.request.supports_many_blocks {
+                plan.single_block_nodes.insert(*node);
+            }
+        }
         let mut namespaces = BTreeMap::<_, Vec<&Allocation>>::new();
         for (claim, _) in ledger.egress_claims() {
             namespaces.insert((&claim.name.cluster, &claim.name.namespace), Vec::new());
@@ -161,13 +182,14 @@ impl Plan {
                 let is_listed = self
                     .assignments
                     .iter()
-                    .any(|(_, own)| own.claim == known.claim);
+                    .any(|own| own.shared.claim == known.claim);
                 if is_listed || known.recovered_revision == recovered_revision(ledger) {
                     continue;
                 }
                 let mut kept = EgressAssignment {
                     blocks: Vec::new(),
                     announcers: Vec::new(),
+                    closed_blocks: Vec::new(),
                     ..known.clone()
                 };
                 kept.pods.retain(|pod| {
@@ -186,28 +208,33 @@ impl Plan {
     /// Returns the egress configuration that the node should apply. Returns `None` during a
     /// recovery, when the node should keep its current one.
     pub fn node_config(&self, node: NodeId) -> Option<NodeEgress> {
-        let own = self
-            .assignments
-            .iter()
-            .map(|(name, shared)| EgressAssignment {
-                pods: self.claims[name]
-                    .pods
+        let own = self.assignments.iter().map(|assignment| {
+            let pods = self.claims[&assignment.name].pods.get(&node);
+            EgressAssignment {
+                pods: pods.cloned().unwrap_or_default(),
+                closed_blocks: assignment
+                    .closed_blocks
                     .get(&node)
                     .cloned()
                     .unwrap_or_default(),
-                ..shared.clone()
-            });
+                ..assignment.shared.clone()
+            }
+        });
         let kept = self
             .lost_assignments
             .get(&node)
             .into_iter()
             .flatten()
             .cloned();
-        (!self.is_recovering).then(|| NodeEgress {
+        let mut config = NodeEgress {
             revision: self.revision.0,
             claims: own.chain(kept).collect(),
             node_addresses: self.node_networks.addresses(),
-        })
+        };
+        if self.single_block_nodes.contains(&node) {
+            config = older_agents::reduce(config);
+        }
+        (!self.is_recovering).then_some(config)
     }
 
     pub fn verdict(&self, bind: Generation) -> Verdict {

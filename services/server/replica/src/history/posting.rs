@@ -109,6 +109,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                         .flat_map(|row| claim_keys(row)),
                 );
             }
+            Change::PortBlocks(change) => keys.push(claim(&change.name)),
             Change::Node { id, before, after } => {
                 let [old, new] =
                     [before, after].map(|row| Some(&row.as_ref()?.endpoint.as_ref()?.addresses));
@@ -208,6 +209,7 @@ fn add_tags(change: &Change, keys: &mut Vec<Vec<u8>>) {
                 add(&row.pod.namespace, "", None);
             }
         }
+        Change::PortBlocks(change) => add(&change.name.namespace, "", None),
         Change::ClaimTemplate { name, .. } => add(&name.namespace, "", None),
         _ => {}
     }
@@ -222,6 +224,7 @@ pub fn vswitch_of(change: &Change) -> Option<VSwitchId> {
         Change::Claim { before, after, .. } => after.as_ref().or(before.as_ref())?.vswitch,
         Change::ClaimTemplate { before, after, .. } => after.as_ref().or(before.as_ref())?.vswitch,
         Change::Eni { before, after, .. } => after.as_ref().or(before.as_ref())?.vswitch,
+        Change::PortBlocks(change) => change.vswitch,
         _ => return None,
     })
 }

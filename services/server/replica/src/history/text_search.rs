@@ -98,6 +98,7 @@ fn names(change: &Change) -> Option<String> {
             format!("{} {}", row.id.as_ref()?, row.mac.as_ref()?)
         }
         Change::Claim { before, after, .. } => either(before, after)?.name.to_string(),
+        Change::PortBlocks(change) => change.name.to_string(),
         Change::Node { before, after, .. } => either(before, after)?.name.to_string(),
         Change::VSwitch { before, after, .. } => {
             let [old, new] =

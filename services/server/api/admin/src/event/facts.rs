@@ -103,6 +103,7 @@ fn address(change: &Change) -> Option<&IpAddr> {
         Change::Address { address, .. } => Some(address),
         Change::Allocation { before, after, .. } => last(before, after)?.addresses.first(),
         Change::Claim { before, after, .. } => last(before, after)?.addresses.first(),
+        Change::PortBlocks(change) => change.addresses.first(),
         Change::Stray { before, after, .. } => last(before, after)?.addresses.first(),
         Change::Eni { before, after, .. } => Some(&last(before, after)?.primary),
         _ => None,
@@ -179,6 +180,14 @@ fn without_holder(change: &Change, names: &Names) -> Option<v1::Holding> {
         Change::ClaimTemplate { name, .. } => {
             of_names(name.cluster.as_str(), name.namespace.as_str(), "")
         }
+        Change::PortBlocks(change) => v1::Holding {
+            claim: change.name.to_string(),
+            ..of_names(
+                change.name.cluster.as_str(),
+                change.name.namespace.as_str(),
+                "",
+            )
+        },
         _ => v1::Holding::default(),
     };
     facts.node = match change {

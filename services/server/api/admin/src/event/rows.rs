@@ -3,7 +3,7 @@
 use berth_domain::id::NodeId;
 use berth_domain::row::{
     Acknowledgement, BgpPeer, BlockState, ClaimTemplate, Egress, Identity, Job, Member, Node,
-    NodePool, PodNetworking, Quota, Recovery, Revocation, Session, VSwitch,
+    NodePool, PodNetworking, PortBlock, Quota, Recovery, Revocation, Session, VSwitch,
 };
 use berthd_allocator::release_policy;
 
@@ -135,23 +135,33 @@ pub(super) fn egress(row: &Egress, name: impl Fn(NodeId) -> String) -> String {
         selector => format!("for pods {selector}"),
     }];
     parts.extend(row.spec.destinations.iter().map(|to| format!("to {to}")));
-    for block in row.blocks.iter().filter(|block| block.is_held()) {
-        let revoked = if block.state == BlockState::Revoked {
-            " (revoked)"
-        } else {
-            ""
-        };
-        parts.push(format!(
-            "ports {} on {}{revoked}",
-            block.ports,
-            name(block.node)
-        ));
-    }
+    parts.extend(row.spec.except.iter().map(|to| format!("not to {to}")));
+    let held = row.blocks.iter().filter(|block| block.is_held());
+    parts.extend(held.map(|block| port_block(block, &name)));
     let announcers = Vec::from_iter(row.announcers.iter().map(|announcer| name(announcer.node)));
     if !announcers.is_empty() {
         parts.push(format!("announced by {}", announcers.join(" ")));
     }
     parts.join(", ")
+}
+
+/// Describes the port blocks that an event removes or adds, such as "ports 1024-3039 on n1".
+pub(super) fn changed_blocks(blocks: &[PortBlock], name: impl Fn(NodeId) -> String) -> String {
+    if blocks.is_empty() {
+        return "free ports".into();
+    }
+    Vec::from_iter(blocks.iter().map(|block| port_block(block, &name))).join(", ")
+}
+
+fn port_block(block: &PortBlock, name: impl Fn(NodeId) -> String) -> String {
+    let state = match block.state {
+        BlockState::Granted => "",
+        BlockState::Draining { .. } => " (draining)",
+        BlockState::Drained => " (drained)",
+        BlockState::Revoked => " (revoked)",
+        BlockState::Cooling(_) => " (cooling)",
+    };
+    format!("ports {} on {}{state}", block.ports, name(block.node))
 }
 
 /// Describes a cloud job, such as "cloud job create-eni is at step attach, for 10 addresses".

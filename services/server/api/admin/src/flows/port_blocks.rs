@@ -3,7 +3,7 @@
 use super::AdminService;
 use crate::names;
 use berth_domain::id::{ClaimName, NodeId, Revision};
-use berth_domain::row::{Change, Claim, PortRange};
+use berth_domain::row::{Change, Claim, PortBlock, PortRange};
 use berth_proto::v1;
 use berthd_api::grpc::decode;
 use berthd_replica::failure::Failure;
@@ -88,18 +88,28 @@ impl PortBlocks {
         Ok(Self(all))
     }
 
-    /// Returns the port blocks that nodes had for the sighting's address, around the time at which
-    /// it was seen.
-    pub fn near<'a>(&'a self, sighting: &Sighting) -> impl Iterator<Item = &'a HeldBlock> {
+    /// Returns one port block for each node that had any of the sighting's address around the time
+    /// at which it was seen. A block that contains the sighting's source port is preferred.
+    pub fn near<'a>(
+        &'a self,
+        sighting: &Sighting,
+    ) -> impl Iterator<Item = &'a HeldBlock> + use<'a> {
         let blocks = self.0.get(&sighting.address).into_iter().flatten();
-        blocks.filter(|block| sighting.is_near(&block.holding))
+        let mut by_node = BTreeMap::new();
+        for block in blocks.filter(|block| sighting.is_near(&block.holding)) {
+            let chosen = by_node.entry(&block.holding.node).or_insert(block);
+            if block.has(sighting.source_port) {
+                *chosen = block;
+            }
+        }
+        by_node.into_values()
     }
 }
 
 /// Returns which nodes had which port blocks of an egress claim during `period`.
 ///
-/// Replays the claim's history events from the start of the period. Each event includes the claim's
-/// previous state, so earlier events need not be read.
+/// An event may store only the blocks that it changed. So this function starts from a known state
+/// of the claim after the period, and undoes the events back to the period's start.
 async fn tenures(
     service: &AdminService,
     name: ClaimName,
@@ -119,24 +129,26 @@ async fn tenures(
         (ledger.claim_named(&name).cloned(), ledger.revision())
     });
     let (current, revision) = read.await?;
-    let mut all = Vec::new();
-    let mut since_ms = 0;
-    loop {
-        let page = service
-            .backend
-            .reads
-            .history()
-            .list(query.clone(), revision)
-            .await?;
+    let mut blocks = blocks_of(current.as_deref(), address);
+    let mut events = Vec::new();
+    'pages: loop {
+        let history = service.backend.reads.history();
+        let page = history.list(query.clone(), revision).await?;
         for group in &page.groups {
-            for change in &group.changes {
-                if let Change::Claim { before, .. } = change {
-                    update_tenures(&mut all, before.as_deref(), address, since_ms);
-                }
+            if group.revision > revision {
+                break 'pages;
             }
-            since_ms = group.wall_time_ms;
-            if since_ms > until_wall_ms {
-                return Ok(all);
+            for change in &group.changes {
+                match change {
+                    Change::Claim { before, .. } if group.wall_time_ms > until_wall_ms => {
+                        blocks = blocks_of(before.as_deref(), address);
+                        break 'pages;
+                    }
+                    Change::Claim { .. } | Change::PortBlocks(_) => {
+                        events.push((group.wall_time_ms, change.clone()));
+                    }
+                    _ => {}
+                }
             }
         }
         match page.groups.last().filter(|_| page.more) {
@@ -144,35 +156,58 @@ async fn tenures(
             None => break,
         }
     }
-    update_tenures(&mut all, current.as_deref(), address, since_ms);
-    Ok(all)
+    let mut tenures = Tenures::default();
+    let mut ended_wall_ms = 0;
+    for (wall_ms, change) in events.iter().rev() {
+        if *wall_ms <= until_wall_ms {
+            tenures.extend_back(&blocks, *wall_ms, ended_wall_ms);
+        }
+        blocks = match change {
+            Change::PortBlocks(change) if change.addresses.contains(&address) => {
+                change.undo(&blocks)
+            }
+            Change::Claim { before, .. } => blocks_of(before.as_deref(), address),
+            _ => Vec::new(),
+        };
+        ended_wall_ms = *wall_ms;
+    }
+    tenures.extend_back(&blocks, 0, ended_wall_ms);
+    Ok(tenures.all)
 }
 
-/// Updates the periods in `all`, given that the claim has been in the state `claim` since
-/// `since_ms`. Ends the period of each port block that is gone, and starts a period for each new
-/// one.
-fn update_tenures(all: &mut Vec<Tenure>, claim: Option<&Claim>, address: IpAddr, since_ms: u64) {
+/// Returns the claim's port blocks, or none if the claim does not have this address.
+fn blocks_of(claim: Option<&Claim>, address: IpAddr) -> Vec<PortBlock> {
     let claim = claim.filter(|claim| claim.addresses.contains(&address));
-    let blocks = claim
-        .iter()
-        .flat_map(|claim| &claim.egress)
-        .flat_map(|egress| &egress.blocks);
-    let mut held = Vec::from_iter(blocks.filter(|block| block.is_held()));
-    for tenure in all.iter_mut().filter(|tenure| tenure.until_wall_ms == 0) {
-        match held
-            .iter()
-            .position(|block| block.node == tenure.node && block.ports == tenure.ports)
-        {
-            Some(place) => {
-                held.remove(place);
-            }
-            None => tenure.until_wall_ms = since_ms,
+    let egress = claim.and_then(|claim| claim.egress.as_ref());
+    egress.map_or_else(Vec::new, |egress| egress.blocks.clone())
+}
+
+/// Collects tenures from the states of a claim, starting with the latest state.
+#[derive(Default)]
+struct Tenures {
+    all: Vec<Tenure>,
+    /// Maps each block of the state that was added last to the index of its tenure.
+    earliest: BTreeMap<(NodeId, PortRange), usize>,
+}
+
+impl Tenures {
+    /// Records that the claim had these blocks in this period, which ends where the previously
+    /// added one begins.
+    fn extend_back(&mut self, blocks: &[PortBlock], from_wall_ms: u64, until_wall_ms: u64) {
+        let later = std::mem::take(&mut self.earliest);
+        for block in blocks.iter().filter(|block| block.is_held()) {
+            let key = (block.node, block.ports);
+            let place = later.get(&key).copied().unwrap_or_else(|| {
+                self.all.push(Tenure {
+                    node: block.node,
+                    ports: block.ports,
+                    from_wall_ms,
+                    until_wall_ms,
+                });
+                self.all.len() - 1
+            });
+            self.all[place].from_wall_ms = from_wall_ms;
+            self.earliest.insert(key, place);
         }
     }
-    all.extend(held.into_iter().map(|block| Tenure {
-        node: block.node,
-        ports: block.ports,
-        from_wall_ms: since_ms,
-        until_wall_ms: 0,
-    }));
 }

@@ -4,7 +4,7 @@ use super::pool::texts;
 use super::{Page, page};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimId, ClaimName, JobId, Namespace, NodeId, SessionEpoch};
-use berth_domain::row::{AddressState, Allocation, Claim, ClaimState, Egress};
+use berth_domain::row::{AddressState, Allocation, Claim, ClaimState, Egress, PortBlock};
 use berth_proto::v1;
 use berthd_allocator::hand_over;
 use berthd_allocator::release_policy;
@@ -145,11 +145,12 @@ fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
             .node(node)
             .map_or(node.to_string(), |row| row.name.to_string())
     };
-    let blocks = state.granted().map(|block| v1::PortBlock {
+    let message = |block: &PortBlock| v1::PortBlock {
         node: name(block.node),
         first_port: block.ports.first.into(),
         last_port: block.ports.last.into(),
-    });
+    };
+    let draining = state.blocks.iter().filter(|block| block.is_draining());
     v1::EgressStatus {
         spec: Some(v1::EgressSpec {
             pod_selector: state.spec.selector.to_string(),
@@ -157,7 +158,8 @@ fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
             ports_per_node: state.spec.ports_per_node,
             except: texts(&state.spec.except),
         }),
-        blocks: blocks.collect(),
+        blocks: state.granted().map(message).collect(),
+        draining_blocks: draining.map(message).collect(),
         announcers: state
             .announcers
             .iter()

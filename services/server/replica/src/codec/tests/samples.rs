@@ -660,6 +660,7 @@ pub fn change() -> impl Strategy<Value = Change> {
         acknowledgements::change(),
         identities::change(),
         outside::change(),
+        claims::blocks_change(),
         notes::change(),
         (side(recovery()), side(recovery()))
             .prop_map(|(before, after)| Change::Recovery { before, after }),

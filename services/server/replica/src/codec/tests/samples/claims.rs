@@ -279,6 +279,11 @@ fn egress(number: u64) -> Option<Arc<Egress>> {
         BlockState::Granted,
         BlockState::Revoked,
         BlockState::Cooling(number / 2),
+        BlockState::Draining {
+            since: Revision(number / 5),
+            since_ms: number / 9,
+        },
+        BlockState::Drained,
     ];
     let blocks = states.map(|state| PortBlock {
         ports: egress_ports(number),
@@ -300,6 +305,22 @@ fn egress(number: u64) -> Option<Arc<Egress>> {
     })
 }
 
+/// Generates changes of an egress claim's port blocks.
+pub(super) fn blocks_change() -> impl Strategy<Value = Change> {
+    (claim(), any::<u64>()).prop_map(|(row, number)| {
+        let blocks = |number| egress(number).map_or_else(Vec::new, |row| row.blocks.clone());
+        Change::PortBlocks(Arc::new(BlocksChange {
+            claim: row.id,
+            name: row.name.clone(),
+            vswitch: row.vswitch,
+            addresses: row.addresses.to_vec(),
+            before: blocks(number),
+            after: blocks(number / 2),
+            revoked_at: Revision(number / 3),
+        }))
+    })
+}
+
 fn egress_spec(number: u64) -> EgressSpec {
     EgressSpec {
         selector: LabelSelector::parse("app=billing").expect("a selector"),
@@ -318,7 +339,8 @@ fn egress_ports(number: u64) -> PortRange {
 
 fn set_egress(claim: ClaimId, number: u64) -> Command {
     let node = NodeId(number / 7);
-    let change = match number % 7 {
+    let ports = egress_ports(number);
+    let change = match number % 11 {
         0 => EgressChange::Configure(egress_spec(number)),
         1 => EgressChange::Grant(node),
         2 => EgressChange::Revoke(node),
@@ -329,10 +351,18 @@ fn set_egress(claim: ClaimId, number: u64) -> Command {
             seen: Revision(number / 3),
         },
         5 => EgressChange::NodeDead(node),
-        _ => EgressChange::Reported {
+        6 => EgressChange::Add { node, ports },
+        7 => EgressChange::Drain { node, ports },
+        8 => EgressChange::Return {
             node,
-            ports: egress_ports(number),
+            ports,
+            seen: Revision(number / 3),
         },
+        9 => EgressChange::ReportedAll {
+            node,
+            blocks: vec![ports; (number % 3) as usize],
+        },
+        _ => EgressChange::Reported { node, ports },
     };
     Command::SetEgress(SetEgress { claim, change })
 }

@@ -1,0 +1,191 @@
+//! Grants, splits and takes back the blocks of source ports of an egress claim.
+
+use super::check_all_reported;
+use crate::apply::{Context, invalid};
+use crate::id::{NodeId, Revision};
+use crate::outcome::Refusal;
+use crate::row::{BlockState, Claim, Egress, PORTS_PER_NODE_MIN, PortBlock, PortRange};
+
+/// Grants a node without a block one of the size in the claim's settings.
+pub(super) fn grant(
+    context: &Context,
+    claim: &Claim,
+    egress: &mut Egress,
+    node: NodeId,
+) -> Result<(), Refusal> {
+    context.node(node)?;
+    if egress.is_ending || egress.block_of(node).is_some() {
+        return Ok(());
+    }
+    check_all_reported(context)?;
+    let ports = egress.free_ports(node, context.now_ms).ok_or_else(|| Refusal::InUse {
+        what: "claim",
+        name: claim.name.to_string(),
+        by: "all its blocks of ports are taken or cooling; lower its portsPerNode, or run its pods on fewer nodes".into(),
+    })?;
+    forget_cooled(egress, context.now_ms);
+    egress.blocks.retain(|block| !block.ports.overlaps(ports));
+    insert(egress, granted(node, ports));
+    Ok(())
+}
+
+/// Grants the node these ports, in addition to those that it has.
+pub(super) fn add(
+    context: &Context,
+    claim: &Claim,
+    egress: &mut Egress,
+    node: NodeId,
+    ports: PortRange,
+) -> Result<(), Refusal> {
+    context.node(node)?;
+    check_range(ports)?;
+    let is_granted = |block: &PortBlock| block.node == node && block.ports.overlaps(ports);
+    if egress.is_ending || egress.granted().any(is_granted) {
+        return Ok(());
+    }
+    check_all_reported(context)?;
+    let mut others = egress.blocks.iter().filter(|block| block.node != node);
+    if others.any(|block| block.ports.overlaps(ports) && block.is_taken(context.now_ms)) {
+        return Err(Refusal::InUse {
+            what: "claim",
+            name: claim.name.to_string(),
+            by: format!(
+                "another node has some of the ports {ports}, or they are cooling; choose other ports"
+            ),
+        });
+    }
+    forget_cooled(egress, context.now_ms);
+    split_off(egress, granted(node, ports))
+}
+
+/// Starts to drain these ports, if they are granted to the node and it has others.
+pub(super) fn drain(
+    context: &Context,
+    egress: &mut Egress,
+    node: NodeId,
+    ports: PortRange,
+) -> Result<(), Refusal> {
+    check_range(ports)?;
+    let own = || egress.granted().filter(|block| block.node == node);
+    let is_granted = own().any(|block| block.ports.contains(ports));
+    let has_others = own().any(|block| block.ports != ports);
+    if !is_granted || !has_others {
+        return Ok(());
+    }
+    let state = BlockState::Draining {
+        since: context.revision,
+        since_ms: context.now_ms,
+    };
+    split_off(egress, PortBlock { ports, node, state })
+}
+
+/// Takes drained ports from the node. `seen` is the revision that the node had applied when it
+/// found them unused. A report from before the draining began has no effect, because the node may
+/// have used the ports since.
+pub(super) fn take_back(
+    context: &Context,
+    egress: &mut Egress,
+    node: NodeId,
+    ports: PortRange,
+    seen: Revision,
+) -> Result<(), Refusal> {
+    check_range(ports)?;
+    let is_drained = egress.blocks.iter().any(|block| {
+        block.node == node
+            && block.ports.contains(ports)
+            && matches!(block.state, BlockState::Draining { since, .. } if since <= seen)
+    });
+    if !is_drained {
+        return Ok(());
+    }
+    egress.revoked_at = context.revision;
+    let state = BlockState::Drained;
+    split_off(egress, PortBlock { ports, node, state })
+}
+
+/// Records the port blocks that a node reports after a recovery, and takes those ports from any
+/// stored block. That is safe, because the node was granted these ports only after their previous
+/// users had given them up.
+pub(super) fn adopt(
+    context: &Context,
+    egress: &mut Egress,
+    node: NodeId,
+    reported: &[PortRange],
+) -> Result<(), Refusal> {
+    reported.iter().copied().try_for_each(check_range)?;
+    if is_report_awaited(context, node) {
+        egress.blocks.retain(|block| block.node != node);
+        for &ports in reported {
+            insert(egress, granted(node, ports));
+        }
+        // A node that has returned most of a block cannot be using such a small rest of it.
+        egress.blocks.retain(|block| block.ports.is_valid_block());
+    }
+    Ok(())
+}
+
+/// Like [`adopt`], but as cluster version 11 did it: a stored block that overlaps the reported one
+/// is dropped as a whole.
+pub(super) fn adopt_single(
+    context: &Context,
+    egress: &mut Egress,
+    node: NodeId,
+    ports: PortRange,
+) -> Result<(), Refusal> {
+    if ports.size() < PORTS_PER_NODE_MIN {
+        return Err(invalid("ports", format!("{ports} is no block")));
+    }
+    if is_report_awaited(context, node) {
+        let is_kept = |block: &PortBlock| block.node != node && !block.ports.overlaps(ports);
+        egress.blocks.retain(is_kept);
+        insert(egress, granted(node, ports));
+    }
+    Ok(())
+}
+
+fn is_report_awaited(context: &Context, node: NodeId) -> bool {
+    let recovery = context.ledger.recovery();
+    recovery.is_some_and(|row| row.waiting.contains(&node))
+}
+
+fn granted(node: NodeId, ports: PortRange) -> PortBlock {
+    let state = BlockState::Granted;
+    PortBlock { ports, node, state }
+}
+
+fn forget_cooled(egress: &mut Egress, now_ms: u64) {
+    let is_kept = |block: &PortBlock| block.is_held() || block.is_taken(now_ms);
+    egress.blocks.retain(is_kept);
+}
+
+/// Inserts the block, and refuses if that would leave another block too small.
+fn split_off(egress: &mut Egress, block: PortBlock) -> Result<(), Refusal> {
+    let cut = egress
+        .blocks
+        .iter()
+        .filter(|known| known.ports.overlaps(block.ports));
+    cut.flat_map(|known| known.ports.without(block.ports))
+        .try_for_each(check_range)?;
+    insert(egress, block);
+    Ok(())
+}
+
+/// Inserts the block. Blocks that overlap it keep only their other ports.
+fn insert(egress: &mut Egress, block: PortBlock) {
+    let rests = egress.blocks.iter().flat_map(|known| {
+        let parts = known.ports.without(block.ports);
+        parts.map(|ports| PortBlock { ports, ..*known })
+    });
+    egress.blocks = rests.chain([block]).collect();
+    egress.blocks.sort_by_key(|block| block.ports);
+}
+
+fn check_range(ports: PortRange) -> Result<(), Refusal> {
+    if ports.is_valid_block() {
+        return Ok(());
+    }
+    let reason = format!(
+        "{ports} is no block; a block has at least {PORTS_PER_NODE_MIN} ports from 1024 on"
+    );
+    Err(invalid("ports", reason))
+}

@@ -1,0 +1,243 @@
+//! Plans the blocks of source ports of one egress claim: which nodes get more, which blocks drain,
+//! and when a node may start to use a new block. This module does no I/O.
+
+mod balance;
+mod shortage;
+
+use self::balance::{Balance, Holder};
+use super::ClaimPlanner;
+use crate::egress::plan::CONNECTED_FOR_MS;
+use crate::egress::port_range;
+use berth_domain::Ledger;
+use berth_domain::command::EgressChange;
+use berth_domain::id::{NodeId, Revision};
+use berth_domain::row::{BlockState, Egress, PortBlock, PortRange};
+use berth_domain::version::V12;
+use berth_proto::v1::{self, PortDemand};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the blocks that are in use, in the form that is sent to the nodes. Adjacent blocks of
+/// one node are merged, because each block costs every node some rules.
+pub(super) fn list(ledger: &Ledger, egress: &Egress) -> Vec<v1::PortBlock> {
+    let mut merged: Vec<PortBlock> = Vec::new();
+    for block in egress.blocks.iter().filter(|block| block.is_in_use()) {
+        match merged.last_mut() {
+            Some(last) if last.node == block.node && last.ports.last + 1 == block.ports.first => {
+                last.ports.last = block.ports.last;
+            }
+            _ => merged.push(*block),
+        }
+    }
+    Vec::from_iter(merged.iter().filter_map(|block| message(ledger, block)))
+}
+
+fn message(ledger: &Ledger, block: &PortBlock) -> Option<v1::PortBlock> {
+    Some(v1::PortBlock {
+        node: ledger.node(block.node)?.name.to_string(),
+        first_port: block.ports.first.into(),
+        last_port: block.ports.last.into(),
+    })
+}
+
+impl<'a> ClaimPlanner<'a> {
+    /// Returns the changes of port blocks to propose.
+    pub(super) fn port_changes(&self) -> Vec<EgressChange> {
+        let in_use = self.egress.blocks.iter().filter(|block| block.is_in_use());
+        let holders = BTreeSet::from_iter(in_use.map(|block| block.node));
+        let unneeded = holders
+            .into_iter()
+            .filter(|node| !self.may_need_ports(*node));
+        let mut changes = Vec::from_iter(unneeded.map(EgressChange::Revoke));
+        if self.may_have_unrecorded_blocks() {
+            return changes;
+        }
+        let with_pods = self.status.pods.keys().copied();
+        let connected = with_pods.filter(|node| self.is_connected(*node));
+        if self.input.ledger.version() < V12 {
+            let can_get_block = |node: &NodeId| {
+                self.egress.block_of(*node).is_none()
+                    && self.egress.free_ports(*node, u64::MAX).is_some()
+            };
+            changes.extend(connected.filter(can_get_block).map(EgressChange::Grant));
+            return changes;
+        }
+        let holders = Vec::from_iter(connected.map(|node| self.holder(node)));
+        for holder in &holders {
+            changes.extend(self.returns(holder.node));
+        }
+        changes.extend(Balance::new(self.egress, holders, self.input.ledger_ms).plan());
+        changes
+    }
+
+    /// Returns true unless the node certainly has no selected pod. We cannot tell if the node has
+    /// not reported to this leader yet, and runs pods whose labels are unknown.
+    fn may_need_ports(&self, node: NodeId) -> bool {
+        self.status.pods.contains_key(&node)
+            || self.report(node).is_none() && self.nodes_with_unknown_pods.contains(&node)
+    }
+
+    /// Returns true if some node may be using ports that the ledger shows as free, which can happen
+    /// after a recovery.
+    ///
+    /// A recovery records what the nodes report. But a backup of cluster version 11 can record only
+    /// one block for each node, so we also wait until the nodes have dropped their further blocks.
+    fn may_have_unrecorded_blocks(&self) -> bool {
+        let ledger = self.input.ledger;
+        let has_further_blocks = |block: &PortBlock| {
+            self.silent_ms(block.node) < CONNECTED_FOR_MS
+                && (self.report(block.node).is_none()
+                    || self.applied_ports(block.node, block.node).count() > 1)
+        };
+        ledger.unreported_nodes().next().is_some()
+            || ledger.version() < V12
+                && ledger.recovery().is_some()
+                && self.egress.granted().any(has_further_blocks)
+    }
+
+    fn holder(&self, node: NodeId) -> Holder {
+        Holder {
+            node,
+            wanted: self.demand(node).map_or(0, |demand| demand.wanted_ports),
+            is_resizable: self.is_resizable(node),
+        }
+    }
+
+    /// Returns true if the node's ports can grow and shrink. Its agent and those of all announcers
+    /// must support several blocks for one node.
+    fn is_resizable(&self, node: NodeId) -> bool {
+        let mut announcers = self.egress.announcers.iter();
+        self.input.ledger.version() >= V12
+            && self.is_connected(node)
+            && !self.has_single_block_agent(node)
+            && !announcers.any(|announcer| self.has_single_block_agent(announcer.node))
+    }
+
+    fn has_single_block_agent(&self, node: NodeId) -> bool {
+        let report = self.report(node);
+        report.is_some_and(|report| !report.request.supports_many_blocks)
+    }
+
+    fn demand(&self, node: NodeId) -> Option<&'a PortDemand> {
+        let mut demands = self.report(node)?.request.demands.iter();
+        demands.find(|demand| demand.claim == self.shared.claim)
+    }
+
+    /// Returns the changes that take back the node's draining ports in which it has no connection.
+    fn returns(&self, node: NodeId) -> Vec<EgressChange> {
+        let own = || self.egress.blocks.iter().filter(|block| block.node == node);
+        let applied = self
+            .report(node)
+            .and_then(|report| report.request.applied.as_ref());
+        let seen = Revision(applied.map_or(0, |applied| applied.revision));
+        let has_seen = |block: &&PortBlock| matches!(block.state, BlockState::Draining { since, .. } if since <= seen);
+        let take_back = |ports| EgressChange::Return { node, ports, seen };
+        if self.has_single_block_agent(node) {
+            // The agent was rolled back to a release that can use only one block, and cannot drain
+            // the others. So take them without waiting for their connections.
+            let mut granted =
+                Vec::from_iter(own().filter(|block| block.state == BlockState::Granted));
+            granted.sort_by_key(|block| block.ports.size());
+            granted.pop();
+            let drain = |block: &PortBlock| EgressChange::Drain {
+                node,
+                ports: block.ports,
+            };
+            let draining = own().filter(has_seen).map(|block| take_back(block.ports));
+            return granted.into_iter().map(drain).chain(draining).collect();
+        }
+        let reported = self
+            .demand(node)
+            .into_iter()
+            .flat_map(|demand| &demand.empty_blocks);
+        let is_draining = |ports: &PortRange| {
+            own()
+                .filter(has_seen)
+                .any(|block| block.ports.contains(*ports))
+        };
+        reported
+            .filter_map(port_range)
+            .filter(is_draining)
+            .map(take_back)
+            .collect()
+    }
+
+    /// Returns each node's blocks that must get no new connection.
+    ///
+    /// Those are the draining blocks, and new blocks whose replies the announcers cannot forward
+    /// yet. A node's first block is open at once, because the node has nothing else to use.
+    pub(super) fn closed_blocks(&self) -> BTreeMap<NodeId, Vec<v1::PortBlock>> {
+        let is_ready = |block: &PortBlock| {
+            self.is_open_on_its_node(block)
+                || !self.status.announcing.is_empty() && self.announcer_without(block).is_none()
+        };
+        let (ready, new): (Vec<&PortBlock>, Vec<_>) =
+            self.egress.granted().partition(|block| is_ready(block));
+        let with_ready_block = BTreeSet::from_iter(ready.iter().map(|block| block.node));
+        let held_back = new
+            .into_iter()
+            .filter(|block| with_ready_block.contains(&block.node));
+        let draining = self
+            .egress
+            .blocks
+            .iter()
+            .filter(|block| block.is_draining());
+        let mut closed = BTreeMap::<_, Vec<_>>::new();
+        for block in held_back.chain(draining) {
+            closed
+                .entry(block.node)
+                .or_default()
+                .extend(message(self.input.ledger, block));
+        }
+        closed
+    }
+
+    /// Returns a node that must still apply the blocks of `holder` before a new pod there can
+    /// connect. That is `holder` itself, or an announcer.
+    pub(super) fn node_without_ports_of(&self, holder: NodeId) -> Option<NodeId> {
+        let own = self.egress.granted().filter(|block| block.node == holder);
+        let mut open = own
+            .filter(|block| self.is_open_on_its_node(block))
+            .peekable();
+        if open.peek().is_none() {
+            return Some(holder);
+        }
+        open.find_map(|block| self.announcer_without(block))
+    }
+
+    /// Returns true if the block's node has reported that it gives new connections these ports.
+    fn is_open_on_its_node(&self, block: &PortBlock) -> bool {
+        let applied = self.applied(block.node).into_iter();
+        let mut closed = applied
+            .flat_map(|own| &own.closed_blocks)
+            .filter_map(port_range);
+        self.has_applied(block.node, block) && !closed.any(|ports| ports.overlaps(block.ports))
+    }
+
+    /// Returns an announcer that has not applied the block yet. Silent announcers are ignored.
+    fn announcer_without(&self, block: &PortBlock) -> Option<NodeId> {
+        let mut nodes = self
+            .egress
+            .announcers
+            .iter()
+            .map(|announcer| announcer.node);
+        nodes.find(|node| {
+            self.silent_ms(*node) < CONNECTED_FOR_MS && !self.has_applied(*node, block)
+        })
+    }
+
+    fn has_applied(&self, node: NodeId, block: &PortBlock) -> bool {
+        let mut applied = self.applied_ports(node, block.node);
+        applied.any(|ports| ports.contains(block.ports))
+    }
+
+    /// Returns the ports that `holder` has in the configuration that `node` has applied.
+    fn applied_ports(&self, node: NodeId, holder: NodeId) -> impl Iterator<Item = PortRange> {
+        let name = self.input.ledger.node(holder).map(|row| row.name.as_str());
+        let blocks = self
+            .applied(node)
+            .into_iter()
+            .flat_map(|applied| &applied.blocks);
+        let own = blocks.filter(move |block| Some(block.node.as_str()) == name);
+        own.filter_map(port_range)
+    }
+}

@@ -1,0 +1,269 @@
+//! Decides how many source ports of an egress claim each node gets. This module does no I/O, and
+//! keeps no state between planning rounds.
+//!
+//! The needs are served in this order:
+//! 1. Nodes without ports get a first block, which is smaller when ports are scarce.
+//! 2. The reserve for new nodes is refilled.
+//! 3. Nodes that run short get twice their ports, starting with the node that has the fewest.
+//!
+//! If too few ports are free, other nodes drain up to half of theirs. Those ports are granted in a
+//! later round, once they are free.
+
+mod pool;
+
+use self::pool::{Pool, first_ports, last_ports};
+use berth_domain::command::EgressChange;
+use berth_domain::id::NodeId;
+use berth_domain::row::{
+    BlockState, EGRESS_PORTS, Egress, PORTS_PER_NODE, PORTS_PER_NODE_MIN, PortBlock,
+};
+
+/// The number of ports that are kept free for new nodes.
+pub const RESERVE: u32 = EGRESS_PORTS / 8;
+/// The number of ports that an idle node keeps, unless new nodes are about to find none.
+const IDLE_PORTS: u32 = 252;
+/// A busy node must give up ports only to a node that has at most this fraction of them. With a
+/// third, it still has as many as that node afterwards, so ports never move back and forth.
+const FAIR_RATIO: u32 = 3;
+/// Ports count as coming back only if that takes at most this long. The kernel forgets a closed
+/// connection within three minutes, so a block that drains for longer has a long-lived connection.
+const RETURNS_WITHIN_MS: u64 = 200_000;
+
+/// A connected node that has selected pods.
+pub struct Holder {
+    pub node: NodeId,
+    /// The number of ports that the node has asked for.
+    pub wanted: u32,
+    /// False if the node must keep a single block.
+    pub is_resizable: bool,
+}
+
+/// A node's part of the ports.
+struct Share {
+    node: NodeId,
+    /// The number of ports that the node uses for new connections.
+    granted: u32,
+    /// The number of ports that the node should have at least.
+    needed: u32,
+    /// False if the node's ports cannot change, or have already changed in this round.
+    can_change: bool,
+}
+
+pub struct Balance<'a> {
+    egress: &'a Egress,
+    now_ms: u64,
+    shares: Vec<Share>,
+    pool: Pool,
+    /// The ports that are free or will be soon, less those that nodes in this round wait for.
+    supply: i64,
+    changes: Vec<EgressChange>,
+}
+
+/// Returns true if a node with this many ports can give up half, and both halves are blocks.
+pub fn can_halve(ports: u32) -> bool {
+    ports / 2 >= PORTS_PER_NODE_MIN
+}
+
+impl<'a> Balance<'a> {
+    /// Prepares a round. `now_ms` is the ledger time.
+    pub fn new(egress: &'a Egress, holders: Vec<Holder>, now_ms: u64) -> Self {
+        let shares = holders.iter().map(|holder| {
+            let own = egress.granted().filter(|block| block.node == holder.node);
+            Share {
+                node: holder.node,
+                granted: own.map(|block| block.ports.size()).sum(),
+                needed: holder
+                    .wanted
+                    .max(IDLE_PORTS.min(egress.spec.ports_per_node)),
+                can_change: holder.is_resizable,
+            }
+        });
+        let mut balance = Self {
+            egress,
+            now_ms,
+            shares: shares.collect(),
+            pool: Pool::new(egress.free_ranges(now_ms)),
+            supply: 0,
+            changes: Vec::new(),
+        };
+        balance.shares.sort_by_key(|share| share.granted);
+        let returning: u32 = egress
+            .blocks
+            .iter()
+            .map(|block| balance.returning(block))
+            .sum();
+        balance.supply = (balance.pool.size() + returning).into();
+        balance
+    }
+
+    pub fn plan(mut self) -> Vec<EgressChange> {
+        let newcomers = self.shares.partition_point(|share| share.granted == 0);
+        for place in 0..newcomers {
+            self.grant_first_block(place, (newcomers - place) as u32);
+        }
+        self.refill_reserve();
+        for place in newcomers..self.shares.len() {
+            let share = &self.shares[place];
+            if share.can_change && share.granted < share.needed {
+                self.grow(place);
+            }
+        }
+        for place in newcomers..self.shares.len() {
+            self.top_up(place);
+        }
+        self.changes
+    }
+
+    /// Returns the number of the block's ports that will soon be free.
+    fn returning(&self, block: &PortBlock) -> u32 {
+        let is_soon = match block.state {
+            BlockState::Granted => false,
+            BlockState::Draining { since_ms, .. } => self.now_ms < since_ms + RETURNS_WITHIN_MS,
+            // A node that is silent may never confirm that it has stopped.
+            BlockState::Revoked | BlockState::Drained => {
+                self.shares.iter().any(|share| share.node == block.node)
+            }
+            BlockState::Cooling(until_ms) => {
+                self.now_ms < until_ms && until_ms <= self.now_ms + RETURNS_WITHIN_MS
+            }
+        };
+        if is_soon { block.ports.size() } else { 0 }
+    }
+
+    /// Gives a node its first block. `waiting` counts this node and the others that still need one.
+    fn grant_first_block(&mut self, place: usize, waiting: u32) {
+        let free = self.pool.size();
+        // Each of the three terms applies to a lower level of free ports. They shrink quickly, so
+        // that dozens of nodes can start before any block has drained.
+        let affordable = (free.saturating_sub(RESERVE) / waiting)
+            .max(free.saturating_sub(RESERVE / 2) / (2 * waiting))
+            .max(free.min(RESERVE / 2) / (2 * waiting).max(32))
+            .max(PORTS_PER_NODE_MIN);
+        let size = affordable.min(self.egress.spec.ports_per_node);
+        let node = self.shares[place].node;
+        if let Some(block) = self.former_block(node) {
+            self.resume(place, block, self.egress.spec.ports_per_node);
+        } else if let Some(ports) = self.pool.take_lowest(size) {
+            self.supply -= i64::from(ports.size());
+            self.change(place, EgressChange::Add { node, ports });
+        }
+    }
+
+    /// Makes nodes drain ports if the reserve is short. Busy nodes do so only for its first half.
+    fn refill_reserve(&mut self) {
+        self.reclaim(RESERVE, Share::idle_half);
+        self.reclaim(RESERVE / 2, |share| share.granted / 2);
+    }
+
+    /// Doubles the ports of a node that runs short, or makes other nodes drain some for it.
+    fn grow(&mut self, place: usize) {
+        let Share {
+            node,
+            granted,
+            needed,
+            ..
+        } = self.shares[place];
+        self.shares[place].can_change = false;
+        // A node that started with a small block may use half of the reserve.
+        let kept = if granted < PORTS_PER_NODE {
+            RESERVE / 2
+        } else {
+            RESERVE
+        };
+        let unpromised = u32::try_from(self.supply - i64::from(kept)).unwrap_or(0);
+        if let Some(block) = self.former_block(node)
+            && self.returning(&block).min(granted) <= unpromised
+        {
+            return self.resume(place, block, granted);
+        }
+        let size = granted
+            .min(unpromised)
+            .min(self.pool.size().saturating_sub(kept));
+        if let Some(ports) = self.pool.take_ephemeral(size) {
+            self.supply -= i64::from(ports.size());
+            return self.change(place, EgressChange::Add { node, ports });
+        }
+        let lacking = granted.min(needed - granted).max(PORTS_PER_NODE_MIN);
+        self.reclaim(kept + lacking, Share::idle_half);
+        self.reclaim(kept + lacking, |other| {
+            if other.granted >= FAIR_RATIO * granted {
+                granted
+            } else {
+                0
+            }
+        });
+        self.supply -= i64::from(lacking);
+    }
+
+    /// Brings a node up to the size in the claim's settings, if ports are plentiful. The node may
+    /// have started when they were scarce, or the setting may have been raised.
+    fn top_up(&mut self, place: usize) {
+        let share = &self.shares[place];
+        let node = share.node;
+        let missing = self
+            .egress
+            .spec
+            .ports_per_node
+            .saturating_sub(share.granted);
+        let spare = self.supply.min(self.pool.size().into());
+        if share.can_change
+            && spare >= i64::from(missing + 2 * RESERVE)
+            && let Some(ports) = self.pool.take_lowest(missing)
+        {
+            self.supply -= i64::from(ports.size());
+            self.change(place, EgressChange::Add { node, ports });
+        }
+    }
+
+    /// Makes nodes drain ports until the supply reaches `goal`. `offer` says how many ports a node
+    /// can give, and the nodes with the most ports give first.
+    fn reclaim(&mut self, goal: u32, offer: impl Fn(&Share) -> u32) {
+        for place in (0..self.shares.len()).rev() {
+            let Ok(lacking @ 1..) = u32::try_from(i64::from(goal) - self.supply) else {
+                return;
+            };
+            let share = &self.shares[place];
+            let node = share.node;
+            let size = offer(share).min(lacking.max(IDLE_PORTS));
+            let own = self.egress.granted().filter(|block| block.node == node);
+            let largest = own.max_by_key(|block| block.ports.size());
+            if share.can_change
+                && let Some(ports) = largest.and_then(|block| last_ports(block.ports, size))
+                && ports.size() < share.granted
+            {
+                self.supply += i64::from(ports.size());
+                self.change(place, EgressChange::Drain { node, ports });
+            }
+        }
+    }
+
+    /// Returns the largest block that the node is giving up, and that no other node can have yet.
+    fn former_block(&self, node: NodeId) -> Option<PortBlock> {
+        let former = self.egress.blocks.iter().filter(|block| {
+            block.node == node && block.state != BlockState::Granted && block.is_taken(self.now_ms)
+        });
+        former.max_by_key(|block| block.ports.size()).copied()
+    }
+
+    /// Grants the node about `size` ports of a block that it was giving up. They need no cooling,
+    /// because no other node has used them since.
+    fn resume(&mut self, place: usize, block: PortBlock, size: u32) {
+        let ports = first_ports(block.ports, size).unwrap_or(block.ports);
+        self.supply -= i64::from(self.returning(&block).min(ports.size()));
+        let node = block.node;
+        self.change(place, EgressChange::Add { node, ports });
+    }
+
+    fn change(&mut self, place: usize, change: EgressChange) {
+        self.shares[place].can_change = false;
+        self.changes.push(change);
+    }
+}
+
+impl Share {
+    /// Returns half of the node's ports if it does not need them, and otherwise 0.
+    fn idle_half(&self) -> u32 {
+        let half = self.granted / 2;
+        if half >= self.needed { half } else { 0 }
+    }
+}

@@ -1,0 +1,77 @@
+//! Chooses which of an egress claim's free ports a new block gets. This module does no I/O.
+
+use berth_domain::row::{PORTS_PER_NODE_MIN, PortRange};
+
+/// The port after the last one that a growing node gets by preference.
+///
+/// Linux gives connections source ports from 32,768 to 60,999, and a connection keeps its port if
+/// its node holds that port. So further blocks are taken downwards from just above that range. This
+/// value is a multiple of the default block size away from the first port, so no gaps remain.
+const EPHEMERAL_END: u32 = 61_504;
+
+/// The free ranges of ports, in ascending order. Each is large enough for a block.
+pub struct Pool(Vec<PortRange>);
+
+impl Pool {
+    pub fn new(mut free: Vec<PortRange>) -> Self {
+        free.retain(|ports| ports.is_valid_block());
+        Self(free)
+    }
+
+    /// Returns the number of free ports.
+    pub fn size(&self) -> u32 {
+        self.0.iter().map(|ports| ports.size()).sum()
+    }
+
+    /// Takes the lowest `size` ports that are adjacent, or else the largest range.
+    pub fn take_lowest(&mut self, size: u32) -> Option<PortRange> {
+        let fitting = self.0.iter().copied().find(|ports| ports.size() >= size);
+        let ports = first_ports(fitting.or(self.largest())?, size)?;
+        Some(self.remove(ports))
+    }
+
+    /// Takes the highest `size` adjacent ports below `EPHEMERAL_END`. If there are none, takes from
+    /// the largest range.
+    pub fn take_ephemeral(&mut self, size: u32) -> Option<PortRange> {
+        let mut below = self.0.iter().filter_map(|ports| {
+            let end = EPHEMERAL_END.min(u32::from(ports.last) + 1);
+            PortRange::between(ports.first.into(), end)
+        });
+        let fitting = below.rfind(|ports| ports.size() >= size);
+        let ports = last_ports(fitting.or(self.largest())?, size)?;
+        Some(self.remove(ports))
+    }
+
+    fn largest(&self) -> Option<PortRange> {
+        self.0.iter().copied().max_by_key(|ports| ports.size())
+    }
+
+    fn remove(&mut self, taken: PortRange) -> PortRange {
+        *self = Self::new(
+            self.0
+                .iter()
+                .flat_map(|ports| ports.without(taken))
+                .collect(),
+        );
+        taken
+    }
+}
+
+/// Returns the first `size` ports of the range. See [`cut_size`] for the exceptions.
+pub fn first_ports(range: PortRange, size: u32) -> Option<PortRange> {
+    let first = u32::from(range.first);
+    PortRange::between(first, first + cut_size(range, size)?)
+}
+
+/// Returns the last `size` ports of the range. See [`cut_size`] for the exceptions.
+pub fn last_ports(range: PortRange, size: u32) -> Option<PortRange> {
+    let end = u32::from(range.last) + 1;
+    PortRange::between(end - cut_size(range, size)?, end)
+}
+
+/// Returns how many ports to cut from the range. That is the whole range if the rest would be too
+/// small for a block. Returns `None` if `size` itself is too small.
+fn cut_size(range: PortRange, size: u32) -> Option<u32> {
+    let has_rest = range.size() >= size + PORTS_PER_NODE_MIN;
+    (size >= PORTS_PER_NODE_MIN).then_some(if has_rest { size } else { range.size() })
+}

@@ -1,0 +1,113 @@
+//! Explains why an egress claim has few ports left for new nodes, and what the user can do. This
+//! module does no I/O.
+
+use super::balance::{RESERVE, can_halve};
+use crate::egress::claim::ClaimPlanner;
+use berth_domain::id::NodeId;
+use berth_domain::row::{EGRESS_PORTS, PortBlock};
+use berth_domain::version::V12;
+use std::collections::BTreeSet;
+
+/// A node that has not reported for this long is named as dead. Its agent can restart within this
+/// time.
+const DEAD_AFTER_MS: u64 = 20_000;
+/// The most dead nodes, and the most blocks of each, that a message names.
+const NAMED_MAX: usize = 5;
+
+impl ClaimPlanner<'_> {
+    /// Returns a warning if few ports are left, and the leader cannot take enough back by itself.
+    pub(in crate::egress::claim) fn shortage(&self) -> Option<String> {
+        let granted = total(self.egress.granted());
+        let of_dead_nodes = total(self.held().filter(|block| self.is_dead(block.node)));
+        let fixed = total(
+            self.egress
+                .granted()
+                .filter(|block| self.has_fixed_size(block.node)),
+        );
+        let held = total(self.held());
+        let is_low = of_dead_nodes > 0 && held * 5 >= EGRESS_PORTS * 4
+            || fixed * 5 >= EGRESS_PORTS * 4
+            || EGRESS_PORTS - granted < RESERVE / 2 && !self.can_take_ports_back();
+        is_low.then(|| {
+            format!(
+                "nodes hold {held} of the {EGRESS_PORTS} ports of egress claim {}, and a pod on a node that gets none cannot start; {}",
+                self.claim.name,
+                self.shortage_remedy()
+            )
+        })
+    }
+
+    /// Returns true if a node without ports would wait for some in vain.
+    pub(in crate::egress::claim) fn is_exhausted(&self) -> bool {
+        let is_returning = |block: &PortBlock| {
+            block.awaits_confirmation() && !self.is_dead(block.node)
+                || block.is_draining() && self.is_connected(block.node)
+        };
+        let has_free_block = if self.input.ledger.version() < V12 {
+            self.egress.free_ports(NodeId(0), u64::MAX).is_some()
+        } else {
+            let free = self.egress.free_ranges(u64::MAX);
+            free.iter().any(|ports| ports.is_valid_block())
+        };
+        !has_free_block
+            && !self.egress.blocks.iter().any(is_returning)
+            && !self.can_take_ports_back()
+    }
+
+    /// Returns the advice for a claim that has few ports left.
+    pub(in crate::egress::claim) fn shortage_remedy(&self) -> String {
+        let holders = BTreeSet::from_iter(self.held().map(|block| block.node));
+        let dead = holders.iter().filter(|node| self.is_dead(**node));
+        let remedies = dead.filter_map(|node| self.dead_node_remedy(*node));
+        let remedies = Vec::from_iter(remedies.take(NAMED_MAX));
+        if !remedies.is_empty() {
+            remedies.join("; ")
+        } else if holders.iter().any(|node| self.has_fixed_size(*node)) {
+            "nodes can return ports only from cluster version 12 on, and with agents of release 0.9.0; finish the upgrade".into()
+        } else {
+            "run the claim's pods on fewer nodes, or move some of them to another egress claim"
+                .into()
+        }
+    }
+
+    fn dead_node_remedy(&self, node: NodeId) -> Option<String> {
+        let name = self.name(node)?;
+        let own = self.held().filter(|block| block.node == node);
+        let mut ranges = Vec::from_iter(own.map(|block| block.ports.to_string()));
+        if ranges.len() > NAMED_MAX {
+            let more = ranges.split_off(NAMED_MAX).len();
+            ranges.push(format!("and {more} more blocks"));
+        }
+        Some(format!(
+            "node {name} does not answer, and holds the ports {}. If it is off for good, free them with `berthctl node remove {name} \
+             --confirmed-dead`",
+            ranges.join(", ")
+        ))
+    }
+
+    /// Returns true if the leader can make some node drain half of its ports.
+    fn can_take_ports_back(&self) -> bool {
+        let holders = BTreeSet::from_iter(self.egress.granted().map(|block| block.node));
+        holders.into_iter().any(|node| {
+            let own = self.egress.granted().filter(|block| block.node == node);
+            !self.is_dead(node) && !self.has_fixed_size(node) && can_halve(total(own))
+        })
+    }
+
+    /// Returns true if an old agent or an old cluster version keeps the node from returning ports.
+    fn has_fixed_size(&self, node: NodeId) -> bool {
+        self.is_connected(node) && !self.is_resizable(node)
+    }
+
+    fn is_dead(&self, node: NodeId) -> bool {
+        self.silent_ms(node) >= DEAD_AFTER_MS
+    }
+
+    fn held(&self) -> impl Iterator<Item = &PortBlock> {
+        self.egress.blocks.iter().filter(|block| block.is_held())
+    }
+}
+
+fn total<'a>(blocks: impl Iterator<Item = &'a PortBlock>) -> u32 {
+    blocks.map(|block| block.ports.size()).sum()
+}

@@ -1,0 +1,42 @@
+//! Reduces a node's egress configuration to what an agent of release 0.8.0 understands.
+//!
+//! Such an agent drops unknown fields from the configuration that it reports as applied. If the
+//! leader sent any, the two would always differ, and the agent would ask again without a pause.
+
+use berth_proto::v1::{EgressAnnouncer, EgressAssignment, NodeEgress};
+use std::collections::BTreeSet;
+
+pub(super) fn reduce(config: NodeEgress) -> NodeEgress {
+    NodeEgress {
+        revision: config.revision,
+        claims: config.claims.into_iter().map(reduce_claim).collect(),
+        ..NodeEgress::default()
+    }
+}
+
+/// Keeps only the fields of that release, and only the first block of each node.
+fn reduce_claim(mut claim: EgressAssignment) -> EgressAssignment {
+    let mut holders = BTreeSet::new();
+    claim
+        .blocks
+        .retain(|block| holders.insert(block.node.clone()));
+    #[allow(clippy::needless_update)]
+    let announcers = claim
+        .announcers
+        .into_iter()
+        .map(|announcer| EgressAnnouncer {
+            node: announcer.node,
+            handover: announcer.handover,
+            ..EgressAnnouncer::default()
+        });
+    EgressAssignment {
+        claim: claim.claim,
+        recovered_revision: claim.recovered_revision,
+        addresses: claim.addresses,
+        destinations: claim.destinations,
+        blocks: claim.blocks,
+        announcers: announcers.collect(),
+        pods: claim.pods,
+        ..EgressAssignment::default()
+    }
+}
