@@ -8,6 +8,7 @@
 mod check;
 mod demand;
 mod election;
+mod networks;
 mod orders;
 mod role;
 pub mod sync;
@@ -18,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, io};
 
-use berth_datapath::egress_claim::{EgressRoutes, Plan, end_outdated_connections};
-use berth_datapath::{EgressClaim, Error, Node, Topic};
+use berth_datapath::egress_claim::{EgressRoutes, NodeLinks, Plan, end_outdated_connections};
+use berth_datapath::{EgressClaim, Error, HostChanges, Node, Topic};
 use berth_proto::v1::NodeEgress;
 use prost::Message;
 use tokio::sync::watch;
@@ -44,6 +45,8 @@ pub struct EgressClaims {
     applied: watch::Sender<NodeEgress>,
     role: watch::Sender<Role>,
     usage: Usage,
+    /// The node's links as they were last read. They are kept current only while there is a claim.
+    links: watch::Sender<NodeLinks>,
     /// The routes for egress addresses. This lock is held for every change to the kernel, so that a
     /// periodic repair cannot undo newer assignments.
     routes: Mutex<EgressRoutes>,
@@ -54,6 +57,15 @@ pub struct EgressClaims {
     /// then ask the servers for its egress settings, even if the cluster no longer has any egress
     /// claim.
     is_file_lost: AtomicBool,
+}
+
+/// The state to write to the kernel.
+struct Change {
+    claims: Vec<EgressClaim>,
+    /// The addresses of all nodes.
+    nodes: BTreeSet<IpAddr>,
+    /// True if the claims have changed in a way that may alter the source of open connections.
+    affects_translation: bool,
 }
 
 impl EgressClaims {
@@ -73,6 +85,7 @@ impl EgressClaims {
             applied: watch::Sender::new(saved),
             role: watch::Sender::new(role),
             usage: Usage::default(),
+            links: watch::Sender::default(),
             routes: Mutex::default(),
             leader_answered_at_ms: AtomicU64::new(boot_time_ms()),
             is_file_lost: AtomicBool::default(),
@@ -135,15 +148,18 @@ impl EgressClaims {
 /// nftables table.
 pub fn restore(parts: &Parts, node: &mut Node) {
     let egress = parts.egress_claims;
-    node.set_egress_claims(egress.claims(), node_addresses(parts));
+    let claims = egress.claims();
+    if !claims.is_empty()
+        && let Err(reason) = networks::read_links(parts)
+    {
+        warn!(%reason, "cannot read the node's networks, so selected pods may not reach them; retrying");
+    }
+    let nodes = networks::node_addresses(parts, &egress.applied.borrow().clone());
+    node.set_egress_claims(networks::with_connected(parts, &claims), nodes);
     if node.keep_unrecorded_egress_claims() {
         warn!(file = %egress.file.display(), "the file of egress claims is lost or damaged; the pods' rules stay until a server answers");
         egress.is_file_lost.store(true, Ordering::Relaxed);
     }
-}
-
-fn node_addresses(parts: &Parts) -> BTreeSet<IpAddr> {
-    parts.cluster.mirror().state.node_addresses().collect()
 }
 
 /// Applies new egress assignments from the leader to the kernel, and saves them to disk. Blocks the
@@ -153,11 +169,12 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
     let mut routes = egress.routes.lock();
     let before = egress.claims();
     let claims = egress.decode(&orders);
-    let is_written = write(parts, &mut routes, &claims)?;
-    if orders::changes_translation(&before, &claims) {
-        let nat = parts.links.read(Node::egress_nat);
-        end_outdated_connections(&nat, &egress.addresses())?;
-    }
+    let change = Change {
+        claims: networks::with_connected(parts, &claims),
+        nodes: networks::node_addresses(parts, &orders),
+        affects_translation: orders::changes_translation(&before, &claims),
+    };
+    let is_written = write_change(parts, &mut routes, change)?;
     if !is_written {
         // The old NAT table is still in place, and may use a block of ports that the leader has
         // revoked. Report revision 0, so that the leader does not conclude that we have stopped
@@ -174,22 +191,43 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
     Ok(())
 }
 
-/// Writes the egress routes and then the pods' NAT table. The routes come first, so that replies to
-/// the first translated connection can be routed. Returns false if the NAT table could not be
-/// updated and was left as it was.
+/// Writes `claims`, which must belong to the applied assignments, with the node's current networks.
+/// Returns the result of [`write_change`].
 fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressClaim]) -> Result<bool, Error> {
+    let orders = parts.egress_claims.applied.borrow().clone();
+    let change = Change {
+        claims: networks::with_connected(parts, claims),
+        nodes: networks::node_addresses(parts, &orders),
+        affects_translation: false,
+    };
+    write_change(parts, routes, change)
+}
+
+/// Writes the egress routes and then the pods' NAT table, and ends the connections that no longer
+/// have the right source. The routes come first, so that replies to the first translated connection
+/// can be routed. Returns false if the NAT table could not be updated and was left as it was.
+fn write_change(parts: &Parts, routes: &mut EgressRoutes, change: Change) -> Result<bool, Error> {
+    let Change {
+        claims,
+        nodes,
+        mut affects_translation,
+    } = change;
     let plan = {
         let cluster = parts.cluster.routes();
         let overlay = cluster.overlay.as_ref();
-        overlay.map(|overlay| Plan::new(claims, &parts.cluster.mirror().state, overlay))
+        overlay.map(|overlay| Plan::new(&claims, &nodes, &parts.cluster.mirror().state, overlay))
     };
     let routed = plan.map_or(Ok(()), |plan| routes.repair(plan));
-    let nodes = node_addresses(parts);
     let written = parts.links.change(|node| {
-        node.set_egress_claims(claims.to_vec(), nodes);
+        affects_translation |= node.set_egress_claims(claims, nodes);
         node.write_egress_claims()
     });
-    routed.and(written)
+    let is_written = routed.and(written)?;
+    if affects_translation {
+        let nat = parts.links.read(Node::egress_nat);
+        end_outdated_connections(&nat, &parts.egress_claims.addresses())?;
+    }
+    Ok(is_written)
 }
 
 /// Creates the reconcilers for egress claims. None of them starts until the cluster has such a
@@ -209,11 +247,16 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         }
         write(parts, &mut routes, &claims).map(drop)
     })
-    .on(Cause::Cluster, parts.cluster.check_now.subscribe());
+    .on(Cause::Cluster, parts.cluster.check_now.subscribe())
+    .on(
+        Cause::Host(HostChanges::default()),
+        egress.links.subscribe(),
+    );
     let mut all = vec![
         repair.on_host(Topic::Links),
         check::reconciler(parts),
         demand::reconciler(parts),
+        networks::reconciler(parts),
     ];
     all.extend(election::reconcilers(parts));
     let with_claims = all.into_iter().map(|reconciler| {

@@ -5,6 +5,7 @@
 //! through the router of the address's subnet. The source NAT itself is in the nftables table
 //! `inet berth`.
 
+mod links;
 mod new_connections;
 mod replies;
 mod table;
@@ -14,6 +15,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+pub use links::NodeLinks;
 pub use new_connections::NewConnections;
 
 use crate::features::echo::{Hop, Hops};
@@ -54,6 +56,8 @@ pub struct EgressRoutes {
 #[derive(Debug)]
 pub struct Plan<'a> {
     claims: &'a [EgressClaim],
+    /// The addresses of all nodes.
+    nodes: &'a BTreeSet<IpAddr>,
     /// The routes and routing rules that forward each reply to the node that owns the reply's
     /// destination port.
     items: Items,
@@ -64,7 +68,12 @@ pub struct Plan<'a> {
 impl<'a> Plan<'a> {
     /// Computes the routes and rules for `claims`. This function makes no kernel calls, so the
     /// caller may hold the overlay's lock.
-    pub fn new(claims: &'a [EgressClaim], state: &ClusterState, overlay: &Overlay) -> Self {
+    pub fn new(
+        claims: &'a [EgressClaim],
+        nodes: &'a BTreeSet<IpAddr>,
+        state: &ClusterState,
+        overlay: &Overlay,
+    ) -> Self {
         let ids = BTreeMap::from_iter(state.nodes.iter().map(|(id, peer)| (&peer.name, *id)));
         let mut items = Items::new();
         let mut subnets = BTreeMap::new();
@@ -93,6 +102,7 @@ impl<'a> Plan<'a> {
         }
         Self {
             claims,
+            nodes,
             items,
             subnets,
         }
@@ -143,7 +153,10 @@ impl EgressRoutes {
         for item in wanted.difference(&present) {
             outcome = outcome.and(kernel.add(item));
         }
-        outcome = outcome.and(self.table.repair(table::build(plan.claims, &routed)));
+        outcome = outcome.and(
+            self.table
+                .repair(table::build(plan.claims, &routed, plan.nodes)),
+        );
         for item in present.difference(&wanted) {
             outcome = outcome.and(kernel.remove(item));
         }
@@ -170,7 +183,7 @@ pub fn remove() -> Result<(), Error> {
 /// outdated if NAT would now give a new connection a different one. `former` lists the egress
 /// addresses that were in use until now. This call blocks.
 pub fn end_outdated_connections(nat: &EgressNat, former: &[IpAddr]) -> Result<(), Error> {
-    sweep(|connection| nat.is_outdated(connection, former))
+    sweep(nat.outdated_filter(former))
 }
 
 /// Calls `visit` for every conntrack entry, and deletes the entries for which it returns true. This

@@ -8,6 +8,7 @@ mod field;
 mod foreign;
 mod listing;
 mod managed;
+mod reject;
 mod rule;
 mod set;
 mod split;

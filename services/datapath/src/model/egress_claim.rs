@@ -6,6 +6,7 @@ mod ports;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use berth_address::egress::Scope;
 use ipnet::IpNet;
 
 pub use ports::{EgressPorts, OpenPorts};
@@ -22,6 +23,9 @@ pub struct EgressClaim {
     pub destinations: Vec<IpNet>,
     /// The destinations for which the claim's addresses are never used.
     pub except: Vec<IpNet>,
+    /// The networks that are directly connected to this node, except those on the uplink and on the
+    /// link where the claim's addresses are announced.
+    pub connected: Vec<IpNet>,
     pub ports: EgressPorts,
     /// Maps the address of each selected pod on this node to its sandbox's container ID.
     pub pods: BTreeMap<IpAddr, String>,
@@ -34,10 +38,22 @@ impl EgressClaim {
         all.find(|address| address.is_ipv6() == is_ipv6)
     }
 
-    /// Returns true if the claim applies to connections from `pod` to the destination `to`.
-    pub(crate) fn covers(&self, pod: IpAddr, to: IpAddr) -> bool {
-        let mut destinations = self.destinations.iter();
-        self.pods.contains_key(&pod)
-            && (self.destinations.is_empty() || destinations.any(|cidr| cidr.contains(&to)))
+    /// Returns the hosts for which new connections from this node get the claim's addresses.
+    pub(crate) fn hosts(&self) -> Vec<IpNet> {
+        self.hosts_without(&self.connected)
+    }
+
+    /// Returns the hosts that the claim would cover on a node without connected networks.
+    pub fn allowed_hosts(&self) -> Vec<IpNet> {
+        self.hosts_without(&[])
+    }
+
+    fn hosts_without(&self, connected: &[IpNet]) -> Vec<IpNet> {
+        let scope = Scope {
+            destinations: &self.destinations,
+            except: &self.except,
+            connected,
+        };
+        scope.hosts()
     }
 }

@@ -24,12 +24,20 @@ pub(super) struct State {
 impl Node {
     /// Replaces the egress claims. The change takes effect when the nftables table `inet berth` is
     /// next written.
-    pub fn set_egress_claims(&mut self, claims: Vec<EgressClaim>, nodes: BTreeSet<IpAddr>) {
+    ///
+    /// Returns true if a pod is selected, and the nodes' addresses or the connected networks have
+    /// changed. Open connections may then have the wrong source address.
+    pub fn set_egress_claims(&mut self, claims: Vec<EgressClaim>, nodes: BTreeSet<IpAddr>) -> bool {
+        let known = &self.egress_claims;
+        let connected = known.claims.iter().map(|claim| &claim.connected);
+        let is_same = known.nodes == nodes && connected.eq(claims.iter().map(|new| &new.connected));
+        let has_pods = claims.iter().any(|claim| !claim.pods.is_empty());
         self.egress_claims = State {
             claims,
             nodes,
             is_unrecorded: false,
         };
+        has_pods && !is_same
     }
 
     /// Protects the NAT rules that an earlier agent process wrote for egress claims, if this

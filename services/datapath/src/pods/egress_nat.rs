@@ -5,6 +5,7 @@
 //! The chains are in the same table (`inet berth`) as ordinary masquerading. So a repair can never
 //! restore masquerading without also restoring these chains.
 
+pub mod selection;
 pub mod translation;
 
 use std::collections::BTreeSet;
@@ -12,9 +13,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use crate::kernel::conntrack::Translation;
-use crate::kernel::nftables::{Chain, Field, Hook, Rule, Set, Step, Table};
-use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, POD_LINKS, REPLY};
+use self::selection::{Selection, accept_to_node, node_set};
+use crate::kernel::conntrack::{TCP, Translation};
+use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step, Table};
+use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, NEW, POD_LINKS, REPLY};
 use crate::{DEVICE, EgressClaim, PodRanges, Request};
 
 /// The name of the chain that drops a selected pod's outgoing packets if they do not have the
@@ -27,6 +29,9 @@ const NAT_PRIORITY: i32 = KEEP_SOURCE_PRIORITY - 1;
 /// The priority of the chain that drops packets with the wrong source address (`GUARD_CHAIN`). It
 /// runs after all NAT, and before the connection is counted in the flow records.
 const GUARD_PRIORITY: i32 = 200;
+/// The priority of the chain that rejects calls in an IP family that their claim lacks. It runs
+/// after NetworkPolicies and firewalls, so that a call which they deny gets no answer.
+const REJECT_PRIORITY: i32 = 200;
 /// The IP protocol numbers of ICMP and ICMPv6.
 pub const ICMP: [u8; 2] = [1, 58];
 
@@ -40,43 +45,22 @@ pub struct EgressNat {
     nodes: BTreeSet<IpAddr>,
 }
 
-/// The nftables sets that identify the connections of one egress claim in one IP family.
-pub struct Selection {
-    is_ipv6: bool,
-    pods: Set,
-    destinations: Option<Set>,
-}
-
-impl Selection {
-    /// Builds the sets for a claim in one IP family. Returns `None` if no connection from this node
-    /// can match. `name` is the prefix of the sets' names, and must be unique in the table.
-    pub fn for_claim(claim: &EgressClaim, name: &str, is_ipv6: bool) -> Option<Self> {
-        let pods = Set::of_addresses(&format!("{name}_pods"), is_ipv6, claim.pods.keys());
-        let destinations = (!claim.destinations.is_empty())
-            .then(|| Set::of_networks(&format!("{name}_to"), is_ipv6, &claim.destinations));
-        let is_filled = |set: &Set| !set.elements.is_empty();
-        let has_calls = is_filled(&pods) && destinations.iter().all(is_filled);
-        has_calls.then_some(Self {
-            is_ipv6,
-            pods,
-            destinations,
-        })
-    }
-
-    /// Builds a rule that applies `then` to the claim's connections. `source` is the field in which
-    /// to look for a selected pod's address.
-    pub fn rule(&self, source: Field, then: &[Step]) -> Rule {
-        let is_ipv6 = self.is_ipv6;
-        let mut steps = vec![Step::family(is_ipv6), source.is_in(&self.pods.name)];
-        let destinations = self.destinations.iter();
-        steps.extend(destinations.map(|set| Field::Destination { is_ipv6 }.is_in(&set.name)));
-        steps.extend_from_slice(then);
-        steps.into()
-    }
-
-    pub fn into_sets(self) -> impl Iterator<Item = Set> {
-        self.destinations.into_iter().chain([self.pods])
-    }
+/// The rules of all claims, in the order of the claims' age. Each field belongs to one chain or to
+/// one section of a chain.
+#[derive(Default)]
+struct Rules {
+    /// The IP families in which a pod is selected: `true` for IPv6 and `false` for IPv4.
+    families: BTreeSet<bool>,
+    translations: Vec<Rule>,
+    /// The guard's rules that accept translated packets, if their position does not matter.
+    shortcuts: Vec<Rule>,
+    /// The guard's rules that judge the packets of selected pods.
+    checks: Vec<Rule>,
+    /// The guard's rules that drop any other packet with a claim's address.
+    strangers: Vec<Rule>,
+    rejections: Vec<Rule>,
+    /// True if a selected pod has an IP family that its claim lacks.
+    lacks_family: bool,
 }
 
 /// Returns the name prefix for the chains and sets of one egress claim, given the claim's index in
@@ -92,6 +76,11 @@ fn link_local(is_ipv6: bool) -> IpNet {
     } else {
         IpNet::new_assert(Ipv4Addr::new(169, 254, 0, 0).into(), 16)
     }
+}
+
+/// Returns true if the address is link-local. Egress claims never apply to such an address.
+pub fn is_link_local(address: IpAddr) -> bool {
+    link_local(address.is_ipv6()).contains(&address)
 }
 
 impl EgressNat {
@@ -121,86 +110,158 @@ impl EgressNat {
         }
     }
 
-    /// Returns true if a tracked connection has a different source address or port than a new
-    /// connection would get. `former` lists the addresses of claims that were in use earlier.
-    pub(crate) fn is_outdated(&self, connection: &Translation, former: &[IpAddr]) -> bool {
-        let to = connection.destination.ip();
-        let seen_as = connection.seen_as;
-        let is_inside = self.peers.is_pod(to)
-            || self.nodes.contains(&to)
-            || link_local(to.is_ipv6()).contains(&to);
-        let mut claims = self.claims.iter();
-        match claims.find(|claim| !is_inside && claim.covers(connection.source, to)) {
-            Some(claim) => {
-                !(claim.addresses.contains(&seen_as.ip()) && claim.ports.is_own(seen_as.port()))
+    /// Returns a function that tells whether a tracked connection must end, because a new
+    /// connection would get a different source address or port. `former` lists the addresses of
+    /// claims that were in use earlier.
+    pub(crate) fn outdated_filter(&self, former: &[IpAddr]) -> impl Fn(&Translation) -> bool {
+        let covered = Vec::from_iter(self.claims.iter().map(EgressClaim::hosts));
+        let allowed = Vec::from_iter(self.claims.iter().map(EgressClaim::allowed_hosts));
+        move |connection| {
+            let seen_as = connection.seen_as;
+            let fits = |claim: &EgressClaim| {
+                claim.addresses.contains(&seen_as.ip()) && claim.ports.is_own(seen_as.port())
+            };
+            let was_translated =
+                former.contains(&seen_as.ip()) && connection.source != seen_as.ip();
+            match self.claims_of(connection, &covered).next() {
+                // Until the node has ports, the guard stops the pod's untranslated connections, but
+                // they are not ended. The other nodes may not have reported their addresses yet.
+                Some(claim) => !fits(claim) && (was_translated || !claim.ports.own.is_empty()),
+                // Keep a working connection to a host that counts as connected now.
+                None => {
+                    was_translated
+                        && !(connection.is_answered
+                            && self.claims_of(connection, &allowed).any(fits))
+                }
             }
-            None => former.contains(&seen_as.ip()) && connection.source != seen_as.ip(),
         }
+    }
+
+    /// Returns the claims that select the connection's pod and destination, oldest first. `hosts`
+    /// holds the destinations of each claim.
+    fn claims_of(
+        &self,
+        connection: &Translation,
+        hosts: &[Vec<IpNet>],
+    ) -> impl Iterator<Item = &EgressClaim> {
+        let to = connection.destination.ip();
+        let is_inside = self.peers.is_pod(to) || self.nodes.contains(&to) || is_link_local(to);
+        let claims = self.claims.iter().zip(hosts);
+        claims.filter_map(move |(claim, hosts)| {
+            let applies = !is_inside
+                && claim.pods.contains_key(&connection.source)
+                && hosts.iter().any(|network| network.contains(&to));
+            applies.then_some(claim)
+        })
     }
 
     /// Adds the NAT chain and the guard chain to `table`, which must also contain the sets that
     /// list the pod ranges. Adds nothing if no local pod is selected.
     pub(crate) fn add_to(&self, table: &mut Table) {
-        let mut translations = Vec::new();
-        let mut checks = Vec::new();
-        let mut strangers = Vec::new();
-        for (place, claim) in self.claims.iter().enumerate() {
+        let mut rules = Rules::default();
+        for place in 0..self.claims.len() {
             for is_ipv6 in [false, true] {
-                let name = name_prefix(place, is_ipv6);
-                let Some(selection) = Selection::for_claim(claim, &name, is_ipv6) else {
-                    continue;
-                };
-                let source = Field::Source { is_ipv6 };
-                let original = Field::OriginalSource { is_ipv6 };
-                translations
-                    .push(selection.rule(source, &[Step::Goto(translation::chain_name(&name))]));
-                table.chains.push(translation::chain(claim, &name, is_ipv6));
-                if let Some(address) = claim.address(is_ipv6).map(IpNet::from) {
-                    checks.push(selection.rule(original, &[Step::source(address), Step::Accept]));
-                    // Drop any other packet that NAT has given the claim's address. A packet that
-                    // had this source from the start is allowed, because only the node's own probes
-                    // are sent that way.
-                    let is_translated = [
-                        Step::family(is_ipv6),
-                        Step::source(address),
-                        !original.is_within(address),
-                    ];
-                    strangers.push(Rule::from(
-                        [&is_translated[..], &[Step::Count, Step::Drop]].concat(),
-                    ));
-                }
-                // Match by the current source as well, because an invalid packet has no conntrack
-                // entry and therefore no original source.
-                checks.extend(
-                    [original, source]
-                        .map(|field| selection.rule(field, &[Step::Count, Step::Drop])),
-                );
-                table.sets.extend(selection.into_sets());
+                self.add_claim(table, &mut rules, place, is_ipv6);
             }
         }
-        if translations.is_empty() {
+        if rules.families.is_empty() {
             return;
         }
-        let others = self.skip_others(table);
+        let families = rules.families.iter();
+        table
+            .sets
+            .extend(families.map(|is_ipv6| node_set(&self.nodes, *is_ipv6)));
+        let others = self.skip_others(&rules.families);
+        if rules.lacks_family {
+            // The kernel cannot reject packets in the postrouting hook, so this is a further chain.
+            let is_known = Rule::from([!Field::ConnectionState.has_any(NEW), Step::Accept]);
+            let all = [vec![is_known], others.clone(), rules.rejections].concat();
+            let chain = Chain::filter("egress_reject", Hook::Forward, REJECT_PRIORITY, all);
+            table.chains.push(chain);
+        }
+        // Every packet that leaves the node passes the guard. All rules before the checks only
+        // accept packets, so they are ordered by cost: replies and translated packets come first.
         let replies = Rule::from([Field::ConnectionDirection.is(&[REPLY]), Step::Accept]);
-        let guard = [vec![replies], others.clone(), checks, strangers].concat();
+        let guard = [
+            vec![replies],
+            rules.shortcuts,
+            others.clone(),
+            rules.checks,
+            rules.strangers,
+        ];
+        let nat = [others, rules.translations];
         table.chains.extend([
-            Chain::nat(
-                "egress",
+            Chain::nat("egress", Hook::Postrouting, NAT_PRIORITY, nat.concat()),
+            Chain::filter(
+                GUARD_CHAIN,
                 Hook::Postrouting,
-                NAT_PRIORITY,
-                [others, translations].concat(),
+                GUARD_PRIORITY,
+                guard.concat(),
             ),
-            Chain::filter(GUARD_CHAIN, Hook::Postrouting, GUARD_PRIORITY, guard),
         ]);
     }
 
-    /// Builds rules that end the chain for every packet except those from a local pod to an outside
-    /// host.
+    /// Adds the rules, sets and translation chain of the claim at index `place`, in one IP family.
+    fn add_claim(&self, table: &mut Table, rules: &mut Rules, place: usize, is_ipv6: bool) {
+        let claim = &self.claims[place];
+        let name = name_prefix(place, is_ipv6);
+        let Some(selection) = Selection::for_claim(claim, &name, is_ipv6) else {
+            return;
+        };
+        let source = Field::Source { is_ipv6 };
+        let original = Field::OriginalSource { is_ipv6 };
+        let translate = Step::Goto(translation::chain_name(&name));
+        rules.families.insert(is_ipv6);
+        rules
+            .translations
+            .push(selection.rule(source, &[translate]));
+        table.chains.push(translation::chain(claim, &name, is_ipv6));
+        if let Some(address) = claim.address(is_ipv6) {
+            // If an older claim selects one of the pods too, its checks must come first.
+            let shares_pod =
+                |older: &EgressClaim| older.pods.keys().any(|pod| claim.pods.contains_key(pod));
+            if self.claims[..place].iter().any(shares_pod) {
+                rules.checks.push(selection.accept_translated(address));
+            } else {
+                rules.shortcuts.push(selection.accept_translated(address));
+            }
+            // A packet that had the claim's address from the start is allowed, because only the
+            // node's own probes are sent that way.
+            rules.strangers.push(Rule::from([
+                Step::family(is_ipv6),
+                Step::source(address.into()),
+                !original.is_within(address.into()),
+                Step::Count,
+                Step::Drop,
+            ]));
+            rules
+                .rejections
+                .push(selection.rule(source, &[Step::Accept]));
+        } else {
+            // A TCP client may ignore an ICMP error and try again, but a reset ends its call.
+            rules.rejections.extend([
+                selection.rule(
+                    source,
+                    &[Field::Protocol.is(&[TCP]), Step::Count, Step::Reset],
+                ),
+                selection.rule(source, &[Step::Count, Step::Prohibit { is_ipv6 }]),
+            ]);
+            rules.lacks_family = true;
+        }
+        // Match by the current source as well, because an invalid packet has no conntrack entry and
+        // therefore no original source.
+        let drops =
+            [original, source].map(|field| selection.rule(field, &[Step::Count, Step::Drop]));
+        rules.checks.extend(drops);
+        table.sets.extend(selection.into_sets());
+    }
+
+    /// Builds rules that end the chain for every packet of these IP families, except those from a
+    /// local pod to an outside host.
     ///
     /// A packet without an input interface continues through the chain too. It may come from a pod,
     /// because IPVS removes that information.
-    fn skip_others(&self, table: &mut Table) -> Vec<Rule> {
+    fn skip_others(&self, families: &BTreeSet<bool>) -> Vec<Rule> {
         let mut rules = vec![
             Rule::from([Field::OutputName.is_named(DEVICE), Step::Accept]),
             Rule::from([Field::OutputName.is_named(POD_LINKS), Step::Accept]),
@@ -210,27 +271,65 @@ impl EgressNat {
                 Step::Accept,
             ]),
         ];
-        for is_ipv6 in [false, true] {
+        // The nodes come first, because all packets of the tunnel go to them.
+        rules.extend(families.iter().copied().map(accept_to_node));
+        for &is_ipv6 in families {
             let destination = Field::Destination { is_ipv6 };
-            let name = if is_ipv6 {
-                "egress_nodes6"
-            } else {
-                "egress_nodes4"
-            };
             let mut inside = self.peers.matches(is_ipv6, destination);
-            inside.extend([
-                destination.is_in(name),
-                destination.is_within(link_local(is_ipv6)),
-            ]);
+            inside.push(destination.is_within(link_local(is_ipv6)));
             rules.extend(
                 inside
                     .into_iter()
                     .map(|to| Rule::from([Step::family(is_ipv6), to, Step::Accept])),
             );
-            table
-                .sets
-                .push(Set::of_addresses(name, is_ipv6, &self.nodes));
         }
         rules
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EgressPorts;
+    use crate::tests::parse;
+
+    /// Promise: a connection ends if its source address no longer fits its destination. Connections
+    /// to nodes, connected networks and excepted hosts keep the node's address, and a working
+    /// connection to a connected network keeps the claim's.
+    #[test]
+    fn only_connections_with_the_wrong_source_end() {
+        let shared = "192.168.50.130:2000";
+        let masqueraded = "192.168.50.11:2000";
+        let claim = EgressClaim {
+            addresses: vec![parse("192.168.50.130")],
+            except: vec![parse("198.51.100.0/24")],
+            connected: vec![parse("10.20.0.0/24")],
+            ports: EgressPorts {
+                own: vec![1_024..=3_039],
+                ..EgressPorts::default()
+            },
+            pods: [(parse("10.88.0.5"), "billing".into())].into(),
+            ..EgressClaim::default()
+        };
+        let former = claim.addresses.clone();
+        let nodes = [parse("192.168.50.100")].into();
+        let nat = EgressNat::new(&[claim], &[], &PodRanges::default(), nodes);
+        let is_outdated = nat.outdated_filter(&former);
+        let ends = |seen_as: &str, to: &str, is_answered| {
+            is_outdated(&Translation {
+                source: parse("10.88.0.5"),
+                seen_as: parse(seen_as),
+                destination: (parse::<IpAddr>(to), 443).into(),
+                protocol: TCP,
+                is_answered,
+            })
+        };
+        for to in ["192.168.50.100", "10.20.0.9", "198.51.100.7"] {
+            assert!(!ends(masqueraded, to, true), "{to}");
+            assert!(ends(shared, to, false), "{to}");
+            assert_eq!(ends(shared, to, true), to != "10.20.0.9", "{to}");
+        }
+        assert!(ends(masqueraded, "203.0.113.2", true));
+        assert!(!ends(shared, "203.0.113.2", true));
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use super::apply;
+use super::{apply, networks};
 use crate::clock::boot_time_ms;
 use crate::features::Parts;
 
@@ -28,6 +28,7 @@ pub async fn run(parts: &'static Parts, client: Client) {
         .within(SYNC_TIMEOUT);
     let mut role = egress.role();
     let mut demands = egress.usage.demands();
+    let mut links = egress.links.subscribe();
     let mut error = String::new();
     loop {
         let applied = egress.applied.borrow().clone();
@@ -47,6 +48,11 @@ pub async fn run(parts: &'static Parts, client: Client) {
         else {
             continue;
         };
+        if applied.claims.is_empty() {
+            // No reconciler follows the links yet, but the first report and the first rules need
+            // them. If this fails, that reconciler reports the error later.
+            drop(spawn_blocking(|| networks::read_links(parts)).await);
+        }
         let mut request = SyncEgressRequest {
             node: egress.node.clone(),
             epoch,
@@ -57,9 +63,12 @@ pub async fn run(parts: &'static Parts, client: Client) {
             ..SyncEgressRequest::default()
         };
         role.borrow_and_update().add_to(&mut request);
+        links.mark_unchanged();
+        networks::add_to(parts, &mut request);
         let answer = tokio::select! {
             answer = client.sync_egress(request) => answer,
             _ = demands.changed() => continue,
+            _ = links.changed() => continue,
             _ = role.changed() => {
                 parts.announcer.refresh(&egress.addresses()).await;
                 continue;

@@ -12,7 +12,8 @@ use std::ops::RangeInclusive;
 use super::replies::{add_dispatch, arrival_chain};
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::kernel::{Mark, Selector};
-use crate::pods::egress_nat::{Selection, name_prefix};
+use crate::pods::egress_nat::name_prefix;
+use crate::pods::egress_nat::selection::{Selection, accept_to_node, node_set};
 use crate::pods::eni_marks;
 use crate::pods::netfilter::{POD_LINKS, REPLY, UNTRACKED};
 use crate::{DEVICE, EgressClaim};
@@ -24,6 +25,9 @@ const PORTS_PER_SLOT: u32 = 32;
 /// The bits of the packet mark that this table uses. They are the same bits that select an ENI on
 /// cloud nodes. There is no conflict, because a node with an overlay has no ENIs.
 const MASK: u32 = 0xfff0_1000;
+const DISPATCH_CHAIN: &str = "dispatch";
+const OUTGOING_CHAIN: &str = "outgoing";
+const UNMARK_REPLY_CHAIN: &str = "unmark_reply";
 
 pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-egress-ip")
@@ -67,74 +71,123 @@ pub(super) fn set_mark(slot: u32) -> [Step; 3] {
 }
 
 /// Builds the nftables table for `claims`. `routed` holds the egress addresses whose subnet has its
-/// own router.
-pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>) -> Table {
+/// own router, and `nodes` holds the addresses of all nodes.
+///
+/// All packets pass the base chains, so those only pick out the packets that need more work.
+pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet<IpAddr>) -> Table {
     let mut table = Table::empty(id());
     let mut untrack = Vec::new();
-    let mut mark = Vec::new();
+    let mut dispatch = Vec::new();
     let mut unmark = Vec::new();
     for (place, claim) in claims.iter().enumerate() {
         for &address in &claim.addresses {
             let is_ipv6 = address.is_ipv6();
             let name = name_prefix(place, is_ipv6);
-            let to_address = |then: &[Step]| {
-                Rule::from(
-                    [
-                        &[Step::family(is_ipv6), Step::destination(address.into())],
-                        then,
-                    ]
-                    .concat(),
-                )
+            let to_address = |chain: &str| {
+                let destination = Step::destination(address.into());
+                Rule::from([Step::family(is_ipv6), destination, goto(chain)])
             };
             let arrival = arrival_chain(claim, &name, is_ipv6);
-            untrack.push(to_address(&[Step::Goto(arrival.name.clone())]));
+            untrack.push(to_address(&arrival.name));
             table.chains.push(arrival);
-            // Forward a reply to another node only if it did not arrive through the tunnel. This
-            // prevents a loop when two nodes disagree about which of them owns a port.
-            let is_foreign = [
-                Field::ConnectionState.has_any(UNTRACKED),
-                !Field::InputName.is_named(DEVICE),
-            ];
-            mark.push(to_address(
-                &[&is_foreign[..], &[Step::Goto(name.clone())]].concat(),
-            ));
+            dispatch.push(to_address(&name));
             add_dispatch(&mut table, claim, &name, is_ipv6);
-            // In the forward hook, clear the mark and accept the packet. Drop a packet for the
-            // egress address if it has no mark. Such a packet either belongs to no connection, or
-            // has a port that no node owns.
-            unmark.push(to_address(&[
-                Field::Mark.has_any(MASK),
-                Step::RemoveMark(MASK),
-                Step::Accept,
-            ]));
-            unmark.push(to_address(&[Step::Count, Step::Drop]));
-            if let Some(selection) =
-                Selection::for_claim(claim, &name, is_ipv6).filter(|_| routed.contains(&address))
-            {
-                let source = Field::Source { is_ipv6 };
-                let is_call = [
-                    Field::InputName.is_named(POD_LINKS),
-                    !Field::ConnectionDirection.is(&[REPLY]),
-                ];
-                mark.push(selection.rule(
-                    source,
-                    &[&is_call[..], &set_mark(outgoing_slot(place))].concat(),
-                ));
-                unmark.push(
-                    selection.rule(source, &[&is_call[..], &[Step::RemoveMark(MASK)]].concat()),
-                );
-                table.sets.extend(selection.into_sets());
-            }
+            unmark.push(to_address(UNMARK_REPLY_CHAIN));
         }
     }
-    if !untrack.is_empty() {
-        // Set the mark just before routing and clear it right afterwards, so that other programs'
-        // chains never see it.
-        table.chains.extend([
-            Chain::filter("untrack", Hook::Prerouting, -300, untrack),
-            Chain::filter("mark_route", Hook::Prerouting, 1000, mark),
-            Chain::filter("unmark", Hook::Forward, -1000, unmark),
-        ]);
+    if untrack.is_empty() {
+        return table;
     }
+    // Forward a reply to another node only if it did not arrive through the tunnel. This prevents a
+    // loop when two nodes disagree about which of them owns a port.
+    let mut mark = vec![Rule::from([
+        Field::ConnectionState.has_any(UNTRACKED),
+        !Field::InputName.is_named(DEVICE),
+        goto(DISPATCH_CHAIN),
+    ])];
+    let outgoing_slots = add_outgoing(&mut table, claims, routed, nodes);
+    if !outgoing_slots.is_empty() {
+        mark.push(Rule::from([
+            !Field::ConnectionDirection.is(&[REPLY]),
+            Field::InputName.is_named(POD_LINKS),
+            goto(OUTGOING_CHAIN),
+        ]));
+    }
+    unmark.extend(outgoing_slots.into_iter().map(remove_mark));
+    // Drop a packet for an egress address if it has no mark. Such a packet either belongs to no
+    // connection, or has a port that no node owns.
+    let unmark_reply = vec![
+        Rule::from([
+            Field::Mark.has_any(MASK),
+            Step::RemoveMark(MASK),
+            Step::Accept,
+        ]),
+        Rule::from([Step::Count, Step::Drop]),
+    ];
+    // Set the mark just before routing and clear it right afterwards, so that other programs'
+    // chains never see it.
+    table.chains.extend([
+        Chain::filter("untrack", Hook::Prerouting, -300, untrack),
+        Chain::filter("mark_route", Hook::Prerouting, 1000, mark),
+        Chain::regular(DISPATCH_CHAIN, dispatch),
+        Chain::filter("unmark", Hook::Forward, -1000, unmark),
+        Chain::regular(UNMARK_REPLY_CHAIN, unmark_reply),
+    ]);
     table
+}
+
+/// Adds the chain that marks the packets which NAT will give an address in `routed`, so that they
+/// leave through that address's router. Returns the slots of the marks, and adds nothing if there
+/// are none.
+fn add_outgoing(
+    table: &mut Table,
+    claims: &[EgressClaim],
+    routed: &BTreeSet<IpAddr>,
+    nodes: &BTreeSet<IpAddr>,
+) -> BTreeSet<u32> {
+    let families = [false, true];
+    let mut slots = BTreeSet::new();
+    let mut rules = Vec::from(families.map(accept_to_node));
+    let mut sets = Vec::from(families.map(|is_ipv6| node_set(nodes, is_ipv6)));
+    for (place, claim) in claims.iter().enumerate() {
+        for is_ipv6 in families {
+            let name = name_prefix(place, is_ipv6);
+            let Some(selection) = Selection::for_claim(claim, &name, is_ipv6) else {
+                continue;
+            };
+            let source = Field::Source { is_ipv6 };
+            if claim
+                .address(is_ipv6)
+                .is_some_and(|own| routed.contains(&own))
+            {
+                slots.insert(outgoing_slot(place));
+                rules.push(selection.rule(source, &set_mark(outgoing_slot(place))));
+            } else {
+                // Keep a newer claim from marking the packets that this one translates.
+                rules.push(selection.rule(source, &[Step::Accept]));
+            }
+            sets.extend(selection.into_sets());
+        }
+    }
+    if !slots.is_empty() {
+        table.sets.extend(sets);
+        table.chains.push(Chain::regular(OUTGOING_CHAIN, rules));
+    }
+    slots
+}
+
+/// Builds the rule that clears the mark of `slot` from a pod's packets.
+fn remove_mark(slot: u32) -> Rule {
+    let has_mark = Step::Compare {
+        field: Field::Mark,
+        mask: Some(MASK.to_ne_bytes().into()),
+        is_equal: true,
+        value: eni_marks::mark(slot).to_ne_bytes().into(),
+    };
+    let is_from_pod = Field::InputName.is_named(POD_LINKS);
+    Rule::from([has_mark, is_from_pod, Step::RemoveMark(MASK)])
+}
+
+fn goto(chain: &str) -> Step {
+    Step::Goto(chain.into())
 }

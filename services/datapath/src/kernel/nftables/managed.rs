@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use tracing::warn;
+
 use super::{Nftables, Table, TableId, Transaction, update};
 use crate::model::error::{During, Error};
 
@@ -14,9 +16,17 @@ pub struct ManagedTable {
     socket: Option<Nftables>,
     written: Option<Table>,
     is_owned: bool,
+    workarounds: Workarounds,
+}
+
+/// The changes that a table needs before this kernel accepts it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Workarounds {
     /// True if the table is written as [an `ip` and an `ip6` table](super::split), because the
     /// kernel has rejected it in the family `inet`.
     is_split: bool,
+    /// True if the table [drops the packets that it should reject](super::reject).
+    lacks_reject: bool,
 }
 
 impl ManagedTable {
@@ -44,9 +54,10 @@ impl ManagedTable {
             return Ok(());
         }
         let known = self.written.take();
-        let parts = kernel_tables(&wanted, self.is_split);
-        let changes = known
-            .and_then(|known| update::diff_tables(&kernel_tables(&known, self.is_split), &parts));
+        let parts = kernel_tables(&wanted, self.workarounds);
+        let changes = known.and_then(|known| {
+            update::diff_tables(&kernel_tables(&known, self.workarounds), &parts)
+        });
         let socket = self.socket()?;
         let is_done = match changes {
             // An incremental update can fail if another program has changed the table. The whole
@@ -63,24 +74,41 @@ impl ManagedTable {
         Ok(())
     }
 
-    /// Replaces the whole table, and splits it if the kernel needs that. If the kernel lacks a
-    /// feature, the error names it.
+    /// Replaces the whole table, with any workarounds that the kernel needs. If there is none for a
+    /// missing feature, the error names that feature.
     fn replace(&mut self, wanted: &Table) -> Result<(), Error> {
         let mut written = self.commit_whole(wanted);
-        if written.is_err() && !self.is_split && self.socket()?.lacks_inet_fib_for(wanted) {
-            self.is_split = true;
+        if written.is_err()
+            && !self.workarounds.is_split
+            && self.socket()?.lacks_inet_fib_for(wanted)
+        {
+            self.workarounds.is_split = true;
+            written = self.commit_whole(wanted);
+        }
+        if written.is_err() && self.lacks_reject_for(wanted)? {
+            warn!(
+                "the node's kernel cannot reject packets (CONFIG_NFT_REJECT), so forbidden calls time out instead of failing at once; run \
+                 `modprobe -a nft_reject_inet nft_reject_ipv4 nft_reject_ipv6` on the node, and restart berth-agent"
+            );
+            self.workarounds.lacks_reject = true;
             written = self.commit_whole(wanted);
         }
         let Err(error) = written else {
             return Ok(());
         };
-        let parts = kernel_tables(wanted, self.is_split);
+        let parts = kernel_tables(wanted, self.workarounds);
         Err(error.caused_by(self.socket()?.missing_features(&parts)))
+    }
+
+    fn lacks_reject_for(&mut self, wanted: &Table) -> Result<bool, Error> {
+        let parts = kernel_tables(wanted, self.workarounds);
+        let socket = self.socket()?;
+        Ok(parts.iter().any(|part| socket.lacks_reject_for(part)))
     }
 
     fn commit_whole(&mut self, wanted: &Table) -> Result<(), Error> {
         let step = format!("write the nftables table {}", wanted.id);
-        let parts = kernel_tables(wanted, self.is_split);
+        let parts = kernel_tables(wanted, self.workarounds);
         let mut changes = Transaction::default();
         for part in parts.iter() {
             if self.is_owned {
@@ -105,7 +133,7 @@ impl ManagedTable {
     pub fn verify(&mut self) -> bool {
         let known = self.written.take();
         self.written = known.filter(|table| {
-            let parts = kernel_tables(table, self.is_split);
+            let parts = kernel_tables(table, self.workarounds);
             self.socket()
                 .is_ok_and(|socket| parts.iter().all(|part| socket.is_intact(part)))
         });
@@ -162,11 +190,17 @@ impl ManagedTable {
     }
 }
 
-/// Returns the tables that represent `table` in the kernel: its two halves if `is_split` is true,
-/// or else the table itself.
-fn kernel_tables(table: &Table, is_split: bool) -> Cow<'_, [Table]> {
-    match is_split.then(|| table.halves()).flatten() {
+/// Returns the tables that represent `table` in the kernel. Without workarounds, that is the table
+/// itself.
+fn kernel_tables(table: &Table, workarounds: Workarounds) -> Cow<'_, [Table]> {
+    let mut parts = match workarounds.is_split.then(|| table.halves()).flatten() {
         Some(halves) => Cow::Owned(halves.into()),
         None => Cow::Borrowed(std::slice::from_ref(table)),
+    };
+    if workarounds.lacks_reject {
+        for part in parts.to_mut() {
+            part.replace_rejects_with_drops();
+        }
     }
+    parts
 }

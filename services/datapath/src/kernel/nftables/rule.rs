@@ -22,6 +22,11 @@ const SNAT: u32 = 0;
 const DNAT: u32 = 1;
 /// A flag for a NAT expression. Without it, the kernel ignores a port range.
 const PORTS_SPECIFIED: u32 = 1 << 1;
+/// The types of answer that the expression `reject` can send.
+const ICMP_UNREACHABLE: u32 = 0;
+const TCP_RESET: u32 = 1;
+/// The codes for "administratively prohibited" in ICMP and ICMPv6.
+const PROHIBITED: [u8; 2] = [13, 1];
 const DROP: i32 = 0;
 const ACCEPT: i32 = 1;
 const JUMP: i32 = -3;
@@ -87,6 +92,14 @@ pub enum Step {
     Return,
     Accept,
     Drop,
+    /// Drops a TCP packet and answers it with a reset. On a kernel without the expression `reject`,
+    /// a [`super::ManagedTable`] only drops the packet. Not allowed in the postrouting hook.
+    Reset,
+    /// Like `Reset`, but for any protocol. The answer is the ICMP error "administratively
+    /// prohibited".
+    Prohibit {
+        is_ipv6: bool,
+    },
 }
 
 impl<const N: usize> From<[Step; N]> for Rule {
@@ -230,6 +243,14 @@ impl Step {
             Self::Return => vec![verdict(code(RETURN))],
             Self::Accept => vec![verdict(code(ACCEPT))],
             Self::Drop => vec![verdict(code(DROP))],
+            Self::Reset => vec![("reject", Attributes::new().number(1, TCP_RESET))],
+            &Self::Prohibit { is_ipv6 } => {
+                let answer = Attributes::new().number(1, ICMP_UNREACHABLE);
+                vec![(
+                    "reject",
+                    answer.bytes(2, &[PROHIBITED[usize::from(is_ipv6)]]),
+                )]
+            }
         }
     }
 }

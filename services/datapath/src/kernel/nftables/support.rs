@@ -36,6 +36,13 @@ impl Nftables {
             && self.is_unsupported(&route_lookup_trial(Family::Inet))
     }
 
+    /// Returns true if `table` rejects packets, and the kernel cannot do that in the table's family.
+    pub(super) fn lacks_reject_for(&mut self, table: &Table) -> bool {
+        let chain = Chain::regular(TRIAL, vec![[Step::Reset].into()]);
+        steps(table).any(Step::is_reject)
+            && self.is_unsupported(&trial_table(table.id.family, chain))
+    }
+
     fn is_unsupported(&mut self, table: &Table) -> bool {
         let mut changes = Transaction::default();
         changes.replace_table(table);

@@ -1,10 +1,12 @@
 //! Describes egress claims, which give selected pods a shared source address, for
 //! `berthctl explain`.
 
+use super::coverage::{NodeClaims, addresses, describe, family_of, intersect};
 use super::subject;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, NodeId};
-use berth_domain::row::Egress;
+use berth_domain::row::{Claim, Egress, PortRange};
+use berth_proto::v1::EgressPod;
 use berthd_leader::Backend;
 use berthd_leader::egress::ClaimStatus;
 
@@ -20,7 +22,7 @@ pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
     })
 }
 
-/// Returns sentences that describe the egress claims which select a pod. If `asked` is the name of
+/// Returns sentences that describe the egress claims which a pod uses. If `asked` is the name of
 /// an egress claim's IPClaim object instead, describes that claim and all its pods.
 pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<String> {
     let statuses = backend.egress.statuses();
@@ -35,15 +37,26 @@ pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<Str
         let is_claim = subject(name).name == wanted;
         let before = sentences.len();
         for (node, pods) in &status.pods {
-            for pod in pods.iter().filter(|pod| is_claim || pod.name == wanted) {
-                sentences.push(format!(
-                    "Pod {} calls {} from {} (claim {name}), through {} of node {}.",
-                    pod.name,
-                    hosts(egress),
-                    listed(&claim.addresses),
-                    ports(egress, *node),
-                    pod.node
-                ));
+            let pods = Vec::from_iter(pods.iter().filter(|pod| is_claim || pod.name == wanted));
+            if pods.is_empty() {
+                continue;
+            }
+            let on_node = backend.egress.read(|plan| NodeClaims::new(plan, *node));
+            for pod in pods {
+                match describe_calls(&on_node, claim, pod) {
+                    Some(calls) => sentences.push(format!(
+                        "Pod {} calls {calls} (claim {name}), through {} of node {}.",
+                        pod.name,
+                        ports(egress, *node),
+                        pod.node
+                    )),
+                    None if is_claim => sentences.push(format!(
+                        "Claim {name} selects pod {}, but none of its calls get the claim's address; `berthctl explain {}/{}` shows what \
+                         they get instead.",
+                        pod.name, name.namespace, pod.name
+                    )),
+                    None => {}
+                }
             }
         }
         if is_claim || sentences.len() > before {
@@ -53,16 +66,31 @@ pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<Str
     sentences
 }
 
-fn hosts(egress: &Egress) -> String {
-    if egress.spec.destinations.is_empty() {
-        return "outside hosts".into();
-    }
-    listed(&egress.spec.destinations)
+/// Describes the hosts for which the pod uses the claim, such as "outside hosts from 192.0.2.7".
+/// Returns `None` if there are no such hosts.
+fn describe_calls(on_node: &NodeClaims, claim: &Claim, pod: &EgressPod) -> Option<String> {
+    let name = claim.name.to_string();
+    let own_families = Vec::from_iter(addresses(&pod.addresses).into_iter().map(family_of));
+    let shares = on_node.coverage(&pod.container_id, &own_families).shares;
+    let share = shares.iter().find(|share| share.claim.claim == name)?;
+    let mut used = claim.addresses.to_vec();
+    used.retain(|address| !intersect(&share.hosts, &[family_of(*address)]).is_empty());
+    let families = Vec::from_iter(used.iter().copied().map(family_of));
+    let hosts = describe(&intersect(&share.hosts, &families), &families);
+    (!used.is_empty()).then(|| format!("{hosts} from {}", listed(&used)))
 }
 
+/// Describes the node's source ports. Adjacent blocks are shown as one range.
 fn ports(egress: &Egress, node: NodeId) -> String {
-    let own = egress.granted().filter(|block| block.node == node);
-    let ranges = Vec::from_iter(own.map(|block| block.ports));
+    let mut ranges = Vec::<PortRange>::new();
+    for block in egress.granted().filter(|block| block.node == node) {
+        match ranges.last_mut() {
+            Some(range) if range.last.checked_add(1) == Some(block.ports.first) => {
+                range.last = block.ports.last;
+            }
+            _ => ranges.push(block.ports),
+        }
+    }
     if ranges.is_empty() {
         return "no ports yet".into();
     }

@@ -2,10 +2,12 @@
 //! address. Only what the pod's node has reported is stated as fact.
 
 use super::{ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, peer_label, probes, why_down};
+use crate::egress::coverage::{NodeClaims, Share, describe, family_of, intersect, list};
 use berth_domain::address::NetworkKind;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, Announce, Node, VSwitch};
 use berthd_allocator::sessions::{ESTABLISHED, Expected, OutsideReport};
+use berthd_leader::egress::EgressController;
 use berthd_leader::outside::masquerading;
 use ipnet::IpNet;
 use std::net::IpAddr;
@@ -19,13 +21,14 @@ struct PodAddress<'a> {
     row: &'a Allocation,
     vswitch: &'a VSwitch,
     node: &'a Node,
+    egress_claims: &'a NodeClaims,
 }
 
 impl OutsideView<'_> {
     /// Returns sentences that explain how outside hosts see and reach each of the pod's addresses.
     /// Every sentence must contain the address that it is about, because the console picks the
     /// sentences for an address by searching for it.
-    pub fn explain(&self, pod: &ClaimName) -> Vec<String> {
+    pub fn explain(&self, pod: &ClaimName, egress: &EgressController) -> Vec<String> {
         let ledger = self.ledger;
         let rows = pod
             .pod()
@@ -36,12 +39,14 @@ impl OutsideView<'_> {
             else {
                 continue;
             };
+            let egress_claims = &egress.read(|plan| NodeClaims::new(plan, node.id));
             for &address in &row.addresses {
                 all.extend(self.sentences(PodAddress {
                     address,
                     row,
                     vswitch,
                     node,
+                    egress_claims,
                 }));
             }
         }
@@ -64,8 +69,7 @@ impl OutsideView<'_> {
             ),
             report if vswitch.kind == NetworkKind::Vpc => in_vpc(pod, report.ok()),
             Ok(report) if report.has(&Expected::Forwarded(address)) => {
-                let translated = self.translated(node, address);
-                let mut all = vec![translated.unwrap_or_else(|| seen_as(pod, report))];
+                let mut all = self.sources(pod, report);
                 all.extend(self.announced(pod, report));
                 if vswitch.outside.is_announced() {
                     all.push(probes::sentence(report, address));
@@ -80,6 +84,40 @@ impl OutsideView<'_> {
             Err(why) => unknown(why.text(node)),
         };
         vec![only]
+    }
+
+    /// Returns sentences that say which source address each outside host sees.
+    fn sources(&self, pod: PodAddress<'_>, report: &OutsideReport) -> Vec<String> {
+        let address = pod.address;
+        // Egress claims do not select the interfaces of a pod's further networks.
+        let is_selectable = pod.row.key.is_of_cluster_network();
+        let container_id = if is_selectable {
+            pod.row.key.container.as_str()
+        } else {
+            ""
+        };
+        let coverage = pod
+            .egress_claims
+            .coverage(container_id, &[family_of(address)]);
+        let mut all = Vec::from_iter(
+            coverage
+                .shares
+                .iter()
+                .map(|share| seen_as_claim(pod, share)),
+        );
+        if !coverage.uncovered.is_empty() {
+            let translated = self.translated(pod.node, address);
+            all.push(translated.unwrap_or_else(|| seen_as(pod, report, &coverage.uncovered)));
+        }
+        if !coverage.connected.is_empty() {
+            all.push(format!(
+                "Node {} is directly connected to {}, so an egress claim translates calls from {address} to those hosts only if its \
+                 destinations name them.",
+                pod.node.name,
+                list(&coverage.connected)
+            ));
+        }
+        all
     }
 
     fn has_reported(&self, pod: PodAddress<'_>) -> bool {
@@ -187,13 +225,52 @@ impl OutsideView<'_> {
     }
 }
 
-fn seen_as(pod: PodAddress<'_>, report: &OutsideReport) -> String {
+/// Describes what the hosts see to which an egress claim applies.
+fn seen_as_claim(pod: PodAddress<'_>, share: &Share<'_>) -> String {
+    let address = pod.address;
+    let node = &pod.node.name;
+    let claim = &share.claim.claim;
+    let hosts = describe(&share.hosts, &[family_of(address)]);
+    let mut blocks = share.claim.blocks.iter();
+    match share.address(address) {
+        None => format!(
+            "Calls from {address} to {hosts} are refused, because egress claim {claim} has no address of that IP family. To let them leave as from an unselected pod, \
+             add {} to the claim's `except`.",
+            family_of(address)
+        ),
+        Some(shared) if blocks.any(|block| node.matches_lenient(&block.node)) => format!(
+            "{} see {shared} instead of {address}, because egress claim {claim} selects the pod.",
+            subject(&share.hosts, address)
+        ),
+        Some(_) => format!(
+            "Calls from {address} to {hosts} are dropped, because node {node} has no ports of egress claim {claim}; if that lasts, see \
+             `berthctl check`."
+        ),
+    }
+}
+
+/// Names some of the hosts that `address` can call, for the start of a sentence.
+fn subject(hosts: &[IpNet], address: IpAddr) -> String {
+    let family = [family_of(address)];
+    if hosts == family {
+        return "Hosts outside the cluster".into();
+    }
+    let mut text = describe(hosts, &family);
+    text[..1].make_ascii_uppercase();
+    text
+}
+
+/// Describes what the hosts see to which no egress claim applies.
+fn seen_as(pod: PodAddress<'_>, report: &OutsideReport, hosts: &[IpNet]) -> String {
     let address = pod.address;
     let outside = &pod.vswitch.outside;
     let seen = if report.has(&Expected::Masqueraded(address, true)) {
-        masqueraded(pod)
+        masqueraded(pod, hosts)
     } else {
-        format!("Hosts outside the cluster see the pod's own address, {address}.")
+        format!(
+            "{} see the pod's own address, {address}.",
+            subject(hosts, address)
+        )
     };
     if masquerading(outside, address).is_none_or(|wanted| report.has(&wanted)) {
         seen
@@ -205,7 +282,7 @@ fn seen_as(pod: PodAddress<'_>, report: &OutsideReport) -> String {
     }
 }
 
-fn masqueraded(pod: PodAddress<'_>) -> String {
+fn masqueraded(pod: PodAddress<'_>, hosts: &[IpNet]) -> String {
     let PodAddress {
         address,
         vswitch,
@@ -225,13 +302,14 @@ fn masqueraded(pod: PodAddress<'_>) -> String {
         .outside
         .exempt
         .iter()
-        .filter(|destination| destination.addr().is_ipv4() == address.is_ipv4());
+        .flat_map(|destination| intersect(&[*destination], hosts));
     let exempt = match listed(exempt).as_str() {
         "" => String::new(),
         exempt => format!(" Exempt destinations see the pod's own address: {exempt}."),
     };
     format!(
-        "Hosts outside the cluster see the address of node {}{node_address}, because it masquerades {address}.{exempt}",
+        "{} see the address of node {}{node_address}, because it masquerades {address}.{exempt}",
+        subject(hosts, address),
         node.name
     )
 }
@@ -240,7 +318,7 @@ fn in_vpc(pod: PodAddress<'_>, report: Option<&OutsideReport>) -> String {
     let address = pod.address;
     let caveat = match report {
         Some(report) if report.has(&Expected::Masqueraded(address, true)) => {
-            return masqueraded(pod);
+            return masqueraded(pod, &[family_of(address)]);
         }
         Some(_) => "",
         None => ", unless the conflist masquerades it",

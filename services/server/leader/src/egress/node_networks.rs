@@ -2,29 +2,140 @@
 //! do not translate calls to them. This module does no I/O.
 
 use super::plan::Input;
-use berth_proto::v1::NodeAddresses;
+use berth_domain::id::NodeId;
+use berth_proto::v1::{NodeAddresses, NodeEgress, SyncEgressRequest};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
+/// The maximum number of further addresses of all nodes together. It limits the size of the
+/// messages between the leader and the nodes.
+const ADDRESSES_MAX: usize = 8_192;
+
+/// Maps the names of nodes to their further addresses.
+type Lists<'a> = BTreeMap<&'a str, &'a [String]>;
+
+/// The further addresses and the connected networks of all nodes.
 #[derive(Debug, Default)]
 pub struct NodeNetworks {
     addresses: Vec<NodeAddresses>,
+    reports: BTreeMap<NodeId, Arc<SyncEgressRequest>>,
 }
 
 impl NodeNetworks {
     pub(super) fn new(input: &Input) -> Self {
-        let addresses = input.reports.iter().filter_map(|(node, report)| {
-            Some(NodeAddresses {
-                node: input.ledger.node(*node)?.name.to_string(),
-                addresses: report.request.node_addresses.clone(),
-            })
-        });
-        let addresses = addresses.filter(|node| !node.addresses.is_empty());
+        let mut reports = BTreeMap::new();
+        let mut lists = Lists::new();
+        let mut silent = BTreeSet::new();
+        for node in input.ledger.nodes() {
+            if let Some(report) = input.reports.get(&node.id) {
+                lists.insert(node.name.as_str(), &report.request.node_addresses);
+                reports.insert(node.id, Arc::clone(&report.request));
+            } else {
+                silent.insert(node.name.as_str());
+            }
+        }
+        let requests = input.reports.values().map(|report| &report.request);
+        let applied = requests.filter_map(|request| request.applied.as_ref());
+        lists.extend(last_known(silent, applied.collect()));
         Self {
-            addresses: addresses.collect(),
+            addresses: merge(&lists),
+            reports,
         }
     }
 
     /// Returns the further addresses of all nodes, in the form that is sent to the nodes.
     pub(super) fn addresses(&self) -> Vec<NodeAddresses> {
         self.addresses.clone()
+    }
+
+    /// Returns the CIDRs of the networks that the node's selected pods reach directly.
+    pub fn connected(&self, node: NodeId) -> &[String] {
+        let report = self.reports.get(&node);
+        report.map_or(&[], |report| &report.connected_networks)
+    }
+}
+
+/// Returns the addresses of the nodes that have not reported to this leader. Each node's addresses
+/// come from the newest configuration that lists the node, among those that other nodes apply.
+fn last_known<'a>(mut silent: BTreeSet<&str>, mut applied: Vec<&'a NodeEgress>) -> Lists<'a> {
+    applied.sort_by_key(|config| Reverse(config.revision));
+    let mut lists = Lists::new();
+    for listed in applied.iter().flat_map(|config| &config.node_addresses) {
+        if silent.is_empty() {
+            break;
+        }
+        if silent.remove(listed.node.as_str()) {
+            lists.insert(&listed.node, &listed.addresses);
+        }
+    }
+    lists
+}
+
+/// Lists each address once, and at most `ADDRESSES_MAX` of them. The nodes take turns, so a node
+/// with very many addresses cannot displace those of the others.
+fn merge(lists: &Lists) -> Vec<NodeAddresses> {
+    let mut turns = Vec::new();
+    for (node, addresses) in lists {
+        let numbered = addresses.iter().enumerate();
+        turns.extend(numbered.map(|(turn, address)| (turn, *node, address)));
+    }
+    turns.sort_by_key(|(turn, ..)| *turn);
+    let mut seen = HashSet::new();
+    turns.retain(|(.., address)| seen.len() < ADDRESSES_MAX && seen.insert(*address));
+    let mut merged = BTreeMap::<&str, Vec<String>>::new();
+    for (_, node, address) in turns {
+        merged.entry(node).or_default().push(address.clone());
+    }
+    let nodes = merged.into_iter().map(|(node, addresses)| NodeAddresses {
+        node: node.to_owned(),
+        addresses,
+    });
+    nodes.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listed(node: &str, address: &str) -> NodeAddresses {
+        NodeAddresses {
+            node: node.into(),
+            addresses: vec![address.into()],
+        }
+    }
+
+    fn config(revision: u64, node_addresses: Vec<NodeAddresses>) -> NodeEgress {
+        NodeEgress {
+            revision,
+            node_addresses,
+            ..NodeEgress::default()
+        }
+    }
+
+    /// Promise: a silent node keeps its newest known addresses, even if a still newer configuration
+    /// lacks the node. A node that is not in the ledger loses them (control).
+    #[test]
+    fn a_silent_node_keeps_its_addresses() {
+        let old = config(1, vec![listed("silent", "10.0.0.1")]);
+        let new = config(
+            2,
+            vec![listed("removed", "10.0.0.3"), listed("silent", "10.0.0.2")],
+        );
+        let partial = config(3, Vec::new());
+        let lists = last_known(["silent"].into(), vec![&old, &partial, &new]);
+        assert_eq!(merge(&lists), [listed("silent", "10.0.0.2")]);
+    }
+
+    /// Promise: the list is bounded and has no address twice, and a node with too many addresses
+    /// does not displace another node's.
+    #[test]
+    fn the_list_is_bounded() {
+        let many = Vec::from_iter((0..2 * ADDRESSES_MAX).map(|number| format!("fd00::{number:x}")));
+        let floating = ["10.0.0.1".to_owned()];
+        let lists = Lists::from([("a", &many[..]), ("b", &floating), ("c", &floating)]);
+        let merged = merge(&lists);
+        assert_eq!(merged[0].addresses.len(), ADDRESSES_MAX - 1);
+        assert_eq!(merged[1..], [listed("b", "10.0.0.1")]);
     }
 }

@@ -1,0 +1,127 @@
+//! Tracks the destinations that selected pods call without their egress claim's address: the
+//! addresses of all nodes, and the networks that are directly connected to this node's other links.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use berth_datapath::egress_claim::NodeLinks;
+use berth_datapath::{Announce, EgressClaim, Error, Topic};
+use berth_proto::v1::{NodeEgress, SyncEgressRequest};
+use ipnet::IpNet;
+
+use crate::features::Parts;
+use crate::pods::record;
+use crate::runner::{Reconciler, USUAL_INTERVAL};
+
+/// The maximum number of addresses, and of networks, in one report to the leader.
+const REPORTED_MAX: usize = 256;
+
+/// Creates the reconciler that follows the node's addresses and routes.
+pub fn reconciler(parts: &'static Parts) -> Reconciler {
+    let reconciler = Reconciler::new("report the node's addresses for egress claims", |round| {
+        let claims = parts.egress_claims.claims();
+        round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
+        if claims.is_empty() {
+            return Ok(());
+        }
+        read_links(parts)?;
+        let addresses = further_addresses(parts, &claims);
+        match addresses.get(REPORTED_MAX) {
+            Some(address) if is_covered(&allowed_hosts(&claims), *address) => {
+                Err(Error::Config(format!(
+                    "the node has {} further addresses, but only {REPORTED_MAX} can be reported, so selected pods on other nodes get no \
+                     answer from the others, such as {address}; add their networks to spec.egress.except of the IPClaims",
+                    addresses.len()
+                )))
+            }
+            _ => Ok(()),
+        }
+    });
+    reconciler.on_host(Topic::Links)
+}
+
+/// Reads the node's links from the kernel, and publishes them if they have changed. Blocks the
+/// thread.
+pub fn read_links(parts: &Parts) -> Result<(), Error> {
+    let links = NodeLinks::read(parts.host, &parts.cluster.settings)?;
+    let sender = &parts.egress_claims.links;
+    sender.send_if_modified(|known| std::mem::replace(known, links) != *known);
+    Ok(())
+}
+
+/// Returns the addresses of all nodes: those that the nodes have registered, and the further ones
+/// that the leader lists in `orders`.
+pub fn node_addresses(parts: &Parts, orders: &NodeEgress) -> BTreeSet<IpAddr> {
+    let listed = orders.node_addresses.iter();
+    let mut all = BTreeSet::from_iter(listed.flat_map(|node| record::addresses(&node.addresses)));
+    all.extend(parts.cluster.mirror().state.node_addresses());
+    all
+}
+
+/// Returns the claims with their connected networks filled in.
+pub fn with_connected(parts: &Parts, claims: &[EgressClaim]) -> Vec<EgressClaim> {
+    let complete = |claim: &EgressClaim| EgressClaim {
+        connected: connected(parts, claim),
+        ..claim.clone()
+    };
+    claims.iter().map(complete).collect()
+}
+
+/// Adds the node's further addresses and its connected networks to its report to the leader.
+pub fn add_to(parts: &Parts, request: &mut SyncEgressRequest) {
+    let claims = parts.egress_claims.claims();
+    let addresses = further_addresses(parts, &claims);
+    let networks = claims.iter().flat_map(|claim| connected(parts, claim));
+    request.node_addresses = to_report(&addresses);
+    request.connected_networks = to_report(&Vec::from_iter(BTreeSet::from_iter(networks)));
+}
+
+fn to_report(items: &[impl ToString]) -> Vec<String> {
+    let first = items.iter().take(REPORTED_MAX);
+    first.map(ToString::to_string).collect()
+}
+
+/// Returns this node's addresses that the other nodes do not know from its registration. Those that
+/// a claim would cover come first, because only they must be reported.
+fn further_addresses(parts: &Parts, claims: &[EgressClaim]) -> Vec<IpAddr> {
+    let mut known = BTreeSet::from_iter(parts.cluster.mirror().state.node_addresses());
+    known.extend(claims.iter().flat_map(|claim| &claim.addresses));
+    let mut addresses = parts.egress_claims.links.borrow().addresses();
+    addresses.retain(|address| known.insert(*address));
+    let hosts = allowed_hosts(claims);
+    addresses.sort_by_cached_key(|address| !is_covered(&hosts, *address));
+    addresses
+}
+
+fn allowed_hosts(claims: &[EgressClaim]) -> Vec<IpNet> {
+    claims.iter().flat_map(EgressClaim::allowed_hosts).collect()
+}
+
+fn is_covered(hosts: &[IpNet], address: IpAddr) -> bool {
+    hosts.iter().any(|network| network.contains(&address))
+}
+
+/// Returns the networks that are directly connected to this node, except those on the uplink and on
+/// the links where the claim's address is announced. Returns none if the claim has no pod here.
+fn connected(parts: &Parts, claim: &EgressClaim) -> Vec<IpNet> {
+    if claim.pods.is_empty() {
+        return Vec::new();
+    }
+    let mut neighbours = claim.addresses.clone();
+    let mut interface = None;
+    {
+        let mirror = parts.cluster.mirror();
+        let mut addresses = claim.addresses.iter();
+        if let Some((_, outside)) = addresses.find_map(|address| mirror.outside_of(*address)) {
+            interface.clone_from(&outside.interface);
+            neighbours.extend(&outside.routers);
+            let peers = mirror.bgp_peers.iter().filter(|peer| {
+                outside.announce == Announce::Bgp
+                    && (peer.vswitches.is_empty() || peer.vswitches.contains(&outside.vswitch))
+            });
+            neighbours.extend(peers.flat_map(|peer| peer.peer_address.parse::<IpAddr>()));
+        }
+    }
+    let links = parts.egress_claims.links.borrow();
+    links.other_networks(interface.as_deref(), &neighbours)
+}

@@ -1,0 +1,196 @@
+//! Finds the node's own addresses and the networks that are directly connected to its links. Egress
+//! claims (fixed source addresses for selected pods) do not translate calls to them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use berth_address::egress::subtract;
+use ipnet::IpNet;
+
+use crate::kernel::paths::Paths;
+use crate::kernel::{IPVS_LINK, Kernel, Link};
+use crate::pods::egress_nat::is_link_local;
+use crate::{Error, Host, Settings, Uplink};
+
+/// The node's links that have an address, except Berth's own and kube-proxy's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeLinks {
+    links: Vec<NodeLink>,
+    /// The name of the uplink.
+    uplink: String,
+    uplink_addresses: Vec<IpAddr>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct NodeLink {
+    name: String,
+    addresses: Vec<IpAddr>,
+    /// The hosts that the node reaches on this link without a gateway.
+    connected: Vec<IpNet>,
+}
+
+impl NodeLinks {
+    /// Reads the links of the calling thread's network namespace. The call blocks.
+    pub fn read(host: &Host, settings: &Settings) -> Result<Self, Error> {
+        let uplink = Uplink::find(settings)?;
+        let addresses = host.addresses()?;
+        let all = host.links()?;
+        let mut own = Vec::new();
+        for link in all.iter() {
+            let on_link = addresses.iter().filter(|(index, _)| *index == link.index);
+            let mut networks = Vec::from_iter(on_link.map(|(_, network)| *network));
+            networks.retain(|network| !is_link_local(network.addr()));
+            if !networks.is_empty() && !link.is_berths() && link.name != IPVS_LINK {
+                own.push((link, networks));
+            }
+        }
+        // Most nodes have only the uplink, and then their routes do not matter.
+        let routes = if own.len() > 1 {
+            read_routes(&own)?
+        } else {
+            Vec::new()
+        };
+        let links = own.iter().map(|(link, networks)| NodeLink {
+            name: link.name.clone(),
+            addresses: networks.iter().map(IpNet::addr).collect(),
+            connected: connected(link, networks, &routes),
+        });
+        Ok(Self {
+            links: links.collect(),
+            uplink: uplink.name().to_owned(),
+            uplink_addresses: uplink.addresses,
+        })
+    }
+
+    /// Returns the node's addresses. Those of the links with the fewest addresses come first, so a
+    /// caller that shortens the list cuts only the crowded links.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let mut links = Vec::from_iter(&self.links);
+        links.sort_by_key(|link| link.addresses.len());
+        let addresses = links.into_iter().flat_map(|link| &link.addresses);
+        addresses.copied().collect()
+    }
+
+    /// Returns the networks that are directly connected to the links which have nothing to do with
+    /// an egress claim.
+    ///
+    /// That leaves out the uplink, the link called `interface`, and each link on which one of
+    /// `neighbours` is. The caller passes the claim's addresses and routers there.
+    pub fn other_networks(&self, interface: Option<&str>, neighbours: &[IpAddr]) -> Vec<IpNet> {
+        let is_other = |link: &&NodeLink| {
+            let mut hosts = neighbours.iter().chain(&self.uplink_addresses);
+            link.name != self.uplink
+                && Some(link.name.as_str()) != interface
+                && !hosts.any(|host| link.connected.iter().any(|network| network.contains(host)))
+        };
+        let others = self.links.iter().filter(is_other);
+        IpNet::aggregate(&others.flat_map(|link| &link.connected).copied().collect())
+    }
+}
+
+/// Returns the main table's routes that lead directly to a network on one of the links, and all
+/// routes within those networks. The rest is not kept, because a node may have a million routes.
+fn read_routes(links: &[(&Link, Vec<IpNet>)]) -> Result<Vec<Paths>, Error> {
+    let kernel = &mut Kernel::open()?;
+    // An IPv6 address with the prefix length 128 has a route of its own, which leads to no host.
+    let addresses = links.iter().flat_map(|(_, networks)| networks);
+    let own = BTreeSet::from_iter(addresses.map(|network| IpNet::from(network.addr())));
+    let direct = kernel.main_paths(|route| {
+        let mut links = links.iter();
+        !own.contains(&route.to) && links.any(|(link, networks)| is_direct(route, link, networks))
+    })?;
+    let networks = IpNet::aggregate(&direct.iter().map(|route| route.to).collect());
+    kernel.main_paths(|route| {
+        !own.contains(&route.to) && networks.iter().any(|network| network.contains(&route.to))
+    })
+}
+
+/// Returns true if the route leads to a network that is directly connected to `link`. `networks`
+/// holds the link's addresses with their prefix lengths.
+fn is_direct(route: &Paths, link: &Link, networks: &[IpNet]) -> bool {
+    let mut hops = route.hops.iter();
+    // The routes of a VPN name no gateway, although the other end of the tunnel is one. So only the
+    // network of the link's own address counts there.
+    hops.any(|hop| hop.link == link.index && hop.gateway.is_none())
+        && route.to.prefix_len() > 0
+        && !is_link_local(route.to.addr())
+        && (!link.lacks_arp || networks.iter().any(|own| own.trunc() == route.to))
+}
+
+/// Returns the hosts that the node reaches on `link` without a gateway. A more specific route takes
+/// its hosts out of a network, as it does in the kernel.
+fn connected(link: &Link, networks: &[IpNet], routes: &[Paths]) -> Vec<IpNet> {
+    let (direct, others): (Vec<_>, Vec<_>) = routes
+        .iter()
+        .partition(|route| is_direct(route, link, networks));
+    let parts = direct.iter().flat_map(|route| {
+        let inside = others.iter().map(|other| other.to);
+        let narrower = inside.filter(|to| to.prefix_len() > route.to.prefix_len());
+        subtract(&[route.to], &Vec::from_iter(narrower))
+    });
+    IpNet::aggregate(&parts.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kernel::paths::NextHop;
+    use crate::tests::parse;
+
+    fn route(to: &str, link: u32, gateway: Option<&str>) -> Paths {
+        let gateway = gateway.map(parse);
+        Paths {
+            table: crate::kernel::MAIN,
+            to: parse(to),
+            hops: [NextHop { link, gateway }].into(),
+        }
+    }
+
+    /// Promise: hosts behind a gateway or behind the far end of a VPN are not connected, even if
+    /// they are within a connected network. The same routes on an Ethernet link are (control).
+    #[test]
+    fn hosts_behind_a_gateway_are_not_connected() {
+        let routes = [
+            route("0.0.0.0/0", 2, None),
+            route("10.20.0.0/24", 2, None),
+            route("10.20.0.128/25", 2, Some("10.20.0.1")),
+            route("10.30.0.0/24", 2, None),
+            route("10.40.0.0/24", 3, None),
+        ];
+        let found = |lacks_arp| {
+            let link = Link {
+                index: 2,
+                lacks_arp,
+                ..Link::default()
+            };
+            connected(&link, &[parse("10.20.0.11/24")], &routes)
+        };
+        assert_eq!(found(true), ["10.20.0.0/25"].map(parse::<IpNet>));
+        let on_ethernet = ["10.20.0.0/25", "10.30.0.0/24"];
+        assert_eq!(found(false), on_ethernet.map(parse::<IpNet>));
+    }
+
+    /// Promise: the uplink, a second card in the uplink's network, and a link with the claim's
+    /// address, router or interface name are no other links.
+    #[test]
+    fn the_claims_links_are_no_other_links() {
+        let link = |name: &str, network: &str| NodeLink {
+            name: name.into(),
+            addresses: Vec::new(),
+            connected: vec![parse(network)],
+        };
+        let links = NodeLinks {
+            links: vec![
+                link("eth0", "192.168.50.0/24"),
+                link("wlan0", "192.168.50.0/24"),
+                link("eth1", "10.20.0.0/24"),
+            ],
+            uplink: "eth0".into(),
+            uplink_addresses: vec![parse("192.168.50.11")],
+        };
+        let storage = [parse::<IpNet>("10.20.0.0/24")];
+        assert_eq!(links.other_networks(None, &[parse("203.0.113.9")]), storage);
+        assert_eq!(links.other_networks(None, &[parse("10.20.0.130")]), []);
+        assert_eq!(links.other_networks(Some("eth1"), &[]), []);
+    }
+}

@@ -1,0 +1,207 @@
+//! Works out which hosts see which egress claim's address when a pod calls them. It starts from the
+//! configuration that the leader sends to the pod's node, and applies the same rule as that node.
+
+use berth_domain::address::egress::{EVERYWHERE, Scope, subtract};
+use berth_domain::address::{AddressRange, merge, parse};
+use berth_domain::id::NodeId;
+use berth_proto::v1::EgressAssignment;
+use berthd_leader::egress::Plan;
+use ipnet::IpNet;
+use std::net::IpAddr;
+
+/// The egress claims of one node, oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct NodeClaims {
+    claims: Vec<EgressAssignment>,
+    connected: Vec<IpNet>,
+}
+
+/// Divides the hosts outside the cluster among the egress claims that select one pod.
+#[derive(Debug)]
+pub(crate) struct Coverage<'a> {
+    /// The claims that apply to at least one host, oldest first.
+    pub shares: Vec<Share<'a>>,
+    /// The hosts to which no claim applies.
+    pub uncovered: Vec<IpNet>,
+    /// The uncovered hosts that a claim would cover if they were not directly connected to the node.
+    pub connected: Vec<IpNet>,
+}
+
+/// The hosts to which one egress claim applies.
+#[derive(Debug)]
+pub(crate) struct Share<'a> {
+    pub claim: &'a EgressAssignment,
+    pub hosts: Vec<IpNet>,
+}
+
+impl NodeClaims {
+    pub fn new(plan: &Plan, node: NodeId) -> Self {
+        Self {
+            claims: plan.node_config(node).unwrap_or_default().claims,
+            connected: networks(plan.node_networks.connected(node)),
+        }
+    }
+
+    /// Divides the hosts in `families` among the claims that select the pod with this container ID.
+    pub fn coverage(&self, container_id: &str, families: &[IpNet]) -> Coverage<'_> {
+        let mut shares = Vec::new();
+        let mut uncovered = families.to_vec();
+        let mut connected = Vec::new();
+        for claim in &self.claims {
+            if claim
+                .pods
+                .iter()
+                .all(|pod| pod.container_id != container_id)
+            {
+                continue;
+            }
+            // The node reports one list for all its claims, so the list may contain the network on
+            // which this claim is announced.
+            let addresses = addresses(&claim.addresses);
+            let mut others = self.connected.clone();
+            others.retain(|network| !addresses.iter().any(|own| network.contains(own)));
+            let allowed = Scope {
+                destinations: &networks(&claim.destinations),
+                except: &networks(&claim.except),
+                connected: &[],
+            };
+            let scope = Scope {
+                connected: &others,
+                ..allowed
+            };
+            let covered = scope.hosts();
+            connected.extend(subtract(&allowed.hosts(), &covered));
+            let hosts = intersect(&uncovered, &covered);
+            uncovered = subtract(&uncovered, &hosts);
+            shares.extend((!hosts.is_empty()).then_some(Share { claim, hosts }));
+        }
+        Coverage {
+            shares,
+            connected: intersect(&connected, &uncovered),
+            uncovered,
+        }
+    }
+}
+
+impl Share<'_> {
+    /// Returns the claim's address in the same IP family as `like`.
+    pub fn address(&self, like: IpAddr) -> Option<IpAddr> {
+        let mut all = addresses(&self.claim.addresses).into_iter();
+        all.find(|address| address.is_ipv6() == like.is_ipv6())
+    }
+}
+
+pub(super) fn addresses(texts: &[String]) -> Vec<IpAddr> {
+    texts.iter().flat_map(|text| parse::address(text)).collect()
+}
+
+fn networks(texts: &[String]) -> Vec<IpNet> {
+    texts.iter().flat_map(|text| parse::network(text)).collect()
+}
+
+/// Returns the network that contains all addresses of the same IP family as `address`.
+pub(crate) fn family_of(address: IpAddr) -> IpNet {
+    EVERYWHERE[usize::from(address.is_ipv6())]
+}
+
+/// Returns the addresses that are in both lists.
+pub(crate) fn intersect(first: &[IpNet], second: &[IpNet]) -> Vec<IpNet> {
+    subtract(first, &subtract(first, second))
+}
+
+/// Describes a part of the hosts in `families`. The result is either a list such as "the hosts in
+/// 10.20.0.0/24", or its opposite, "outside hosts except 10.20.0.0/24", whichever is shorter.
+pub(crate) fn describe(hosts: &[IpNet], families: &[IpNet]) -> String {
+    let included = list(hosts);
+    let excluded = list(&subtract(families, hosts));
+    if excluded.is_empty() {
+        "outside hosts".into()
+    } else if excluded.len() < included.len() {
+        format!("outside hosts except {excluded}")
+    } else {
+        format!("the hosts in {included}")
+    }
+}
+
+/// Lists sorted networks. A long run of adjacent networks is written as one range of addresses.
+pub(crate) fn list(networks: &[IpNet]) -> String {
+    let ranges = networks.iter().map(|network| AddressRange {
+        first: network.network(),
+        last: network.broadcast(),
+    });
+    let mut texts = Vec::new();
+    for range in merge(ranges.collect()) {
+        let is_inside = |network: &&IpNet| (range.first..=range.last).contains(&network.addr());
+        let run = Vec::from_iter(networks.iter().filter(is_inside));
+        if run.len() > 2 {
+            texts.push(range.to_string());
+        } else {
+            texts.extend(run.iter().map(ToString::to_string));
+        }
+    }
+    texts.join(" and ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use berth_proto::v1::EgressPod;
+
+    fn texts(text: &str) -> Vec<String> {
+        text.split_whitespace().map(str::to_owned).collect()
+    }
+
+    fn claim(name: &str, destinations: &str, except: &str) -> EgressAssignment {
+        EgressAssignment {
+            claim: name.into(),
+            addresses: texts("192.168.50.130"),
+            destinations: texts(destinations),
+            except: texts(except),
+            pods: vec![EgressPod {
+                container_id: "billing".into(),
+                ..EgressPod::default()
+            }],
+            ..EgressAssignment::default()
+        }
+    }
+
+    /// Describes each claim's hosts for the pod, and then the uncovered ones.
+    fn described(claims: Vec<EgressAssignment>, pod: &str) -> Vec<String> {
+        let connected = networks(&texts("10.20.0.0/24"));
+        let node = NodeClaims { claims, connected };
+        let ipv4 = &EVERYWHERE[..1];
+        let coverage = node.coverage(pod, ipv4);
+        let shares = coverage.shares.iter();
+        let named =
+            shares.map(|own| format!("{}: {}", own.claim.claim, describe(&own.hosts, ipv4)));
+        named.chain([describe(&coverage.uncovered, ipv4)]).collect()
+    }
+
+    /// Promise: each host belongs to the oldest claim that covers it, and a claim without any host
+    /// is not named. No claim applies to a pod that is not selected (control).
+    #[test]
+    fn the_oldest_claim_gets_each_host() {
+        let all = claim("all", "", "");
+        let one = claim("one", "203.0.113.0/24", "");
+        let storage = "the hosts in 10.20.0.0/24";
+        assert_eq!(
+            described(vec![all.clone(), one.clone()], "billing"),
+            ["all: outside hosts except 10.20.0.0/24", storage]
+        );
+        let most = "all: outside hosts except 10.20.0.0/24 and 203.0.113.0/24";
+        let partner = "one: the hosts in 203.0.113.0/24";
+        assert_eq!(
+            described(vec![one.clone(), all.clone()], "billing"),
+            [partner, most, storage]
+        );
+        assert_eq!(
+            described(vec![claim("all", "", "203.0.113.0/24"), one], "billing"),
+            [most, partner, storage]
+        );
+        assert_eq!(
+            described(vec![claim("wide", "11.0.0.0/8", "11.0.0.1/32")], "billing")[0],
+            "wide: the hosts in 11.0.0.0/32 and 11.0.0.2-11.255.255.255"
+        );
+        assert_eq!(described(vec![all], "other"), ["outside hosts"]);
+    }
+}
