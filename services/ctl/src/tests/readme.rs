@@ -21,23 +21,23 @@ fn commands(text: &str) -> Vec<String> {
     found
 }
 
-/// Words as a shell would cut them; quotes keep blanks.
+/// Splits a line into words as a shell would. Quotes keep blanks, and '' is an empty word.
 fn words(line: &str) -> Vec<String> {
-    let mut words = vec![String::new()];
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
     let mut quote = None;
     for letter in line.chars() {
         match (quote, letter) {
             (Some(open), _) if open == letter => quote = None,
-            (None, '\'' | '"') => quote = Some(letter),
-            (None, ' ') => words.push(String::new()),
-            _ => words
-                .iter_mut()
-                .last()
-                .into_iter()
-                .for_each(|word| word.push(letter)),
+            (None, '\'' | '"') => {
+                quote = Some(letter);
+                word.get_or_insert_default();
+            }
+            (None, ' ') => words.extend(word.take()),
+            _ => word.get_or_insert_default().push(letter),
         }
     }
-    words.retain(|word| !word.is_empty());
+    words.extend(word);
     words
 }
 

@@ -21,12 +21,11 @@ Examples:
   berthctl claim create shop/db-0@net1 --vswitch storage
   berthctl claim create shop/key=vip --vswitch zone-a --address 10.0.3.10-10.0.3.20
   berthctl claim create shop/egress=partner --vswitch office --address 198.51.100.130 --pod-labels app=billing
-  berthctl claim create shop/egress=all --vswitch office --all-pods --except 10.20.0.0/16
 
 shop/key=vip is a claim for any one pod at a time in the namespace that has the annotation berth.io/claim=vip.
-shop/egress=partner is an egress claim: hosts outside the cluster see its address as the source of the selected pods' calls.
-It needs an announced vSwitch and the overlay.
-For the pods of a Deployment, use a template: `berthctl claim template set`.";
+For the pods of a Deployment, use a template: `berthctl claim template set`.
+The last example creates an egress claim: hosts outside the cluster see its address as the source of the selected pods' calls.
+It needs an announced vSwitch and the overlay.";
 
 /// Create a claim, which reserves a static address for a pod, for a key that pods request by
 /// annotation, or for the outgoing calls of many pods. The pods need not exist yet
@@ -108,8 +107,8 @@ impl Create {
         }
     }
 
-    /// Builds the request for an egress claim, still without its spec. Fails if the command line has
-    /// an option that such a claim cannot have.
+    /// Builds the request for an egress claim, still without its spec. Fails if the command line
+    /// has an option that such a claim cannot have.
     fn to_egress_request(&self, name: String) -> Result<v1::SetEgressClaimRequest, Error> {
         if !["never", "keep"].contains(&self.policy.trim().to_lowercase().as_str()) {
             return Err(Error::with_remedy(

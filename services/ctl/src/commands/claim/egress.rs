@@ -226,8 +226,8 @@ fn check_not_ending(claim: &v1::Claim) -> Result<(), Error> {
 
 /// Fails if the servers cannot store the spec's list `except`.
 ///
-/// This is checked first, because a server of release 0.8.0 would apply the rest of the spec without
-/// an error. The hosts that were meant to be left out would then see the claim's address.
+/// This is checked first, because a server of release 0.8.0 would apply the rest of the spec
+/// without an error. The hosts that were meant to be left out would then see the claim's address.
 async fn check_version(session: &Session, spec: &v1::EgressSpec) -> Result<(), Error> {
     if spec.except.is_empty() {
         return Ok(());
