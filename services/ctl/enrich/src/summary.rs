@@ -88,7 +88,7 @@ impl Summary {
                 "If the log does not name the called host or port, give that with --peer"
             };
             return Some(format!(
-                "it has a node's address, which the node's masqueraded pods share, and several of them may have made this call. {advice}"
+                "it has the address of a node or an egress claim, which pods share, and several of them may have made this call. {advice}"
             ));
         }
         let gap = gap.filter(|gap| self.noted_gaps.insert(gap.from_wall_ms))?;
@@ -135,7 +135,7 @@ impl Document for Summary {
             (self.uncertain, "of them uncertain or near a hand-over"),
             (
                 self.masqueraded,
-                "of them with several candidates behind a node's address",
+                "of them with several candidates behind a shared address",
             ),
             (self.without_holder, "with addresses that nobody held"),
             (self.without_address, "without an address"),

@@ -250,7 +250,10 @@ pub fn egress_callers(address: &str, callers: &v1::Callers, moment: &str) -> Str
     });
     let table = table::columns(&["CANDIDATE", "NODE", "ADDRESS", "CALLED"], lines);
     let count = callers.count;
-    format!(
-        "{address}: an egress claim, whose pods share it; {count} candidates ({moment})\n{table}"
-    )
+    let noun = if count == 1 {
+        "candidate"
+    } else {
+        "candidates"
+    };
+    format!("{address}: an egress claim, whose pods share it; {count} {noun} ({moment})\n{table}")
 }
