@@ -460,6 +460,13 @@ spec:
                         type: string
                       maxItems: 256
                       type: array
+                    except:
+                      description: The addresses and CIDRs of hosts that never see the address,
+                        even if destinations contains them. Needs cluster version 12.
+                      items:
+                        type: string
+                      maxItems: 256
+                      type: array
                     podSelector:
                       description: The pods of this namespace whose calls get the address. An empty
                         selector selects all.
@@ -511,8 +518,8 @@ spec:
                       type: object
                       x-kubernetes-map-type: atomic
                     portsPerNode:
-                      description: The size of each node's block of source ports. Defaults to 2016,
-                        which allows 32 nodes. A change ends open connections.
+                      description: The number of ports that a node starts with while ports are plentiful.
+                        Defaults to 2016. Nodes get more on demand, so it rarely needs a value.
                       maximum: 64512
                       minimum: 32
                       type: integer
@@ -592,7 +599,8 @@ spec:
                             description: The node's name.
                             type: string
                           ports:
-                            description: The node's block of source ports.
+                            description: The node's source ports, as ranges that are separated by
+                              commas, such as 1024-5055,9088-11103.
                             type: string
                         type: object
                       type: array

@@ -5,10 +5,20 @@ use berth_testkit::polling::eventually;
 use berth_testkit::process::Setup;
 use serde_json::json;
 
-use crate::world::{World, path};
+use crate::world::{Api, World, path};
 
 const CLAIM: &str = "ipclaims/partner";
 const PLACE: &str = "vSwitchOptions: [storage], addresses: [10.5.0.131]";
+
+/// Waits until the operator has finished applying the object for the first time. The servers answer a moment after the ledger has
+/// changed, and the finalizer comes only then.
+async fn await_ownership(api: &Api) {
+    eventually("the object owns its claim", async || {
+        let object = api.kubernetes.get(&path(CLAIM)).await?;
+        object["metadata"]["finalizers"].is_array().then_some(())
+    })
+    .await;
+}
 
 /// Promise: the ledger follows the field, and the object ends with its claim. A vSwitch that is not announced is refused with a remedy
 /// that helps, and so is a claim that is also a pod's.
@@ -40,12 +50,7 @@ async fn an_egress_claim_follows_its_object() {
     assert_eq!(changed.pod_selector, "");
     assert_eq!(changed.destinations, ["192.0.2.10/32"]);
 
-    // The servers answer a moment after the ledger has changed, and the finalizer comes only then.
-    eventually("the object owns its claim", async || {
-        let object = api.kubernetes.get(&path(CLAIM)).await?;
-        object["metadata"]["finalizers"].is_array().then_some(())
-    })
-    .await;
+    await_ownership(api).await;
     api.kubernetes.delete(&path(CLAIM)).await;
     api.gone(CLAIM).await;
     assert_eq!(spec().await, None);
@@ -99,6 +104,7 @@ async fn exceptions_wait_for_their_cluster_version() {
         .set_egress_claim(set_directly("manual", Some(stored.clone())));
     let undeclared = undeclared.await.expect("created");
 
+    await_ownership(api).await;
     stored.except = vec!["192.0.2.99".into()];
     let edit = set_directly("partner", Some(stored));
     world.berth.set_egress_claim(edit).await.expect("changed");

@@ -123,8 +123,8 @@ pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     row.unservable = Some(state.unready).filter(|why| !why.is_empty());
 }
 
-/// Returns the status field `egress.nodes`, which has one entry for each node, in the order of their
-/// lowest ports. A node's adjacent blocks are merged, and its ranges are joined with commas.
+/// Returns the status field `egress.nodes`, which has one entry for each node, in the order of
+/// their lowest ports. A node's adjacent blocks are merged, and its ranges are joined with commas.
 fn ports_by_node(mut blocks: Vec<PortBlock>) -> Value {
     blocks.sort_by_key(|block| block.first_port);
     let mut nodes = HashMap::<String, Vec<[u32; 2]>>::new();
