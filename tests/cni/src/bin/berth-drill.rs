@@ -51,8 +51,14 @@ enum Drill {
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
         moves: u16,
     },
-    /// Calls from an egress claim's address against masqueraded ones, and the announcer's death under an open connection
+    /// Calls from an egress claim's address against masqueraded ones, the announcer's death under an open connection, and a busy node
     Egress,
+    /// Only one part of `egress`: the rate of short calls that a busy node sustains
+    BusyNode {
+        /// How long the node makes calls
+        #[arg(long, default_value_t = speed::egress::busy_node::SECONDS, value_parser = clap::value_parser!(u16).range(1..))]
+        seconds: u16,
+    },
     /// 30 and 210 pods at once on a node without ENIs
     Cold,
     /// A pod on each kind of ENI, and a static pod that moves
@@ -103,7 +109,14 @@ fn main() -> ExitCode {
             ],
         ),
         Drill::Outside { moves } => report(json, &[speed::outside::measure(moves.into())]),
-        Drill::Egress => report(json, &[speed::egress::measure()]),
+        Drill::Egress => report(
+            json,
+            &[
+                speed::egress::measure(),
+                speed::egress::busy_node::measure(speed::egress::busy_node::SECONDS),
+            ],
+        ),
+        Drill::BusyNode { seconds } => report(json, &[speed::egress::busy_node::measure(seconds)]),
         Drill::Cold => report(json, &[speed::cold::measure()]),
         Drill::Moves { times, way } => report(json, &[speed::moves::measure(&way, times)]),
         Drill::CloudDemo => cloud_demo(),

@@ -1,8 +1,13 @@
 //! An office whose pods with the label `app=billing` share one outgoing address.
 
+mod short_calls;
+
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use berth_proto::v1::{EgressSpec, EgressStatus, GetClaimRequest, SetEgressClaimRequest};
+use berth_proto::v1::{
+    EgressSpec, EgressStatus, GetClaimRequest, PortBlock, SetEgressClaimRequest,
+};
 
 use super::kubernetes::Kubernetes;
 use super::office::{LAN_RANGE, node_number};
@@ -10,6 +15,7 @@ use super::packets::PORT;
 use super::router::{Daemon, Peering, Router};
 use super::{World, addresses, ip};
 use crate::admin::until;
+pub use short_calls::ShortCalls;
 
 pub const CLAIM: &str = "default/shop/egress=partner";
 /// The value of the label `app` that the claim selects.
@@ -22,6 +28,14 @@ pub fn spec() -> EgressSpec {
         pod_selector: format!("app={SELECTED}"),
         ..EgressSpec::default()
     }
+}
+
+/// Returns the ports in those of the `blocks` that belong to a node, which is counted from 0.
+pub fn ports_of(blocks: &[PortBlock], at: usize) -> BTreeSet<u16> {
+    let name = format!("node-{}", at + 1);
+    let own = blocks.iter().filter(|block| block.node == name);
+    own.flat_map(|block| block.first_port as u16..=block.last_port as u16)
+        .collect()
 }
 
 impl World {
@@ -104,6 +118,19 @@ impl Kubernetes {
                 && listed.all(|pod| pods.contains(&pod.name.as_str()))
         });
         status
+    }
+
+    /// Uses three quarters of a node's ports of [`CLAIM`], waits until the node has more ports, and
+    /// goes on until a call comes from a new port. `call` must make one call to a destination that
+    /// had none before, and return the source port that the destination saw.
+    pub fn call_until_ports_grow(&self, at: usize, mut call: impl FnMut() -> u16) {
+        let ports = || ports_of(&self.egress().blocks, at);
+        let before = ports();
+        for _ in 0..before.len() * 3 / 4 {
+            call();
+        }
+        until("the node has more ports", || ports().len() > before.len());
+        until("a call comes from a new port", || !before.contains(&call()));
     }
 
     /// Waits until all of these nodes may announce [`CLAIM`]. Returns the one that does, counted from 0.

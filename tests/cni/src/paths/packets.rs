@@ -174,6 +174,15 @@ fn lost_in_family(family: usize, hosts: [&Namespace; 2], work: impl FnOnce() + S
     })
 }
 
+/// Returns the number of SYNs that the calling thread's network namespace has sent again.
+pub fn repeated_syns() -> u64 {
+    let table = std::fs::read_to_string("/proc/thread-self/net/netstat").expect("Linux has it");
+    let rows = Vec::from_iter(table.lines());
+    let mut pairs = rows[0].split(' ').zip(rows[1].split(' '));
+    let found = pairs.find(|(name, _)| *name == "TCPSynRetrans");
+    found.expect("the counter").1.parse().expect("a number")
+}
+
 /// Sends one datagram to each of these ports.
 pub fn scan(from: &Namespace, address: IpAddr, ports: RangeInclusive<u16>) {
     let socket = from.inside(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)));

@@ -44,7 +44,7 @@ pub enum Part {
     Memory,
     /// An announced address, seen from behind a router; needs root, BIRD and FRR
     Outside,
-    /// One outgoing address for many pods: a call's cost, and the announcer's death; needs root and BIRD
+    /// One outgoing address for many pods: a call's cost, the announcer's death, and a busy node's rate of calls; needs root and BIRD
     Egress,
     /// Questions to ten million events, names in a log, and the map in a browser
     History,
@@ -323,7 +323,7 @@ impl Settings {
             Part::Services => 180,
             Part::Memory => 90,
             Part::Outside => 110,
-            Part::Egress => 50,
+            Part::Egress => 240,
             Part::Quiet => 300,
             Part::History => super::history::seconds(self),
             Part::Network => super::network::seconds(self),

@@ -1,12 +1,15 @@
 //! What a call from an egress claim's address costs, and how long its announcer's death stalls a connection.
 
-use std::time::Instant;
+pub mod busy_node;
+
+use std::time::{Duration, Instant};
 
 use berth_testkit::process::Signal;
 use berth_testkit_core::measurement::Target::AtMost;
 use berth_testkit_core::measurement::{Row, Section};
 
 use super::{ROUND, ROUNDS, call, exchanges_per_s, medians};
+use crate::admin::until;
 use crate::paths::World;
 use crate::paths::egress::{CLAIM, SELECTED, spec};
 use crate::paths::kubernetes::Kubernetes;
@@ -17,6 +20,9 @@ const MASQUERADED: &str = "masqueraded, without a claim";
 const ON_ANNOUNCER: &str = "from the announcer";
 const ELSEWHERE: &str = "from another node";
 const OPTIONS: [&str; 1] = ["--data-path=auto"];
+/// How long the nodes' blocks must stay the same before new connections are measured. Conntrack
+/// keeps a reset connection for ten seconds, so the number of ports in use is steady by then.
+const STEADY_FOR: Duration = Duration::from_secs(12);
 
 pub fn measure() -> Section {
     if !crate::virtual_machine::has_vxlan() {
@@ -27,7 +33,7 @@ pub fn measure() -> Section {
     let cases = ["on the link", "by BGP, to BIRD"];
     rows.push(Row::new("an open connection stalls", "s", cases, stalled).target(AtMost(5.0)));
     Section::new(TITLE, rows).note(
-        "Medians of alternating rounds over IPv4, to a host behind the router. For the stall, the server is frozen and the announcer unplugged.",
+        "Medians of alternating rounds over IPv4, to a host behind the router. New connections are measured after all three pods have called until the blocks stopped growing. For the stall, the server is frozen and the announcer unplugged.",
     )
 }
 
@@ -48,7 +54,7 @@ fn costs() -> [Row; 2] {
     let partner = world.partner()[0];
     let mut ends = [0, 1, 2].map(|at| connect(&pods[at], hosts[at], partner));
     let round_trip_us: [f64; 3] = medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 1));
-    let call_us: [f64; 3] = medians(ROUNDS, |at| {
+    let time_calls_us = |at: usize| {
         let listener = hosts[at].inside(listen);
         pods[at].inside(|| {
             let begun = Instant::now();
@@ -59,7 +65,11 @@ fn costs() -> [Row; 2] {
             }
             begun.elapsed().as_secs_f64() * 1e6 / calls
         })
+    };
+    warm_up(&kubernetes, || {
+        medians::<3>(1, time_calls_us);
     });
+    let call_us: [f64; 3] = medians(ROUNDS, time_calls_us);
     let row = |name, took_us: [f64; 3]| {
         Row::new(name, "µs", [MASQUERADED, ON_ANNOUNCER, ELSEWHERE], took_us).ratio(
             ON_ANNOUNCER,
@@ -71,6 +81,22 @@ fn costs() -> [Row; 2] {
         row("a new connection", call_us),
         row("round trip", round_trip_us),
     ]
+}
+
+/// Repeats a round of calls until the claim's blocks have not changed for [`STEADY_FOR`].
+fn warm_up(kubernetes: &Kubernetes, round: impl Fn()) {
+    let mut blocks = Vec::new();
+    let mut changed_at = Instant::now();
+    until("the blocks have stopped changing", || {
+        // `until` pauses between its checks. Many rounds make those pauses negligible.
+        (0..10).for_each(|_| round());
+        let latest = kubernetes.egress().blocks;
+        if latest != blocks {
+            blocks = latest;
+            changed_at = Instant::now();
+        }
+        changed_at.elapsed() >= STEADY_FOR
+    });
 }
 
 fn stall_s(by_bgp: bool) -> f64 {

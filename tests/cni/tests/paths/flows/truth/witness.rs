@@ -1,12 +1,12 @@
 //! Calls that carry their pod's name, and the line that the called host logs for each.
 
-use std::fs;
 use std::io::{BufRead, BufReader, IoSliceMut, Write};
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use berth_cni_tests::admin::patience;
+use berth_cni_tests::paths::packets::repeated_syns;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::polling::wait_for;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg, setsockopt, sockopt};
@@ -64,15 +64,6 @@ impl Connection {
             name: heard.expect("a line").expect("it arrives"),
         }
     }
-}
-
-/// The count of the calling thread's network namespace.
-fn repeated_syns() -> u64 {
-    let table = fs::read_to_string("/proc/thread-self/net/netstat").expect("Linux has it");
-    let rows = Vec::from_iter(table.lines());
-    let mut pairs = rows[0].split(' ').zip(rows[1].split(' '));
-    let found = pairs.find(|(name, _)| *name == "TCPSynRetrans");
-    found.expect("the counter").1.parse().expect("a number")
 }
 
 /// Sends one datagram. The line has the kernel's time of its arrival, which a stalled test cannot shift.
