@@ -5,7 +5,7 @@ mod conflicts;
 mod failover;
 mod findings;
 mod ports;
-mod scope;
+pub mod scope;
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 

@@ -20,6 +20,8 @@ fn packets_are_fast() {
         return virtual_machine::run_test_again();
     }
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("/proc");
+    println!("One outgoing address, without the modules that reject packets");
+    egress::scope::a_claim_works_without_reject();
     virtual_machine::load_modules_on_demand();
     println!("The default install on Linux {}", release.trim());
     the_default_install_is_fast();
