@@ -1,4 +1,7 @@
-//! The shipped ledger and planner of egress claims, with nodes that hear late, lose their sessions and outlive a restore.
+//! The shipped ledger and planner of egress claims, with nodes that hear late, lose their sessions and outlive a restore. Their blocks of
+//! ports grow and shrink with their connections.
+
+mod demand;
 
 use berth_domain::address::NetworkKind;
 use berth_domain::apply::JUMP_MIN;
@@ -6,20 +9,22 @@ use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::planted::{Planted, plant};
 use berth_domain::row::{
-    Allocation, Announce, EGRESS_PORTS, EgressSpec, Outside, Policy, RecoveryKind,
+    Allocation, Announce, BlockState, EGRESS_PORTS, EgressSpec, Outside, PORTS_PER_NODE, Policy,
+    RecoveryKind,
 };
 use berth_domain::{Ledger, invariant, version};
-use berth_proto::v1::{NodeEgress, PortBlock, SyncEgressRequest};
+use berth_proto::v1::{NodeEgress, PortBlock, PortDemand, SyncEgressRequest};
 use berth_sim::make;
 use berth_testkit_core::random::Random;
 use berth_testkit_core::repetitions;
 use berthd_facts::Lookup;
 use berthd_leader::egress::{Input, Plan, Report, Verdict, reported_blocks};
 use berthd_replica::versions::server_proposal;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+/// The number of nodes in a random run.
 const NODES: usize = 5;
 const STEPS: u32 = 1_500;
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 255, 1);
@@ -32,6 +37,79 @@ struct Agent {
     /// The leader's answer on its way. The next call drops it.
     answer: Option<NodeEgress>,
     cut_off_until_ms: u64,
+    /// The number of ports that it asks for.
+    wanted_ports: u32,
+    /// The source ports of its long-lived connections.
+    connections: BTreeSet<u32>,
+    /// True if it knows only one block for each node, as in release 0.8.0.
+    has_single_block: bool,
+    /// True if it reports every closed block as empty, which is a fault.
+    overlooks_connections: bool,
+}
+
+/// Counts what happened in a run, so that a test can show that it reached these cases.
+#[derive(Debug, Default)]
+struct Tally {
+    steps_with_block: u32,
+    steps_with_several_blocks: u32,
+    drained_blocks: u32,
+}
+
+impl Agent {
+    /// Returns the blocks into which the node's kernel may have translated connections.
+    fn blocks(&self, at: usize) -> impl Iterator<Item = &PortBlock> {
+        let name = make::node_name(at);
+        let blocks = self.applied.claims.iter().flat_map(|claim| &claim.blocks);
+        blocks.filter(move |block| block.node == name.as_str())
+    }
+
+    fn is_closed(&self, port: u32) -> bool {
+        let mut closed = self
+            .applied
+            .claims
+            .iter()
+            .flat_map(|claim| &claim.closed_blocks);
+        closed.any(|block| contains(block, port))
+    }
+
+    /// Returns the report of its demand. A closed block is reported as empty in two halves.
+    fn demands(&self) -> Vec<PortDemand> {
+        let halves = |block: &PortBlock| {
+            let middle = block.first_port.midpoint(block.last_port);
+            if middle - block.first_port < 32 {
+                return vec![block.clone()];
+            }
+            let lower = PortBlock {
+                last_port: middle,
+                ..block.clone()
+            };
+            let upper = PortBlock {
+                first_port: middle + 1,
+                ..block.clone()
+            };
+            vec![lower, upper]
+        };
+        let is_empty = |block: &PortBlock| {
+            self.overlooks_connections
+                || !self.connections.iter().any(|port| contains(block, *port))
+        };
+        Vec::from_iter(self.applied.claims.iter().map(|claim| {
+            PortDemand {
+                claim: claim.claim.clone(),
+                wanted_ports: self.wanted_ports,
+                empty_blocks: claim
+                    .closed_blocks
+                    .iter()
+                    .flat_map(halves)
+                    .filter(is_empty)
+                    .collect(),
+            }
+        }))
+    }
+}
+
+fn contains(block: &PortBlock, port: u32) -> bool {
+    (block.first_port..=block.last_port).contains(&port)
 }
 
 struct Cluster {
@@ -39,7 +117,7 @@ struct Cluster {
     now_ms: u64,
     ledger: Ledger,
     backup: Option<Ledger>,
-    agents: [Agent; NODES],
+    agents: Vec<Agent>,
     reports: BTreeMap<NodeId, Report>,
     began_ms: u64,
     /// The proposals of earlier rounds, which commit late and in any order.
@@ -47,6 +125,9 @@ struct Cluster {
     has_old_agents: bool,
     /// The number of pods so far.
     pods: u32,
+    /// The first fault that an agent has met.
+    fault: Option<String>,
+    tally: Tally,
 }
 
 fn claim_name() -> ClaimName {
@@ -61,18 +142,20 @@ fn boot() -> BootId {
 }
 
 impl Cluster {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, nodes: usize) -> Self {
         let mut cluster = Self {
             random: Random::new(seed),
             now_ms: 1_000,
             ledger: Ledger::new(ClusterId::new("first").expect("a name")),
             backup: None,
-            agents: Default::default(),
+            agents: Vec::from_iter((0..nodes).map(|_| Agent::default())),
             reports: BTreeMap::new(),
             began_ms: 0,
             proposed: Vec::new(),
             has_old_agents: false,
             pods: 0,
+            fault: None,
+            tally: Tally::default(),
         };
         let to = version::supported_versions().highest;
         cluster.apply(Command::SetClusterVersion(SetClusterVersion { to }));
@@ -93,7 +176,7 @@ impl Cluster {
                 ..Outside::default()
             },
         }));
-        for at in 0..NODES {
+        for at in 0..nodes {
             cluster.apply(Command::RegisterNode(RegisterNode {
                 name: make::node_name(at),
                 identity: NodeIdentity::new(&format!("i-{at}")).expect("a name"),
@@ -106,7 +189,7 @@ impl Cluster {
                 joined: false,
             }));
         }
-        cluster.declare();
+        cluster.declare(PORTS_PER_NODE);
         cluster
     }
 
@@ -135,8 +218,7 @@ impl Cluster {
         Some(self.ledger.claim_named(&claim_name())?.id)
     }
 
-    /// There are fewer blocks than nodes, so blocks change hands.
-    fn declare(&mut self) {
+    fn declare(&mut self, ports_per_node: u32) {
         self.apply(Command::CreateClaim(CreateClaim {
             name: claim_name(),
             vswitch: self.vswitch(),
@@ -145,7 +227,7 @@ impl Cluster {
             security_groups: Vec::new(),
         }));
         let change = EgressChange::Configure(EgressSpec {
-            ports_per_node: EGRESS_PORTS / self.random.between(2, 3) as u32,
+            ports_per_node,
             ..EgressSpec::default()
         });
         if let Some(claim) = self.claim() {
@@ -178,6 +260,7 @@ impl Cluster {
     }
 
     fn drain(&mut self, at: usize) {
+        self.agents[at].connections.clear();
         let node = self.node(at);
         let keys = Vec::from_iter(
             self.ledger
@@ -211,8 +294,17 @@ impl Cluster {
         })
     }
 
-    /// The agent reports to a recovery and opens its session if it must. Then it asks for its orders.
+    /// The agent reports its state, and asks for its orders.
     fn call(&mut self, at: usize) {
+        if self.report(at) {
+            let plan = self.plan();
+            self.agents[at].answer = plan.node_config(self.node(at));
+            self.proposed.extend(plan.commands);
+        }
+    }
+
+    /// The agent reports to a recovery and opens its session if it must. Then it reports its state. Returns false if it has no session.
+    fn report(&mut self, at: usize) -> bool {
         let node = self.node(at);
         self.agents[at].answer = None;
         let applied = self.agents[at].applied.clone();
@@ -238,15 +330,22 @@ impl Cluster {
             }));
         }
         let Some(session) = self.ledger.open_session(node) else {
-            return;
+            return false;
         };
+        let claims = Vec::from_iter(applied.claims.iter().map(|claim| claim.claim.clone()));
+        let mut announcers = applied.claims.iter().flat_map(|claim| &claim.announcers);
+        let is_announcer =
+            announcers.any(|announcer| announcer.node == make::node_name(at).as_str());
         let said = SyncEgressRequest {
             epoch: session.epoch.0,
-            can_announce: applied
-                .claims
-                .iter()
-                .map(|claim| claim.claim.clone())
-                .collect(),
+            announcing: if is_announcer {
+                claims.clone()
+            } else {
+                Vec::new()
+            },
+            can_announce: claims,
+            supports_many_blocks: !self.agents[at].has_single_block,
+            demands: self.agents[at].demands(),
             applied: Some(applied),
             ..SyncEgressRequest::default()
         };
@@ -255,9 +354,33 @@ impl Cluster {
             received_at_ms: self.now_ms,
         };
         self.reports.insert(node, report);
-        let plan = self.plan();
-        self.agents[at].answer = plan.node_config(node);
-        self.proposed.extend(plan.commands);
+        true
+    }
+
+    /// Opens a long-lived connection from a random open port, if the node has a selected pod.
+    fn connect(&mut self, at: usize) {
+        let has_pod = self.ledger.node_allocations(self.node(at)).next().is_some();
+        let agent = &mut self.agents[at];
+        let block = self
+            .random
+            .pick(&Vec::from_iter(
+                agent.blocks(at).cloned().map(Some).chain([None]),
+            ))
+            .clone();
+        let is_selected = agent
+            .applied
+            .claims
+            .iter()
+            .any(|claim| !claim.pods.is_empty());
+        if let Some(block) = block.filter(|_| has_pod && is_selected) {
+            let port = self
+                .random
+                .between(block.first_port.into(), block.last_port.into())
+                as u32;
+            if !agent.is_closed(port) {
+                agent.connections.insert(port);
+            }
+        }
     }
 
     fn follow(&mut self, at: usize) {
@@ -265,13 +388,39 @@ impl Cluster {
         if let Some(orders) = agent.answer.take() {
             agent.applied = orders;
         }
+        let has_pod = agent
+            .applied
+            .claims
+            .iter()
+            .any(|claim| !claim.pods.is_empty());
+        let has_port = |port: &&u32| agent.blocks(at).any(|block| contains(block, **port));
+        if let Some(port) = agent.connections.iter().find(|port| !has_port(port)) {
+            // A block that was revoked as a whole ends its connections, because the node had no selected pod at the time.
+            let blocks = self
+                .ledger
+                .egress_claims()
+                .flat_map(|(_, egress)| &egress.blocks);
+            let mut drained = blocks.filter(|block| block.state == BlockState::Drained);
+            if has_pod
+                && drained
+                    .any(|block| (block.ports.first..=block.ports.last).contains(&(*port as u16)))
+            {
+                self.fault.get_or_insert(format!(
+                    "a returned block ends the connection from port {port}"
+                ));
+            }
+            agent.connections.clear();
+        }
     }
 
     fn commit_some(&mut self) {
         while !self.proposed.is_empty() && self.random.chance(900) {
             let place = self.random.below(self.proposed.len() as u64);
             let command = self.proposed.swap_remove(place as usize);
+            let before = self.ledger.revision();
+            let is_return = matches!(command.change, EgressChange::Return { .. });
             self.apply(Command::SetEgress(command));
+            self.tally.drained_blocks += u32::from(is_return && self.ledger.revision() > before);
         }
     }
 
@@ -300,12 +449,16 @@ impl Cluster {
         let at = self.random.below(NODES as u64) as usize;
         let node = self.node(at);
         let is_connected = self.now_ms >= self.agents[at].cut_off_until_ms;
-        match self.random.below(200) {
+        match self.random.below(230) {
             0..70 if is_connected => self.call(at),
             70..140 if is_connected => self.follow(at),
             140..165 => self.commit_some(),
             165..175 => self.start_pod(at),
-            175..187 => self.drain(at),
+            175..180 => self.drain(at),
+            180..187 => self.agents[at].wanted_ports = *self.random.pick(&[0, 0, 8_064, 64_512]),
+            200..215 => (0..20).for_each(|_| self.connect(at)),
+            215..220 => self.agents[at].connections.clear(),
+            220..230 => self.commit_some(),
             187..189 => self.agents[at].cut_off_until_ms = self.now_ms + 15_000,
             189..191 => {
                 if let Some(session) = self.ledger.open_session(node) {
@@ -314,7 +467,10 @@ impl Cluster {
                 }
             }
             191 => self.elect(),
-            192..194 => self.declare(),
+            192..194 => {
+                let nodes = *self.random.pick(&[1, 2, 3, 32]);
+                self.declare(EGRESS_PORTS / nodes);
+            }
             194 if self.random.chance(300) => {
                 // A backup of another claim by this name would know nothing of the nodes' blocks.
                 self.backup = None;
@@ -338,19 +494,25 @@ impl Cluster {
         }
     }
 
-    /// The block into which the node's kernel translates.
-    fn block(&self, at: usize) -> Option<&PortBlock> {
-        let mut blocks = self.agents[at]
+    /// Returns the number of ports that the node's kernel gives to new connections.
+    fn open_ports(&self, at: usize) -> u32 {
+        let agent = &self.agents[at];
+        let size = |block: &PortBlock| block.last_port + 1 - block.first_port;
+        let closed = agent
             .applied
             .claims
             .iter()
-            .flat_map(|claim| &claim.blocks);
-        blocks.find(|block| block.node == make::node_name(at).as_str())
+            .flat_map(|claim| &claim.closed_blocks);
+        agent.blocks(at).map(size).sum::<u32>() - closed.map(size).sum::<u32>()
     }
 
     /// Judges by the nodes' kernels, not by the ledger's rows.
     fn judge(&self) -> Result<(), String> {
-        let blocks = Vec::from_iter((0..NODES).filter_map(|at| self.block(at)));
+        if let Some(fault) = &self.fault {
+            return Err(fault.clone());
+        }
+        let agents = self.agents.iter().enumerate();
+        let blocks = Vec::from_iter(agents.flat_map(|(at, agent)| agent.blocks(at)));
         for (place, block) in blocks.iter().enumerate() {
             let overlaps = |other: &&&PortBlock| {
                 other.first_port <= block.last_port && block.first_port <= other.last_port
@@ -367,11 +529,11 @@ impl Cluster {
 
     /// Leaves one pod on each of two nodes, and lets everybody talk until the claim is at rest.
     fn settle(&mut self) -> Result<Vec<Verdict>, String> {
-        for round in 0..40 {
+        for round in 0..60 {
             self.now_ms += 500;
-            if round == 10 {
+            if round == 20 {
                 (0..NODES).for_each(|at| self.drain(at));
-                self.declare();
+                self.declare(PORTS_PER_NODE);
                 (0..2).for_each(|at| self.start_pod(at));
             }
             for at in 0..NODES {
@@ -388,28 +550,41 @@ impl Cluster {
     }
 }
 
-fn play(seed: u64) -> Result<u32, String> {
-    let mut cluster = Cluster::new(seed);
-    let mut blocks_used = 0;
+fn play(seed: u64) -> Result<Tally, String> {
+    let mut cluster = Cluster::new(seed, NODES);
     for _ in 0..STEPS {
         cluster.step();
         cluster.judge()?;
-        blocks_used += u32::from(cluster.block(0).is_some());
+        let counts = cluster
+            .agents
+            .iter()
+            .enumerate()
+            .map(|(at, agent)| agent.blocks(at).count());
+        let blocks = counts.max().unwrap_or(0);
+        cluster.tally.steps_with_block += u32::from(blocks > 0);
+        cluster.tally.steps_with_several_blocks += u32::from(blocks > 1);
     }
     let verdicts = cluster.settle()?;
     assert_eq!(verdicts, [Verdict::Start, Verdict::Start], "seed {seed}");
-    assert!((0..2).all(|at| cluster.block(at).is_some()), "seed {seed}");
+    assert!((0..2).all(|at| cluster.open_ports(at) > 0), "seed {seed}");
     assert_eq!(invariant::check_all(&cluster.ledger), []);
-    Ok(blocks_used)
+    Ok(cluster.tally)
 }
 
-/// Promise (A21): no two nodes ever translate into one port, the address outlives its last block, and the pods get blocks in the end.
+/// Promise (A21): no two nodes ever translate into one port, a returned block ends no connection, the address outlives its last block,
+/// and the pods get blocks in the end.
 #[test]
 fn no_two_nodes_use_one_port() {
     let played = (1..=repetitions(10, 300))
         .map(|seed| play(seed).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
-    let blocks_used: u32 = played.sum();
-    assert!(blocks_used > STEPS, "{blocks_used}");
+    let tallies = Vec::from_iter(played);
+    let total = |count: fn(&Tally) -> u32| tallies.iter().map(count).sum::<u32>();
+    assert!(total(|tally| tally.steps_with_block) > STEPS, "{tallies:?}");
+    assert!(
+        total(|tally| tally.steps_with_several_blocks) > STEPS,
+        "{tallies:?}"
+    );
+    assert!(total(|tally| tally.drained_blocks) > 20, "{tallies:?}");
 }
 
 /// Promise: the simulation finds a ledger that frees a block without its node's word.
@@ -424,7 +599,7 @@ fn a_block_that_is_freed_too_early_is_found() {
 /// Promise: a selected pod's ADD is refused on a node with an old agent. A new agent's pod starts (control).
 #[test]
 fn an_old_agent_gets_no_selected_pod() {
-    let mut cluster = Cluster::new(1);
+    let mut cluster = Cluster::new(1, NODES);
     assert_eq!(cluster.settle(), Ok(vec![Verdict::Start; 2]));
     cluster.has_old_agents = true;
     let verdicts = cluster.settle().expect("it holds");
@@ -434,4 +609,20 @@ fn an_old_agent_gets_no_selected_pod() {
         verdicts.len() == 2 && verdicts.iter().all(is_refused),
         "{verdicts:?}"
     );
+}
+
+/// Promise: the simulation finds a block that goes back before it has drained.
+#[test]
+fn a_block_that_has_not_drained_is_found() {
+    let found = (1..=30).find_map(|seed| {
+        let mut cluster = Cluster::new(seed, NODES);
+        for agent in &mut cluster.agents {
+            agent.overlooks_connections = true;
+        }
+        (0..STEPS).find_map(|_| {
+            cluster.step();
+            cluster.judge().err()
+        })
+    });
+    assert!(found.is_some_and(|why| why.contains("ends the connection")));
 }

@@ -107,8 +107,8 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
 
 impl Meter {
     /// Returns true if the conntrack table should be read now. That is expensive, so it is done
-    /// early only if the new connections could have taken half of the free ports, or if a block has
-    /// begun to drain.
+    /// early only if the new connections could have taken half of the free ports, if a block has
+    /// begun to drain, or if a claim has no census yet.
     fn is_census_due(&mut self, parts: &Parts, claims: &[EgressClaim]) -> bool {
         let egress = parts.egress_claims;
         let closed_blocks = all_closed_blocks(&egress.applied.borrow().claims);
@@ -121,7 +121,9 @@ impl Meter {
             let uncounted = self.uncounted.entry(claim.name.clone()).or_default();
             *uncounted += self.new_connections.count(place);
             let censuses = egress.usage.censuses.lock();
-            let used = censuses.get(&claim.name).map_or(0, |census| census.used);
+            let census = censuses.get(&claim.name);
+            let used = census.map_or(0, |census| census.used);
+            is_urgent |= census.is_none();
             is_urgent |= *uncounted * 2 > open_ports(claim).saturating_sub(used).into();
             is_in_use |= *uncounted > 0 || used > 0;
         }
@@ -153,11 +155,11 @@ impl Meter {
         let previous = std::mem::replace(&mut *egress.usage.censuses.lock(), censuses.clone());
         let demands = orders.claims.iter().filter_map(|assignment| {
             let census = censuses.get(&assignment.claim)?;
-            let previous = previous.get(&assignment.claim).cloned().unwrap_or_default();
+            let previous = previous.get(&assignment.claim).unwrap_or(census);
             let closed = assignment.closed_blocks.iter().filter(|_| is_current);
             Some(PortDemand {
                 claim: assignment.claim.clone(),
-                wanted_ports: census.wanted_ports(&previous),
+                wanted_ports: census.wanted_ports(previous),
                 empty_blocks: closed
                     .flat_map(|block| empty_parts(census, block))
                     .collect(),

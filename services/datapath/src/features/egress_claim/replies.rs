@@ -9,6 +9,17 @@ use crate::kernel::conntrack::{TCP, UDP};
 use crate::kernel::nftables::{Chain, Field, Rule, Step, Table};
 use crate::pods::egress_nat::ICMP;
 
+/// Up to this many blocks are compared one by one. More are sorted into groups by their ports.
+const UNGROUPED_BLOCKS_MAX: usize = 32;
+/// The number of ports that one group covers.
+const GROUP_PORTS: u16 = 4_096;
+
+/// A block of ports that another node holds, and the [`slot`] that routes packets to that node.
+struct ForeignBlock<'a> {
+    ports: &'a RangeInclusive<u16>,
+    slot: u32,
+}
+
 /// Describes one kind of reply packet: how to match it, and which field holds its port or ping
 /// identifier.
 struct ReplyKind {
@@ -77,22 +88,105 @@ pub fn arrival_chain(claim: &EgressClaim, name: &str, is_ipv6: bool) -> Chain {
 /// Adds the chain `name` to `table`. For each reply, the chain finds the node that owns the
 /// destination port, and sets the packet mark that routes the reply to that node.
 pub fn add_dispatch(table: &mut Table, claim: &EgressClaim, name: &str, is_ipv6: bool) {
+    let mut blocks = Vec::new();
+    for of_node in claim.ports.others.values() {
+        let slot = slot(&of_node[0]);
+        blocks.extend(of_node.iter().map(|ports| ForeignBlock { ports, slot }));
+    }
     let mut by_kind = Vec::new();
-    for (number, mut kind) in reply_kinds(is_ipv6).into_iter().enumerate() {
-        let mut by_port = Vec::new();
-        for blocks in claim.ports.others.values() {
-            by_port.extend(blocks.iter().map(|block| {
-                Rule::from([&[is_in(kind.port, block)], &set_mark(slot(&blocks[0]))[..]].concat())
-            }));
+    // Kinds that have their port in the same field share one chain.
+    let mut fields = Vec::new();
+    for mut kind in reply_kinds(is_ipv6) {
+        let known = fields.iter().position(|field| *field == kind.port);
+        let chain = format!("{name}_field{}", known.unwrap_or(fields.len()));
+        if known.is_none() {
+            fields.push(kind.port);
+            add_port_lookup(table, &chain, kind.port, &blocks);
         }
-        let chain = Chain::regular(&format!("{name}_kind{number}"), by_port);
-        kind.matches.push(Step::Goto(chain.name.clone()));
+        kind.matches.push(Step::Goto(chain));
         by_kind.push(kind.matches.into());
-        table.chains.push(chain);
     }
     table.chains.push(Chain::regular(name, by_kind));
 }
 
+/// Adds the chain `name`, which marks a packet for the block that contains the field `port`.
+///
+/// With many blocks, the chain first jumps to a smaller chain for the port's group. A packet then
+/// passes only a few rules, and a changed block rewrites only its own group.
+fn add_port_lookup(table: &mut Table, name: &str, port: Field, blocks: &[ForeignBlock]) {
+    let rules_within = |group: &RangeInclusive<u16>| {
+        let within = blocks.iter().filter(|block| {
+            block.ports.start() <= group.end() && group.start() <= block.ports.end()
+        });
+        let rule = |block: &ForeignBlock| {
+            [&[is_in(port, block.ports)], &set_mark(block.slot)[..]].concat()
+        };
+        Vec::from_iter(within.map(rule).map(Rule::from))
+    };
+    if blocks.len() <= UNGROUPED_BLOCKS_MAX {
+        table
+            .chains
+            .push(Chain::regular(name, rules_within(&(0..=u16::MAX))));
+        return;
+    }
+    let mut by_group = Vec::new();
+    for first in (0..=u16::MAX).step_by(GROUP_PORTS.into()) {
+        let group = first..=first + (GROUP_PORTS - 1);
+        let chain = Chain::regular(&format!("{name}_from{first}"), rules_within(&group));
+        by_group.push(Rule::from([
+            is_in(port, &group),
+            Step::Goto(chain.name.clone()),
+        ]));
+        table.chains.push(chain);
+    }
+    table.chains.push(Chain::regular(name, by_group));
+}
+
 fn is_in(port: Field, block: &RangeInclusive<u16>) -> Step {
     port.is_between(*block.start(), *block.end())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::features::egress_claim::table::id;
+
+    /// Follows a port through the chains, and returns the steps of the rule that marks it.
+    fn marking_steps<'a>(table: &'a Table, chain: &str, port: u16) -> Option<&'a [Step]> {
+        let chain = table.chains.iter().find(|known| known.name == chain)?;
+        let bytes = port.to_be_bytes().to_vec();
+        let rule = chain.rules.iter().find(|rule| {
+            matches!(&rule.steps[0], Step::Between(_, first, last) if (first..=last).contains(&&bytes))
+        })?;
+        match &rule.steps[1..] {
+            [Step::Goto(next)] => marking_steps(table, next, port),
+            steps => Some(steps),
+        }
+    }
+
+    /// Promise: among hundreds of blocks, a reply is marked for the node that holds its port, and
+    /// no chain is long. A port that nobody holds gets no mark (control).
+    #[test]
+    fn a_reply_finds_its_node_among_many_blocks() {
+        let mut claim = EgressClaim::default();
+        for number in 0..300 {
+            let first = 1_024 + number * 215;
+            let blocks = claim.ports.others.entry(format!("node-{}", number % 100));
+            blocks.or_default().push(first..=first + 213);
+        }
+        let mut table = Table::empty(id());
+        add_dispatch(&mut table, &claim, "claim", false);
+        assert!(table.chains.iter().all(|chain| chain.rules.len() < 32));
+        for blocks in claim.ports.others.values() {
+            let mark = set_mark(slot(&blocks[0]));
+            for block in blocks {
+                let steps = |port| marking_steps(&table, "claim_field0", port);
+                assert_eq!(
+                    [*block.start(), *block.end()].map(steps),
+                    [Some(&mark[..]); 2]
+                );
+                assert_eq!(steps(block.end() + 1), None);
+            }
+        }
+    }
 }

@@ -1,17 +1,16 @@
 //! What Berth says when an egress claim cannot serve its pods.
 
+use std::net::UdpSocket;
+
 use berth_cni_tests::admin::until;
-use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::egress::{CLAIM, SELECTED, spec};
 use berth_cni_tests::paths::kubernetes::{Kubernetes, pod};
-use berth_cni_tests::paths::packets::connect;
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::EgressSpec;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::berthctl::call;
 use berth_testkit::shell::run;
-use serde_json::json;
 
 use super::seen_as;
 use crate::outside::routes::office;
@@ -21,15 +20,15 @@ fn check(world: &World) -> String {
     world.outside.inside(|| call(&endpoints, &["check"]).stdout)
 }
 
-fn with_ports(ports_per_node: u32) -> EgressSpec {
+pub(super) fn with_ports(ports_per_node: u32) -> EgressSpec {
     EgressSpec {
         ports_per_node,
         ..spec()
     }
 }
 
-/// Promise: a pod without a block does not start, and the printed remedy helps. `check` names too few blocks or ports, two claims for
-/// one pod, a pod that Berth does not serve, and a router that drops the address. A sound claim has no finding (control).
+/// Promise: `check` names too few ports, two claims for one pod, a pod that Berth does not serve, and a router that drops the address. A
+/// sound claim has no finding (control).
 #[test]
 fn shortages_and_mistakes_are_reported() {
     with_vxlan(|| {
@@ -38,24 +37,19 @@ fn shortages_and_mistakes_are_reported() {
         let kubernetes = Kubernetes::start(&world, Vec::new());
         let shared = kubernetes.set_egress(CLAIM, with_ports(64_512));
         let first = kubernetes.run(&world, 0, "first", SELECTED);
-        kubernetes.report([pod(1, "second", &[("app", SELECTED)])]);
-        let second = Pod::new("second");
-        let hurried = json!({"ipam": {"deadline_ms": 2_000}});
-        let refused = world.nodes[1].cni(&hurried, |network| network.add(&second));
-        assert_ne!(refused.exit, 0);
-        until("the blocks run short", || {
-            check(&world).contains("nodes hold 1 of the 1 blocks")
-        });
-
-        kubernetes.set_egress(CLAIM, with_ports(32));
-        let second = world.nodes[1].run_with(second.again("second-again"), &json!({}));
-        assert_eq!(seen_as(&world, &second), shared);
+        let second = kubernetes.run(&world, 1, "second", SELECTED);
         kubernetes.wait_for_egress(&["first", "second"]);
         let sound = check(&world);
         assert!(!sound.contains("egress claim"), "{sound}");
 
+        // The first node has all ports but the reserve, so it cannot get many more.
         let partner = world.partner()[0];
-        let _open = Vec::from_iter((0..30).map(|_| connect(&first, world.far(), partner)));
+        first.inside(|| {
+            for port in 2_000..54_000 {
+                let socket = UdpSocket::bind((first.addresses[0], port)).expect("a free port");
+                socket.send_to(&[], partner).expect("sent");
+            }
+        });
         let rival = kubernetes.set_egress("default/shop/egress=rival", spec());
         let Report::Pod(mut on_host) = pod(0, "on-host", &[("app", SELECTED)]) else {
             panic!("no pod")
@@ -69,9 +63,9 @@ fn shortages_and_mistakes_are_reported() {
         );
         world.outside.inside(|| run("nft", &[&source_guard]));
         for words in [
+            "the node has got no more",
             "both select the pod",
             "remove hostNetwork",
-            "raise the claim's portsPerNode",
             &format!("but not its pings from {}", rival[0]),
         ] {
             until(words, || check(&world).contains(words));

@@ -16,6 +16,9 @@ const CELL_PORTS: u32 = 32;
 /// The smallest value of [`Census::wanted_ports`] besides 0. Doubling it five times gives the
 /// default size of a node's first block.
 const WANTED_MIN: u32 = 63;
+/// A node that uses more ports than this asks for less than twice as many. It then has enough room
+/// to get further ports in time, and other nodes may need the rest.
+const DOUBLED_UP_TO: u32 = 8_064;
 
 /// A protocol and a destination. Each has all the source ports to itself.
 type Target = (u8, SocketAddr);
@@ -63,16 +66,19 @@ impl Counter {
 }
 
 impl Census {
-    /// Returns the number of ports that the node should have. That is twice the number that will be
-    /// in use if it grows once more as it did since the `previous` census.
+    /// Returns the number of ports that the node should have. That is up to twice the number that
+    /// will be in use if the use grows once more as it did since the `previous` census.
     ///
-    /// The result is rounded up in steps that double, so that the report to the leader rarely
-    /// changes.
+    /// The result is rounded up in large steps, so that the report to the leader rarely changes.
     pub fn wanted_ports(&self, previous: &Self) -> u32 {
         if self.used == 0 {
             return 0;
         }
         let expected = self.used + self.used.saturating_sub(previous.used);
+        if expected > DOUBLED_UP_TO {
+            let spare = DOUBLED_UP_TO.max(expected / 2);
+            return (expected + spare).next_multiple_of(DOUBLED_UP_TO / 2);
+        }
         (2 * expected).div_ceil(WANTED_MIN).next_power_of_two() * WANTED_MIN
     }
 
@@ -138,10 +144,11 @@ mod tests {
     /// Promise: a node wants more ports once one destination uses half of them, and earlier while
     /// the use grows. Connections to several destinations do not add up (control).
     #[test]
-    fn a_node_wants_twice_what_its_busiest_destination_uses() {
+    fn a_node_wants_room_for_its_busiest_destination() {
         let steady = |census: Census| census.wanted_ports(&census);
         assert_eq!(steady(census(1_024..2_032, 80..=89)), 2_016);
         assert_eq!(steady(census(1_024..2_033, 80..=80)), 4_032);
+        assert_eq!(steady(census(1_024..21_024, 80..=80)), 32_256);
         let sudden = census(1_024..2_033, 80..=80);
         assert_eq!(sudden.wanted_ports(&Census::default()), 8_064);
         assert_eq!(sudden.free_eighths(&(1_024..=3_039)), 4);

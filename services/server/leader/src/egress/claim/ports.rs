@@ -19,8 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Returns the blocks that are in use, in the form that is sent to the nodes. Adjacent blocks of
 /// one node are merged, because each block costs every node some rules.
 pub(super) fn list(ledger: &Ledger, egress: &Egress) -> Vec<v1::PortBlock> {
+    let in_use = merged(egress.blocks.iter().filter(|block| block.is_in_use()));
+    Vec::from_iter(in_use.iter().filter_map(|block| message(ledger, block)))
+}
+
+/// Joins the adjacent blocks of each node. `blocks` must be sorted by port.
+fn merged<'a>(blocks: impl Iterator<Item = &'a PortBlock>) -> Vec<PortBlock> {
     let mut merged: Vec<PortBlock> = Vec::new();
-    for block in egress.blocks.iter().filter(|block| block.is_in_use()) {
+    for block in blocks {
         match merged.last_mut() {
             Some(last) if last.node == block.node && last.ports.last + 1 == block.ports.first => {
                 last.ports.last = block.ports.last;
@@ -28,7 +34,7 @@ pub(super) fn list(ledger: &Ledger, egress: &Egress) -> Vec<v1::PortBlock> {
             _ => merged.push(*block),
         }
     }
-    Vec::from_iter(merged.iter().filter_map(|block| message(ledger, block)))
+    merged
 }
 
 fn message(ledger: &Ledger, block: &PortBlock) -> Option<v1::PortBlock> {
@@ -97,7 +103,7 @@ impl<'a> ClaimPlanner<'a> {
     fn holder(&self, node: NodeId) -> Holder {
         Holder {
             node,
-            wanted: self.demand(node).map_or(0, |demand| demand.wanted_ports),
+            wanted: self.demand(node).map(|demand| demand.wanted_ports),
             is_resizable: self.is_resizable(node),
         }
     }

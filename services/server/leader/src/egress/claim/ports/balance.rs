@@ -32,8 +32,9 @@ const RETURNS_WITHIN_MS: u64 = 200_000;
 /// A connected node that has selected pods.
 pub struct Holder {
     pub node: NodeId,
-    /// The number of ports that the node has asked for.
-    pub wanted: u32,
+    /// The number of ports that the node has asked for, or `None` if its agent has not counted its
+    /// connections yet.
+    pub wanted: Option<u32>,
     /// False if the node must keep a single block.
     pub is_resizable: bool,
 }
@@ -69,12 +70,12 @@ impl<'a> Balance<'a> {
     pub fn new(egress: &'a Egress, holders: Vec<Holder>, now_ms: u64) -> Self {
         let shares = holders.iter().map(|holder| {
             let own = egress.granted().filter(|block| block.node == holder.node);
+            let granted = own.map(|block| block.ports.size()).sum();
+            let wanted = holder.wanted.unwrap_or(granted);
             Share {
                 node: holder.node,
-                granted: own.map(|block| block.ports.size()).sum(),
-                needed: holder
-                    .wanted
-                    .max(IDLE_PORTS.min(egress.spec.ports_per_node)),
+                granted,
+                needed: wanted.max(IDLE_PORTS.min(egress.spec.ports_per_node)),
                 can_change: holder.is_resizable,
             }
         });
@@ -151,7 +152,7 @@ impl<'a> Balance<'a> {
 
     /// Makes nodes drain ports if the reserve is short. Busy nodes do so only for its first half.
     fn refill_reserve(&mut self) {
-        self.reclaim(RESERVE, Share::idle_half);
+        self.reclaim_idle(RESERVE);
         self.reclaim(RESERVE / 2, |share| share.granted / 2);
     }
 
@@ -164,8 +165,9 @@ impl<'a> Balance<'a> {
             ..
         } = self.shares[place];
         self.shares[place].can_change = false;
-        // A node that started with a small block may use half of the reserve.
-        let kept = if granted < PORTS_PER_NODE {
+        let lacking = granted.min(needed - granted).max(PORTS_PER_NODE_MIN);
+        // A node with few ports may use half of the reserve, so that it need not wait.
+        let kept = if granted < 2 * PORTS_PER_NODE {
             RESERVE / 2
         } else {
             RESERVE
@@ -176,15 +178,15 @@ impl<'a> Balance<'a> {
         {
             return self.resume(place, block, granted);
         }
-        let size = granted
-            .min(unpromised)
-            .min(self.pool.size().saturating_sub(kept));
+        // Unless the node needs more, it takes at most half of the available ports. Another node
+        // could get them back only after they have drained, which can take minutes.
+        let available = unpromised.min(self.pool.size().saturating_sub(kept));
+        let size = granted.min(available).min((available / 2).max(lacking));
         if let Some(ports) = self.pool.take_ephemeral(size) {
             self.supply -= i64::from(ports.size());
             return self.change(place, EgressChange::Add { node, ports });
         }
-        let lacking = granted.min(needed - granted).max(PORTS_PER_NODE_MIN);
-        self.reclaim(kept + lacking, Share::idle_half);
+        self.reclaim_idle(kept + lacking);
         self.reclaim(kept + lacking, |other| {
             if other.granted >= FAIR_RATIO * granted {
                 granted
@@ -213,6 +215,26 @@ impl<'a> Balance<'a> {
             self.supply -= i64::from(ports.size());
             self.change(place, EgressChange::Add { node, ports });
         }
+    }
+
+    /// Makes nodes drain ports that they do not need, until the supply reaches `goal`.
+    fn reclaim_idle(&mut self, goal: u32) {
+        // If one node has most of the ports, the first blocks of the others would add little to
+        // that. So they keep those blocks, which protect them against a sudden burst.
+        let has_dominant_node = self
+            .shares
+            .iter()
+            .any(|share| share.granted > EGRESS_PORTS / 2);
+        let kept = if has_dominant_node { PORTS_PER_NODE } else { 0 };
+        self.reclaim(goal, |share| {
+            let idle = share.granted.saturating_sub(share.needed.max(kept));
+            // Ignore a small surplus, which would only split the node's blocks into many pieces.
+            if idle >= share.granted / 4 {
+                idle.min(share.granted / 2)
+            } else {
+                0
+            }
+        });
     }
 
     /// Makes nodes drain ports until the supply reaches `goal`. `offer` says how many ports a node
@@ -257,13 +279,5 @@ impl<'a> Balance<'a> {
     fn change(&mut self, place: usize, change: EgressChange) {
         self.shares[place].can_change = false;
         self.changes.push(change);
-    }
-}
-
-impl Share {
-    /// Returns half of the node's ports if it does not need them, and otherwise 0.
-    fn idle_half(&self) -> u32 {
-        let half = self.granted / 2;
-        if half >= self.needed { half } else { 0 }
     }
 }

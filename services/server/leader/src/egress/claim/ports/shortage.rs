@@ -2,6 +2,7 @@
 //! module does no I/O.
 
 use super::balance::{RESERVE, can_halve};
+use super::merged;
 use crate::egress::claim::ClaimPlanner;
 use berth_domain::id::NodeId;
 use berth_domain::row::{EGRESS_PORTS, PortBlock};
@@ -72,7 +73,7 @@ impl ClaimPlanner<'_> {
 
     fn dead_node_remedy(&self, node: NodeId) -> Option<String> {
         let name = self.name(node)?;
-        let own = self.held().filter(|block| block.node == node);
+        let own = merged(self.held().filter(|block| block.node == node)).into_iter();
         let mut ranges = Vec::from_iter(own.map(|block| block.ports.to_string()));
         if ranges.len() > NAMED_MAX {
             let more = ranges.split_off(NAMED_MAX).len();
