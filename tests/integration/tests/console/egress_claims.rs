@@ -77,6 +77,16 @@ fn a_slip_changes_nothing() {
     assert_eq!(spec(&world)["pod_selector"], "app=billing");
 }
 
+/// Promise: without any option of an egress claim, `claim create` only reserves the address, as it did in release 0.8.0. The command that
+/// it prints then selects pods.
+#[test]
+fn a_claim_without_a_selector_only_reserves_its_address() {
+    let world = announced_world();
+    assert_eq!(world.json(CREATE)["egress"], json!(null));
+    world.json(&format!("claim set {NAME} --pod-labels app=billing"));
+    assert_eq!(spec(&world)["pod_selector"], "app=billing");
+}
+
 /// Promise: the list's CSV has `except` as its last column, and an import of it names the command that restores all settings.
 #[test]
 fn an_import_names_the_command_for_the_settings() {

@@ -68,16 +68,21 @@ pub struct Create {
 impl Create {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let name = format!("{}/{}", self.cluster, self.pod);
-        let made = if v1::is_egress_claim(&name) {
-            self.egress
-                .create(session, self.to_egress_request(name)?)
-                .await?
-        } else if self.egress.is_given() {
-            return Err(egress::not_an_egress_claim(&name));
-        } else {
+        let made = if !self.egress.is_given() {
             let client = session.client_with_long_timeout();
             client.create_claim(self.to_request()).await?
+        } else if v1::is_egress_claim(&name) {
+            let request = self.to_egress_request(name)?;
+            self.egress.create(session, request).await?
+        } else {
+            return Err(egress::not_an_egress_claim(&name));
         };
+        if v1::is_egress_claim(&made.name) && made.egress.is_none() {
+            note(&format!(
+                "warning: the address is reserved, but no pod uses it yet; select pods with `berthctl claim set {} --pod-labels SELECTOR`",
+                made.name
+            ));
+        }
         let made = self
             .description
             .apply_to_claim(session, made, &self.change)
