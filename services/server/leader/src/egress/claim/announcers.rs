@@ -1,13 +1,16 @@
 //! Chooses the nodes that announce an egress claim's address, and finds out which of them do so
 //! now. This module does no I/O.
 
+mod choice;
+
 use super::ClaimPlanner;
 use crate::egress::plan::{CONNECTED_FOR_MS, Input};
-use berth_domain::apply::ANNOUNCERS_MAX;
 use berth_domain::command::EgressChange;
 use berth_domain::id::NodeId;
 use berth_domain::row::{Claim, Egress};
 use berth_proto::v1::EgressAnnouncer;
+use choice::{Candidate, choose};
+use std::collections::BTreeSet;
 
 /// How long a node that has stopped reporting stays in the list of nodes that announce the egress
 /// address. This is long enough for its agent to restart. Failover does not wait for this time: the
@@ -38,6 +41,10 @@ impl ClaimPlanner<'_> {
                 && announced_claims.is_some_and(|all| all.contains(&self.shared.claim))
         });
         self.status.announcing = active.filter_map(|node| self.name(node)).collect();
+        if let Some(conflict) = self.conflict() {
+            self.status.fault = Some(conflict);
+            return;
+        }
         if !self.status.announcing.is_empty() {
             return;
         }
@@ -58,6 +65,20 @@ impl ClaimPlanner<'_> {
         }
     }
 
+    /// Describes the host that uses the claim's address, if a connected announcer reports one.
+    pub(super) fn conflict(&self) -> Option<String> {
+        let announcers = self
+            .egress
+            .announcers
+            .iter()
+            .map(|announcer| announcer.node);
+        let connected = announcers.filter(|node| self.silent_ms(*node) < CONNECTED_FOR_MS);
+        let reports = connected.filter_map(|node| self.report(node));
+        let mut conflicts = reports.flat_map(|report| &report.request.conflicts);
+        let conflict = conflicts.find(|conflict| conflict.claim == self.shared.claim)?;
+        Some(conflict.message.clone())
+    }
+
     pub(super) fn no_announcer_message(&self) -> String {
         format!(
             "no node can announce egress claim {}; its vSwitch must be announced, and a node with the overlay needs an interface on that \
@@ -69,9 +90,8 @@ impl ClaimPlanner<'_> {
     /// Chooses the nodes that announce the claim's address, and returns a change if the list
     /// differs from the current one.
     ///
-    /// Nodes stay in the list as long as they can announce the address. When adding nodes, prefers
-    /// those that have a port block. They run selected pods, so replies to those pods need no
-    /// second hop.
+    /// Among equally good candidates, prefers those that have a port block. They run selected pods,
+    /// so replies to those pods need no second hop.
     pub(super) fn announcers(&self) -> Option<EgressChange> {
         let current = Vec::from_iter(
             self.egress
@@ -94,23 +114,30 @@ impl ClaimPlanner<'_> {
                     && self.can_forward_replies(node)
             })
         };
-        let mut wanted = current.clone();
-        wanted.retain(|node| {
-            self.input.ledger.node(*node).is_some()
-                && self.silent_ms(*node) < ANNOUNCER_KEPT_FOR_MS
-                && can_announce(*node) != Some(false)
+        let candidate = |node: NodeId| {
+            let row = self.input.ledger.node(node)?;
+            Some(Candidate {
+                node,
+                zone: (self.input.zone)(row),
+                is_connected: self.silent_ms(node) < CONNECTED_FOR_MS,
+                is_announcing: self.status.announcing.contains(&row.name),
+            })
+        };
+        let kept = current.iter().copied().filter(|node| {
+            self.silent_ms(*node) < ANNOUNCER_KEPT_FOR_MS && can_announce(*node) != Some(false)
         });
+        let mut seen = BTreeSet::from_iter(current.iter().copied());
         let with_blocks = self.egress.granted().map(|block| block.node);
-        for node in with_blocks.chain(self.input.reports.keys().copied()) {
-            if wanted.len() < ANNOUNCERS_MAX
-                && !wanted.contains(&node)
-                && self.input.ledger.node(node).is_some()
-                && self.silent_ms(node) < CONNECTED_FOR_MS
-                && can_announce(node) == Some(true)
-            {
-                wanted.push(node);
-            }
-        }
+        let all = with_blocks.chain(self.input.reports.keys().copied());
+        let spare = all.filter(|node| {
+            seen.insert(*node)
+                && self.silent_ms(*node) < CONNECTED_FOR_MS
+                && can_announce(*node) == Some(true)
+        });
+        let wanted = choose(
+            kept.filter_map(candidate).collect(),
+            spare.filter_map(candidate).collect(),
+        );
         (wanted != current).then_some(EgressChange::Announce(wanted))
     }
 }
