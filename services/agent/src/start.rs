@@ -11,7 +11,7 @@ use berth_proto::v1::allocator_server::AllocatorServer;
 use berth_telemetry::{Format, Guard};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::transport::Server;
 use tracing::{info, warn};
 
@@ -49,7 +49,7 @@ use crate::{cleanup, delivery, state_dir};
 /// periodic tasks would keep all of them alive.
 const IDLE_THREADS_END_AFTER: Duration = Duration::from_millis(300);
 /// How long running CNI calls may take to finish when the agent stops. The runtime retries those
-/// that do not finish.
+/// that do not finish. Egress addresses are handed over to other nodes during the same time.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
 /// How long to wait at shutdown for the servers to grant a long lease. That lease keeps static
 /// addresses working until the next agent starts.
@@ -207,7 +207,15 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     }
     info!("stopping; running pods keep running, and the session resumes at the next start");
     stop.send_replace(true);
-    let drained = tokio::time::timeout(DRAIN_WITHIN, serving).await;
+    let handover = spawn_blocking(|| {
+        parts
+            .egress_claims
+            .hand_over(parts.cluster, parts.announcer)
+    });
+    let (drained, _) = tokio::join!(
+        tokio::time::timeout(DRAIN_WITHIN, serving),
+        tokio::time::timeout(DRAIN_WITHIN, handover)
+    );
     drop(end_session);
     if parts
         .kernel
@@ -275,6 +283,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
     let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
     let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
     let egress_claims = leak(EgressClaims::open(state_dir, node));
+    egress_claims.resume_announcing(cluster, &kernel.dad);
     let parts = Parts {
         host,
         session,

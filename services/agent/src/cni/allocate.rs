@@ -19,10 +19,11 @@ use tracing::{info, warn};
 
 use super::call::Call;
 use super::conflicts::{
-    ATTEMPTS_MAX, Conflict, conflict_refusal, find_conflict, release_conflicting_address,
+    ATTEMPTS_MAX, conflict_refusal, find_conflict, release_conflicting_address,
 };
 use super::{offline, outside};
 use crate::clock::boot_time_ms;
+use crate::features::announce::conflict::Conflict;
 use crate::kernel::fence::Fences;
 use crate::kernel::neighbour;
 use crate::pods::Pods;

@@ -4,11 +4,6 @@
 //! The agent reports such a host to the servers. If the servers' leader is unreachable, the agent
 //! just tries another address.
 
-use std::net::IpAddr;
-use std::time::Duration;
-
-use berth_datapath::Mac;
-use berth_datapath::announce::{Interface, node_networks, routers};
 use berth_proto::v1::{
     AllocateRequest, AllocateResponse, Refusal, RefusalCode, ReleaseRequest, Stranger,
 };
@@ -18,8 +13,7 @@ use tracing::info;
 use super::call::Call;
 use super::outside;
 use crate::clock::boot_time_ms;
-use crate::cluster::Cluster;
-use crate::kernel::neighbour::{self, NeighbourMessage, Probe};
+use crate::features::announce::conflict::{Check, Conflict};
 use crate::pods::record::{assigned, is_on_link};
 use crate::refusal::refusal;
 
@@ -27,21 +21,6 @@ use crate::refusal::refusal;
 /// host. Each attempt takes a few tens of milliseconds. The conflicts are reported to the servers,
 /// so the next ADD gets different addresses.
 pub(super) const ATTEMPTS_MAX: usize = 16;
-
-/// An address that is already in use on the network, and the host that uses it.
-#[derive(Clone, Debug)]
-pub(super) struct Conflict {
-    pub address: IpAddr,
-    /// The host's MAC. All zeros if the address belongs to a known node or router that did not
-    /// answer the probe.
-    mac: Mac,
-    /// Describes the host for messages: a node's name, "this node's router", or else the MAC.
-    pub host: String,
-    /// True if the only answer came from the MAC of a cluster node, so that the conflict may not be
-    /// real. A load balancer on that node may use the address. Or a switch may still remember an
-    /// earlier pod on that node.
-    pub may_be_stale: bool,
-}
 
 /// Probes the network for another host that uses one of the newly allocated addresses. Returns the
 /// conflict, or `None` if there is none or no probe is needed.
@@ -64,86 +43,18 @@ pub(super) async fn find_conflict(call: &Call, response: &AllocateResponse) -> O
     }
     let wait = dad.wait;
     let is_static = !response.claim.is_empty();
-    let conflict = move |address| {
-        let answered = wait.and_then(|wait| probe(cluster, address, wait, is_static));
-        let Some(host) = is_shared.then(|| known_host(cluster, address)).flatten() else {
-            return answered;
-        };
-        Some(Conflict {
-            address,
-            host,
-            mac: answered.map(|found| found.mac).unwrap_or_default(),
-            may_be_stale: false,
-        })
+    let check = Check {
+        wait,
+        is_static,
+        is_shared,
     };
     let probing = spawn_blocking(move || {
         addresses
             .into_iter()
-            .filter_map(conflict)
+            .filter_map(|address| check.run(cluster, address))
             .min_by_key(|found| found.may_be_stale)
     });
     probing.await.ok().flatten()
-}
-
-fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) -> Option<Conflict> {
-    // Ignore a missing interface here. A later step of the ADD refuses the pod in that case.
-    let interface = outside::interface(cluster, address).ok().flatten();
-    let interface_name = interface.as_ref().map(Interface::name);
-    let ask = |stale: &[neighbour::Mac]| {
-        let probe = Probe {
-            wait,
-            interface: interface_name,
-            ignores_proxies: is_static,
-            stale,
-        };
-        let found = neighbour::who_has(&[address], probe).inspect_err(|reason| {
-            // The probe is only an extra safeguard, so a failure to run it does not fail the ADD.
-            info!(%address, %reason, "cannot probe the network for an address conflict; using the address without that check");
-        });
-        let (_, host) = found.ok()?.pop()?;
-        let heard = NeighbourMessage {
-            address,
-            host,
-            is_probe: false,
-        };
-        let is_node = cluster.mirror().is_node(Mac(host));
-        let nodes = cluster.mirror().node_addresses(address);
-        let may_be_stale = is_node
-            || !nodes.is_empty()
-                && neighbour::is_node_or_proxy(interface_name, heard, &nodes, wait)
-                    .unwrap_or(false);
-        Some(Conflict {
-            address,
-            mac: Mac(host),
-            host: Mac(host).to_string(),
-            may_be_stale,
-        })
-    };
-    let mut stale = Vec::from_iter(cluster.mirror().stale_macs(address).iter().map(|mac| mac.0));
-    let first = ask(&stale)?;
-    if !first.may_be_stale {
-        return Some(first);
-    }
-    // The first answer may have come from a switch's cache, which is faster than a host that really
-    // has the address. Probe again, ignoring that MAC.
-    stale.push(first.mac.0);
-    ask(&stale).or(Some(first))
-}
-
-/// Describes the node or router that is known to have this address, if any. We need this check
-/// because a probe misses three kinds of host: this node itself, nodes that are powered off, and a
-/// router that does proxy ARP.
-fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
-    if routers().is_ok_and(|routers| routers.contains(&address)) {
-        return Some("this node's router".into());
-    }
-    if node_networks().is_ok_and(|own| own.iter().any(|own| own.addr() == address)) {
-        return Some("this node".into());
-    }
-    let mirror = cluster.mirror();
-    let mut nodes = mirror.state.nodes.values();
-    let node = nodes.find(|node| node.addresses.contains(&address))?;
-    Some(format!("node {}", node.name))
 }
 
 /// Returns a conflicting address to the servers, and reports the host that uses it, so that no pod
@@ -209,6 +120,8 @@ pub(super) fn conflict_refusal(conflicts: &[Conflict], is_fixed: bool) -> Box<Re
 
 #[cfg(test)]
 mod tests {
+    use berth_datapath::Mac;
+
     use super::*;
 
     /// Promise: whoever reads why a pod waits learns who has which address, and what can be done: another thing if the address is the pod's own.

@@ -5,8 +5,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use berth_datapath::announce::{Interface, is_in_networks, node_networks};
-use berth_datapath::{Announce, ClusterState, Error};
+use berth_datapath::announce::{is_in_networks, node_networks};
+use berth_datapath::{ClusterState, Error};
 use berth_proto::v1::{AllocateResponse, Refusal, RefusalCode};
 use ipnet::IpNet;
 use tokio::task::spawn_blocking;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::call::Call;
 use crate::cluster::Cluster;
 use crate::cluster::mirror::Mirror;
+use crate::features::announce::interface;
 use crate::pods::record::assigned;
 use crate::refusal::{from_link_error, refusal};
 
@@ -71,21 +72,6 @@ pub(super) async fn admit(
         .await
         .map_err(|panic| refusal(RefusalCode::Unavailable, panic.to_string()))?;
     checked.map_err(from_link_error)
-}
-
-/// Returns the host interface on which the address is announced by ARP or ND, or `None` if it is
-/// not announced that way. Blocks the thread.
-pub(super) fn interface(cluster: &Cluster, address: IpAddr) -> Result<Option<Interface>, Error> {
-    let (subnet, all) = {
-        let mirror = cluster.mirror();
-        match mirror.outside_of(address) {
-            Some((subnet, outside)) if outside.announce == Announce::Link => {
-                (subnet, mirror.state.outside.clone())
-            }
-            _ => return Ok(None),
-        }
-    };
-    Interface::for_subnet(&cluster.settings, &all, subnet).map(Some)
 }
 
 pub(super) fn has_settings(mirror: &Mirror, addresses: &[IpAddr]) -> bool {

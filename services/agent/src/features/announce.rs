@@ -2,6 +2,7 @@
 //! to announce. The module `link` then announces addresses by ARP and IPv6 neighbour discovery
 //! (ND), and the BGP speaker announces routes.
 
+pub mod conflict;
 mod defence;
 mod defender;
 mod link;
@@ -94,8 +95,18 @@ impl Announcer {
             .any(|at| cluster.mirror().outside_of(*at).is_some())
         {
             // Ignore a panic in the update, because the next periodic round tries again.
-            drop(spawn_blocking(|| self.round(&Cause::Pods)).await);
+            drop(spawn_blocking(|| self.update()).await);
         }
+    }
+
+    /// Updates the announcements now. Blocks the thread.
+    pub fn update(&self) {
+        self.round(&Cause::Pods);
+    }
+
+    /// Describes the host that has started to use an address which this node announces, if any.
+    pub fn conflict(&self, address: IpAddr) -> Option<Problem> {
+        self.defender.conflict(address)
     }
 
     /// Returns true if this node is able to announce the address to outside hosts, by BGP or on a
@@ -124,7 +135,7 @@ impl Announcer {
                 };
                 is_on_link
                     && Interface::for_subnet(&cluster.settings, &subnets, subnet)
-                        .is_ok_and(|link| link.is_up())
+                        .is_ok_and(|link| link.has_carrier())
             }
         }
     }
@@ -145,6 +156,21 @@ impl Announcer {
         }
         rounds.due_ms()
     }
+}
+
+/// Returns the host interface on which the address is announced by ARP or ND, or `None` if it is
+/// not announced that way. Blocks the thread.
+pub fn interface(cluster: &Cluster, address: IpAddr) -> Result<Option<Interface>, Error> {
+    let (subnet, all) = {
+        let mirror = cluster.mirror();
+        match mirror.outside_of(address) {
+            Some((subnet, outside)) if outside.announce == Announce::Link => {
+                (subnet, mirror.state.outside.clone())
+            }
+            _ => return Ok(None),
+        }
+    };
+    Interface::for_subnet(&cluster.settings, &all, subnet).map(Some)
 }
 
 /// Creates the reconcilers that update the announcements and probe them. The announcements are

@@ -4,6 +4,7 @@
 //! A probe is only an additional check on top of the servers' records. A host that does not answer
 //! may still be using the address.
 
+mod asker;
 mod listener;
 mod packet;
 
@@ -23,6 +24,7 @@ use nix::sys::time::{TimeVal, TimeValLike};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, socket_with};
 
 use crate::pods::sandbox::ip;
+pub use asker::{Asker, Unicast, any_answers};
 pub use listener::Listener;
 pub use packet::{Mac, NeighbourMessage};
 

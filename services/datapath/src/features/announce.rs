@@ -54,6 +54,25 @@ impl Interface {
         self.0.is_up
     }
 
+    /// Returns true if the interface is up and has a carrier, so that it can send and receive.
+    pub fn has_carrier(&self) -> bool {
+        self.0.is_active
+    }
+
+    /// Returns the interface's addresses of global scope, with their prefix lengths.
+    pub fn networks(&self) -> Result<Vec<IpNet>, Error> {
+        let all = Kernel::open()?.addresses()?.into_iter();
+        let own = all.filter(|(link, _)| *link == self.0.index);
+        Ok(own.map(|(_, network)| network).collect())
+    }
+
+    /// Returns the gateways of the node's default routes that use this interface.
+    pub fn gateways(&self) -> Result<Vec<IpAddr>, Error> {
+        let all = Kernel::open()?.default_routes().into_iter();
+        let own = all.filter(|way| way.link == self.0.index);
+        Ok(own.filter_map(|way| way.gateway).collect())
+    }
+
     pub fn check_up(&self) -> Result<(), Error> {
         let name = self.name();
         if self.is_up() {
@@ -123,6 +142,16 @@ pub fn set_proxies(wanted: &BTreeMap<IpAddr, Interface>) -> Result<BTreeSet<IpAd
         }
     }
     outcome.map(|()| added)
+}
+
+/// Returns the announced addresses for which the kernel answers ARP and ND requests now.
+pub fn proxied_addresses() -> Result<BTreeSet<IpAddr>, Error> {
+    let entries = Kernel::open_as(Protocol::Announce)?.proxies()?.into_iter();
+    let addresses = entries.filter_map(|entry| match entry {
+        Item::Proxy { address, .. } => Some(address),
+        _ => None,
+    });
+    Ok(addresses.collect())
 }
 
 /// Returns the addresses that the node routes to its local pods. Each of these routes disappears

@@ -120,6 +120,13 @@ impl Defender {
         problems
     }
 
+    /// Describes the current conflict on one address, if there is one.
+    pub fn conflict(&self, address: IpAddr) -> Option<Problem> {
+        let conflicts = self.shared.lock().defence.conflicts();
+        let (_, host) = conflicts.into_iter().find(|(at, _)| *at == address)?;
+        self.describe(address, host)
+    }
+
     /// Returns the BGP-announced addresses that lie in one of the node's own networks, each with
     /// its interface. Another host on that network could take such an address.
     fn bgp_links(&self, assigned: &Assigned, observed: &Observed) -> BTreeMap<IpAddr, Interface> {
@@ -128,15 +135,15 @@ impl Defender {
             if outside.announce != Announce::Bgp || !is_in_networks(subnet, &observed.networks) {
                 continue;
             }
-            let all = assigned.addresses.iter();
-            let live = Vec::from_iter(all.filter(|(at, holding)| {
-                holding.subnet == subnet && observed.is_live(**at, holding)
-            }));
+            let pods = assigned.addresses.iter();
+            let pods = pods.filter(|(at, holding)| observed.is_live(**at, holding));
+            let all = pods.map(|(at, _)| at).chain(assigned.egress.keys());
+            let live = Vec::from_iter(all.filter(|at| subnet.contains(*at)));
             if !live.is_empty()
                 && let Ok(link) =
                     Interface::for_subnet(&self.parts.cluster.settings, &assigned.subnets, subnet)
             {
-                links.extend(live.into_iter().map(|(at, _)| (*at, link.clone())));
+                links.extend(live.into_iter().map(|at| (*at, link.clone())));
             }
         }
         links
@@ -157,19 +164,26 @@ impl Defender {
 
     fn describe(&self, address: IpAddr, host: Mac) -> Option<Problem> {
         let link = self.shared.lock().watched.get(&address)?.link.clone();
-        let attachments = self.parts.pods.attachments();
-        let (key, allocation) = attachments
-            .iter()
-            .find(|(_, candidate)| candidate.addresses.contains(&address))?;
-        let holder = match &allocation.pod {
-            Some(pod) if !pod.name.is_empty() => format!("pod {}/{}", pod.namespace, pod.name),
-            _ => format!("container {}", key.container_id),
+        let (kind, holder) = match self.parts.egress_claims.claim_with(address) {
+            Some(claim) => ("claim", format!("egress claim {claim}")),
+            None => ("pod", self.pod_with(address)?),
         };
         let message = format!(
-            "address conflict on {}: the host {host} also uses {address}, the address of {holder}, and may get its packets. The pod \
+            "address conflict on {}: the host {host} also uses {address}, the address of {holder}, and may get its packets. The {kind} \
              keeps the address; give that host another one, and take the vSwitch's range out of DHCP and load balancer pools",
             link.name()
         );
         Some(Problem::new(Reason::AddressConflict, message))
+    }
+
+    fn pod_with(&self, address: IpAddr) -> Option<String> {
+        let attachments = self.parts.pods.attachments();
+        let (key, allocation) = attachments
+            .iter()
+            .find(|(_, candidate)| candidate.addresses.contains(&address))?;
+        Some(match &allocation.pod {
+            Some(pod) if !pod.name.is_empty() => format!("pod {}/{}", pod.namespace, pod.name),
+            _ => format!("container {}", key.container_id),
+        })
     }
 }

@@ -197,7 +197,7 @@ impl Rounds {
         if observed.is_connected && !was_connected {
             self.link.restart_bursts(|_| true);
         }
-        let mut wanted = self.interfaces(&plan, &input.assigned, &mut status.problems);
+        let wanted = self.interfaces(&plan, &input.assigned, &mut status.problems);
         match self.link.apply(&wanted, &plan.passive, boot_time_ms()) {
             Ok(()) => {
                 let answered = wanted.iter().filter(|(_, link)| link.is_up());
@@ -205,9 +205,6 @@ impl Rounds {
             }
             Err(error) => status.problems.extend([failure(&error)]),
         }
-        // Do not watch egress addresses for conflicts. Two nodes may announce the same egress
-        // address at once, and neither must treat the other as a conflicting host.
-        wanted.retain(|address, _| !input.assigned.egress.contains_key(address));
         self.defender
             .set(&wanted, &input.assigned, observed, self.last_ms);
         status

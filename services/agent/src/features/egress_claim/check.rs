@@ -13,6 +13,7 @@ use berth_datapath::egress_claim::{Translation, router, sweep};
 use berth_datapath::{EgressClaim, Error, Problem};
 use tracing::debug;
 
+use super::election::find_conflict;
 use crate::features::{Parts, ping};
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
@@ -81,7 +82,11 @@ impl Check {
                     .contains(&SocketAddr::new(source, ping.identifier))
             };
             if !is_answered(ping.address) && is_answered(ping.hop.own) {
-                found.push(not_accepted(&ping));
+                // The replies also get lost while another host has the address. The announcers
+                // report that, and this node is not at fault.
+                if find_conflict(parts.cluster, &parts.kernel.dad, ping.address).is_none() {
+                    found.push(not_accepted(&ping));
+                }
             } else {
                 self.rounds_until_ping
                     .insert(ping.address, PING_EVERY_ROUNDS);

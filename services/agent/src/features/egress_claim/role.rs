@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use berth_proto::v1::{NodeEgress, SyncEgressRequest};
+use berth_proto::v1::{EgressAssignment, EgressConflict, NodeEgress, SyncEgressRequest};
 
 use super::{EgressClaims, orders};
 use crate::pods::record;
@@ -15,27 +15,48 @@ use crate::pods::record;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     pub(super) can_announce: BTreeSet<String>,
+    /// The claims of which the node announces every address.
     pub(super) announcing: BTreeSet<String>,
+    /// The addresses that the node announces. A claim's address is missing here while another host
+    /// has it, even if the node announces the claim's other address.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    /// The claims that the node cannot announce, because no host answers it on their link.
+    pub(super) off_link: BTreeSet<String>,
+    /// Maps each claim whose address another host uses to a message about that host.
+    pub(super) conflicts: BTreeMap<String, String>,
+    /// True once the agent has begun to stop. The election then no longer changes the role.
+    pub(super) is_stopping: bool,
 }
 
 impl Role {
     /// Returns the role with which the agent starts, given the settings that an earlier run saved.
+    /// [`EgressClaims::resume_announcing`] completes it.
     pub(super) fn restored(saved: &NodeEgress, node: &str) -> Self {
-        let mut role = Role::default();
-        for claim in &saved.claims {
-            if let Some(rank) = orders::rank(claim, node) {
-                role.can_announce.insert(claim.claim.clone());
-                role.announcing
-                    .extend((rank == 0).then(|| claim.claim.clone()));
-            }
+        let claims = saved.claims.iter();
+        let listed = claims.filter(|claim| orders::rank(claim, node).is_some());
+        Self {
+            can_announce: listed.map(|claim| claim.claim.clone()).collect(),
+            ..Self::default()
         }
-        role
+    }
+
+    /// Sets the addresses that the node announces, and derives the claims that it announces.
+    pub(super) fn announce(&mut self, addresses: BTreeSet<IpAddr>, claims: &[EgressAssignment]) {
+        let announced = claims.iter().filter(|claim| {
+            let own = record::addresses(&claim.addresses);
+            own.iter().all(|address| addresses.contains(address))
+        });
+        self.announcing = announced.map(|claim| claim.claim.clone()).collect();
+        self.addresses = addresses;
     }
 
     /// Adds the role to the node's report to the leader.
     pub(super) fn add_to(&self, request: &mut SyncEgressRequest) {
         request.can_announce = self.can_announce.iter().cloned().collect();
         request.announcing = self.announcing.iter().cloned().collect();
+        let conflicts = self.conflicts.clone().into_iter();
+        request.conflicts =
+            Vec::from_iter(conflicts.map(|(claim, message)| EgressConflict { claim, message }));
     }
 }
 
@@ -46,16 +67,24 @@ impl EgressClaims {
     /// An address is left out as soon as the servers remove this node from its list of announcers.
     /// We do not wait for the next election round.
     pub fn announced(&self) -> BTreeMap<IpAddr, u32> {
-        let announcing = self.role.borrow().announcing.clone();
+        let announced = self.role.borrow().addresses.clone();
         let mut all = BTreeMap::new();
         for claim in &self.applied.borrow().claims {
-            if let Some(rank) =
-                orders::rank(claim, &self.node).filter(|_| announcing.contains(&claim.claim))
-            {
-                let addresses = record::addresses(&claim.addresses).into_iter();
-                all.extend(addresses.map(|address| (address, claim.announcers[rank].handover)));
+            if let Some(rank) = orders::rank(claim, &self.node) {
+                let mut addresses = record::addresses(&claim.addresses);
+                addresses.retain(|address| announced.contains(address));
+                let handover = claim.announcers[rank].handover;
+                all.extend(addresses.into_iter().map(|address| (address, handover)));
             }
         }
         all
+    }
+
+    /// Returns the name of the egress claim that has this address.
+    pub fn claim_with(&self, address: IpAddr) -> Option<String> {
+        let applied = self.applied.borrow();
+        let mut claims = applied.claims.iter();
+        let claim = claims.find(|claim| record::addresses(&claim.addresses).contains(&address))?;
+        Some(claim.claim.clone())
     }
 }

@@ -32,13 +32,7 @@ pub struct Listener {
 impl Listener {
     pub fn open(interface: &str, addresses: Vec<IpAddr>) -> io::Result<Self> {
         let link = Link::open(interface, protocol(addresses.iter().all(IpAddr::is_ipv4)))?;
-        if link.interface.hatype() != ARPHRD_ETHER {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        let socket = SockRef::from(&link.socket);
-        socket.attach_filter(&filter(&addresses))?;
-        socket.set_nonblocking(true)?;
-        bind(link.socket.as_raw_fd(), &link.interface)?;
+        link.bind(&filter(&addresses))?;
         let link_local = getifaddrs()?
             .filter(|found| found.interface_name == interface)
             .filter_map(|found| Some(found.address?.as_sockaddr_in6()?.ip()))
@@ -117,17 +111,23 @@ impl AsFd for Listener {
     }
 }
 
-/// Builds a classic BPF filter that passes only frames that claim or probe one of the addresses. It
-/// compares only the last four bytes of each address.
+impl Link {
+    /// Makes the socket non-blocking, and limits it to the interface's frames that pass `filter`.
+    /// Fails with `NotFound` if the interface is not Ethernet.
+    pub(super) fn bind(&self, filter: &[SockFilter]) -> io::Result<()> {
+        if self.interface.hatype() != ARPHRD_ETHER {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let socket = SockRef::from(&self.socket);
+        socket.attach_filter(filter)?;
+        socket.set_nonblocking(true)?;
+        Ok(bind(self.socket.as_raw_fd(), &self.interface)?)
+    }
+}
+
+/// Builds a classic BPF filter that passes only frames that claim or probe one of the addresses.
 fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
-    let load = |size: u32, place: usize| {
-        SockFilter::new((BPF_LD | BPF_ABS | size) as u16, 0, 0, place as u32)
-    };
-    let next_if = |value| SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, 1, value);
-    let next_unless = |value: u8| SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 1, 0, value.into());
-    let pass = || SockFilter::new(BPF_RET as u16, 0, 0, FRAME_BYTES as u32);
-    let reject = || SockFilter::new(BPF_RET as u16, 0, 0, 0);
-    let mut program = if addresses.iter().all(IpAddr::is_ipv4) {
+    let program = if addresses.iter().all(IpAddr::is_ipv4) {
         vec![
             load(BPF_W, packet::ARP_SENDER),
             next_if(0),
@@ -144,6 +144,16 @@ fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
             load(BPF_W, packet::ND_TARGET + 12),
         ]
     };
+    pass_addresses(program, addresses)
+}
+
+/// Completes a BPF program that has loaded the last four bytes of an address. The frame passes if
+/// one of `addresses` ends in those bytes.
+pub(super) fn pass_addresses(
+    mut program: Vec<SockFilter>,
+    addresses: &[IpAddr],
+) -> Vec<SockFilter> {
+    let pass = || SockFilter::new(BPF_RET as u16, 0, 0, FRAME_BYTES as u32);
     if addresses.len() > FILTERED_MAX {
         program.push(pass());
         return program;
@@ -157,6 +167,24 @@ fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
     }
     program.push(reject());
     program
+}
+
+pub(super) fn load(size: u32, place: usize) -> SockFilter {
+    SockFilter::new((BPF_LD | BPF_ABS | size) as u16, 0, 0, place as u32)
+}
+
+/// Runs the next instruction only if the loaded value equals `value`.
+fn next_if(value: u32) -> SockFilter {
+    SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, 1, value)
+}
+
+/// Skips the next instruction if the loaded value equals `value`.
+pub(super) fn next_unless(value: u8) -> SockFilter {
+    SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 1, 0, value.into())
+}
+
+pub(super) fn reject() -> SockFilter {
+    SockFilter::new(BPF_RET as u16, 0, 0, 0)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ const IPV6: [u8; 2] = [0x86, 0xdd];
 const ARP_KIND: [u8; 6] = [0, 1, 0x08, 0, 6, 4];
 /// The position of the ARP operation field within an Ethernet frame, in bytes. The following
 /// constants give the positions of other fields.
-const ARP_OPERATION: Range<usize> = 20..22;
+pub const ARP_OPERATION: Range<usize> = 20..22;
 const ARP_TARGET_MAC: Range<usize> = 32..38;
 const ADVERTISEMENT_FLAGS: usize = 58;
 pub const ARP_SENDER: usize = 28;
@@ -154,6 +154,25 @@ pub fn claimant(frame: &[u8], address: IpAddr) -> Option<Mac> {
 pub fn replier(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
     let is_reply = frame.get(ARP_OPERATION)? == [0, 2];
     claimant(frame, address.into()).filter(|_| is_reply)
+}
+
+/// Returns the sender's MAC if the frame is an ARP request or a neighbour solicitation for
+/// `address`.
+pub fn requester(frame: &[u8], address: IpAddr) -> Option<Mac> {
+    let is_request = match address {
+        IpAddr::V4(address) => {
+            bytes_at(frame, 12)? == ARP
+                && frame.get(ARP_OPERATION)? == [0, 1]
+                && bytes_at(frame, ARP_TARGET)? == address.octets()
+        }
+        IpAddr::V6(address) => {
+            bytes_at(frame, 12)? == IPV6
+                && bytes_at(frame, NEXT_HEADER)? == [ICMPV6]
+                && bytes_at(frame, ICMPV6_TYPE)? == [SOLICITATION]
+                && bytes_at(frame, ND_TARGET)? == address.octets()
+        }
+    };
+    bytes_at(frame, 6).filter(|_| is_request)
 }
 
 /// Parses a frame in which a host claims an address, or sends an ARP probe for one. Returns `None`

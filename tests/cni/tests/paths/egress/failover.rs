@@ -1,20 +1,25 @@
 //! Open connections of an egress claim while agents, the announcer and the servers fail.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::time::Duration;
+use std::net::{IpAddr, TcpStream};
+use std::time::{Duration, Instant};
 
-use berth_cni_tests::admin::{patience, until};
-use berth_cni_tests::paths::World;
+use berth_cni_tests::admin::{is_emulated, patience, until};
 use berth_cni_tests::paths::egress::{CLAIM, SELECTED, spec};
 use berth_cni_tests::paths::kubernetes::{Kubernetes, gone, pod};
+use berth_cni_tests::paths::office::node_number;
+use berth_cni_tests::paths::overlay::{script, sysctl};
 use berth_cni_tests::paths::packets::{connect, round_trip};
+use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::Signal;
+use berth_testkit::shell::run;
 use berth_testkit::socket::retry_if_interrupted;
 
 use super::{guarded_office, seen_as};
+use crate::faults::is_reported;
+use crate::outside::routes::{join, office};
 use crate::restore::{back_up, restore, start_until};
 
 type Ends = (TcpStream, TcpStream);
@@ -32,6 +37,146 @@ fn assert_alive(connections: &[Ends]) {
         }
         round_trip(ends, &mut [7; 100]);
     }
+}
+
+pub fn mac(host: &Namespace, link: &str) -> String {
+    let shown = ip(host, &format!("-brief link show {link}"));
+    shown.split_whitespace().nth(2).expect("a MAC").to_owned()
+}
+
+/// Returns the nodes whose kernels answer for any of the addresses.
+pub fn answering(world: &World, shared: &[IpAddr]) -> Vec<usize> {
+    let answers = |at: &usize| {
+        let entries = ip(&world.nodes[*at].namespace, "neigh show proxy");
+        shared
+            .iter()
+            .any(|address| entries.contains(&format!("{address} ")))
+    };
+    (0..world.nodes.len()).filter(answers).collect()
+}
+
+/// Returns true if the router sends the packets for all addresses to this MAC.
+pub fn router_uses(world: &World, shared: &[IpAddr], mac: &str) -> bool {
+    let mut all = shared.iter();
+    all.all(|address| ip(&world.outside, &format!("neigh show {address}")).contains(mac))
+}
+
+/// An office of three nodes whose vSwitch "public" is on their second cards, "eth1". Node N is on
+/// the switch's port "dmzN", counted from 0.
+fn office_with_second_cards() -> World {
+    let mut world = office("vxlan", 0);
+    script(world.switch(), "link add dmz type bridge; link set dmz up");
+    let plug = |world: &World, host: &Namespace, port: usize, number: u8| {
+        let name = host.name();
+        script(
+            world.switch(),
+            &format!(
+                "link add dmz{port} type veth peer name eth1 netns {name}; link set dmz{port} master dmz up"
+            ),
+        );
+        sysctl(host, "ipv6/conf/eth1/accept_dad=0");
+        script(
+            host,
+            &format!(
+                "addr add 198.51.100.{number}/24 dev eth1; addr add fd00:51::{number}/64 dev eth1 nodad; link set eth1 up"
+            ),
+        );
+    };
+    plug(&world, &world.outside, 9, 1);
+    for at in 0..3 {
+        let host = world.lan_host("node", node_number(at));
+        plug(&world, &host, at, node_number(at));
+        join(&mut world, "vxlan", host);
+    }
+    world.berthctl(
+        "vswitch create public --zone public --cidr 198.51.100.128/28 --ipv6-cidr fd00:51::1:0/112 --announce link \
+         --router 198.51.100.1 --router fd00:51::1",
+    );
+    world
+}
+
+/// Promise: when the address goes unanswered on a second card, a stand-in takes over within three
+/// seconds and without the servers. The router is sent back to the announcer when that one works
+/// again. A stand-in that receives nothing there announces nothing. `check` names the broken nodes,
+/// and not the sound one (control).
+#[test]
+fn announcers_are_judged_on_the_announced_link() {
+    with_vxlan(|| {
+        let mut world = office_with_second_cards();
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let shared = kubernetes.set_egress(CLAIM, spec());
+        let first = kubernetes.announcer(&world);
+        let [deaf, sound] = [(first + 1) % 3, (first + 2) % 3];
+        let pod = kubernetes.run(&world, sound, "billing", SELECTED);
+        let connections = open(&world, &pod);
+        let is_used = |world: &World, at: usize| {
+            router_uses(world, &shared, &mac(&world.nodes[at].namespace, "eth1"))
+        };
+        let is_blamed = |world: &World, at: usize, cause| {
+            is_reported(world, &[&format!("node-{}", at + 1), cause])
+        };
+
+        let rules = format!(
+            "table netdev deaf {{ chain out {{ type filter hook egress device dmz{deaf} priority 0; policy drop; }}; }}"
+        );
+        world.switch().inside(|| run("nft", &[&rules]));
+        until("the deaf stand-in is named", || {
+            assert_eq!(answering(&world, &shared), [first]);
+            is_blamed(&world, deaf, "check the VLAN")
+        });
+        assert!(is_used(&world, first));
+
+        world.cluster.members()[0]
+            .signal(Signal::STOP)
+            .expect("it runs");
+        ip(world.switch(), &format!("link set dmz{first} nomaster"));
+        let cut_at = Instant::now();
+        until("the router uses the stand-in", || is_used(&world, sound));
+        let took = cut_at.elapsed();
+        assert!(took < Duration::from_secs(3) || is_emulated(), "{took:?}");
+        assert_alive(&connections);
+        ip(world.switch(), &format!("link set dmz{first} master dmz"));
+        until("the announcer is back", || {
+            answering(&world, &shared) == [first] && is_used(&world, first)
+        });
+        world.cluster.members()[0]
+            .signal(Signal::CONT)
+            .expect("it runs");
+
+        ip(world.switch(), &format!("link set dmz{first} down"));
+        until("only the stand-in announces", || {
+            answering(&world, &shared) == [sound] && is_used(&world, sound)
+        });
+        assert_alive(&connections);
+        until("the announcer is named", || {
+            is_blamed(&world, first, "no carrier")
+        });
+        assert!(!is_blamed(&world, sound, "egress claim"));
+    });
+}
+
+/// Promise: a node that answers on the link but has lost the tunnel is replaced, and withdraws
+/// the address, so that it cannot win the router's next request.
+#[test]
+fn an_announcer_without_the_tunnel_yields() {
+    with_vxlan(|| {
+        let world = office("vxlan", 3);
+        world.announce_on_link();
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let shared = kubernetes.set_egress(CLAIM, spec());
+        let first = kubernetes.announcer(&world);
+        let pod = kubernetes.run(&world, (first + 1) % 3, "billing", SELECTED);
+        let connections = open(&world, &pod);
+        world.nodes[first].nft(
+            "table inet cut { chain in { type filter hook input priority -500; udp dport 4789 drop; }; \
+             chain out { type filter hook output priority -500; udp dport 4789 drop; }; }",
+        );
+        until("the announcer withdraws", || {
+            let nodes = answering(&world, &shared);
+            !nodes.is_empty() && !nodes.contains(&first)
+        });
+        assert_alive(&connections);
+    });
 }
 
 fn outlive_the_announcer(mut world: World) {

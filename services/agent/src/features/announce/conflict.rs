@@ -1,0 +1,121 @@
+//! Checks whether another host already uses an address, before a pod or an egress claim starts to
+//! use it. The module `defender` watches the address from then on.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use berth_datapath::Mac;
+use berth_datapath::announce::{Interface, node_networks, routers};
+use tracing::info;
+
+use crate::cluster::Cluster;
+use crate::kernel::neighbour::{self, NeighbourMessage, Probe};
+
+/// An address that is already in use on the network, and the host that uses it.
+#[derive(Clone, Debug)]
+pub struct Conflict {
+    pub address: IpAddr,
+    /// The host's MAC. All zeros if the address belongs to a known node or router that did not
+    /// answer the probe.
+    pub mac: Mac,
+    /// Describes the host for messages: a node's name, "this node's router", or else the MAC.
+    pub host: String,
+    /// True if the only answer came from the MAC of a cluster node, so that the conflict may not be
+    /// real. A load balancer on that node may use the address. Or a switch may still remember an
+    /// earlier pod on that node.
+    pub may_be_stale: bool,
+}
+
+/// The options of a check for an address conflict.
+#[derive(Clone, Copy, Debug)]
+pub struct Check {
+    /// How long a probe waits for an answer. `None` if probing is disabled.
+    pub wait: Option<Duration>,
+    /// True if the address can move between nodes, so that another node may still answer for it.
+    pub is_static: bool,
+    /// True if hosts outside the cluster may share the address's subnet.
+    pub is_shared: bool,
+}
+
+impl Check {
+    /// Returns the host that already uses the address, if any. Blocks the thread.
+    pub fn run(self, cluster: &Cluster, address: IpAddr) -> Option<Conflict> {
+        let answered = self
+            .wait
+            .and_then(|wait| probe(cluster, address, wait, self.is_static));
+        let Some(host) = self
+            .is_shared
+            .then(|| known_host(cluster, address))
+            .flatten()
+        else {
+            return answered;
+        };
+        Some(Conflict {
+            address,
+            host,
+            mac: answered.map(|found| found.mac).unwrap_or_default(),
+            may_be_stale: false,
+        })
+    }
+}
+
+fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) -> Option<Conflict> {
+    // Ignore a missing interface here. The caller finds and reports that separately.
+    let interface = super::interface(cluster, address).ok().flatten();
+    let interface_name = interface.as_ref().map(Interface::name);
+    let ask = |stale: &[neighbour::Mac]| {
+        let probe = Probe {
+            wait,
+            interface: interface_name,
+            ignores_proxies: is_static,
+            stale,
+        };
+        let found = neighbour::who_has(&[address], probe).inspect_err(|reason| {
+            // The probe is only an extra safeguard, so we go on if it cannot be run.
+            info!(%address, %reason, "cannot probe the network for an address conflict; using the address without that check");
+        });
+        let (_, host) = found.ok()?.pop()?;
+        let heard = NeighbourMessage {
+            address,
+            host,
+            is_probe: false,
+        };
+        let is_node = cluster.mirror().is_node(Mac(host));
+        let nodes = cluster.mirror().node_addresses(address);
+        let may_be_stale = is_node
+            || !nodes.is_empty()
+                && neighbour::is_node_or_proxy(interface_name, heard, &nodes, wait)
+                    .unwrap_or(false);
+        Some(Conflict {
+            address,
+            mac: Mac(host),
+            host: Mac(host).to_string(),
+            may_be_stale,
+        })
+    };
+    let mut stale = Vec::from_iter(cluster.mirror().stale_macs(address).iter().map(|mac| mac.0));
+    let first = ask(&stale)?;
+    if !first.may_be_stale {
+        return Some(first);
+    }
+    // The first answer may have come from a switch's cache, which is faster than a host that really
+    // has the address. Probe again, ignoring that MAC.
+    stale.push(first.mac.0);
+    ask(&stale).or(Some(first))
+}
+
+/// Describes the node or router that is known to have this address, if any. We need this check
+/// because a probe misses three kinds of host: this node itself, nodes that are powered off, and a
+/// router that does proxy ARP.
+fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
+    if routers().is_ok_and(|routers| routers.contains(&address)) {
+        return Some("this node's router".into());
+    }
+    if node_networks().is_ok_and(|own| own.iter().any(|own| own.addr() == address)) {
+        return Some("this node".into());
+    }
+    let mirror = cluster.mirror();
+    let mut nodes = mirror.state.nodes.values();
+    let node = nodes.find(|node| node.addresses.contains(&address))?;
+    Some(format!("node {}", node.name))
+}

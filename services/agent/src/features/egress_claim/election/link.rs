@@ -1,0 +1,160 @@
+//! Watches who answers for one egress address on its link, and corrects the router's cache when it
+//! may hold the wrong MAC.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use berth_datapath::Mac;
+use berth_datapath::announce::Interface;
+use ipnet::IpNet;
+use tracing::debug;
+
+use super::responders::Responders;
+use super::{Announcers, Listed};
+use crate::cluster::Cluster;
+use crate::kernel::neighbour::{self, Asker, Unicast};
+
+/// How often a node asks while it is the only one that answers. A stand-in answers for longer than
+/// this (see `LINK_OVERLAP_MS`), so the node notices every stand-in.
+const ASK_ALONE_EVERY_MS: u64 = 2_000;
+/// How many times a node announces the address again after another announcer has withdrawn it.
+const REPEATS: u32 = 3;
+/// How long a node that is no longer an announcer may go on answering before that is reported. The
+/// address is announced again at the same interval, to take back the neighbours' caches.
+const FORMER_GRACE_MS: u64 = 5_000;
+
+/// The interface on which an address is announced, with that interface's own addresses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Segment {
+    pub interface: Interface,
+    pub networks: Vec<IpNet>,
+}
+
+pub struct LinkWatch {
+    address: IpAddr,
+    segment: Segment,
+    asker: Asker,
+    pub responders: Responders,
+    /// The time of the last request, in ms since boot.
+    asked_at_ms: u64,
+    is_awaiting_answers: bool,
+    repeats_left: u32,
+    announced_at_ms: u64,
+    /// Maps each node that answers without being an announcer to the time when that was first seen.
+    former_since_ms: BTreeMap<Mac, u64>,
+}
+
+impl LinkWatch {
+    /// Returns `None` if the node cannot ask on this link, for example because the interface has no
+    /// address in the same IP family. The election then relies on the probes through the tunnel.
+    pub fn open(address: IpAddr, segment: &Segment) -> Option<Self> {
+        let asker = Asker::open(segment.interface.name(), vec![address]);
+        let asker = asker.inspect_err(|reason| debug!(%address, %reason, "cannot ask on the link"));
+        Some(Self {
+            address,
+            segment: segment.clone(),
+            asker: asker.ok()?,
+            responders: Responders::default(),
+            asked_at_ms: 0,
+            is_awaiting_answers: false,
+            repeats_left: 0,
+            announced_at_ms: 0,
+            former_since_ms: BTreeMap::new(),
+        })
+    }
+
+    pub fn is_on(&self, segment: &Segment) -> bool {
+        self.segment == *segment
+    }
+
+    /// Records the answers to the last request. Returns true if an earlier announcer has asked this
+    /// node directly for the address, which it does when its agent is about to stop.
+    pub fn receive(&mut self, cluster: &Cluster, announcers: &Announcers, now_ms: u64) -> bool {
+        let mut answers = BTreeSet::new();
+        let mut is_requested = false;
+        for frame in self.asker.receive() {
+            match frame {
+                Unicast::Answer(host) => drop(answers.insert(Mac(host))),
+                Unicast::Request(host) => {
+                    let mut earlier = announcers.earlier().iter();
+                    is_requested |= earlier.any(|node| node.macs.contains(&Mac(host)));
+                }
+            }
+        }
+        let mirror = cluster.mirror();
+        if std::mem::take(&mut self.is_awaiting_answers) {
+            let silent = self.responders.record(&answers);
+            if silent.into_iter().any(|host| mirror.is_node(host)) {
+                self.repeats_left = REPEATS;
+            }
+        }
+        let before = std::mem::take(&mut self.former_since_ms);
+        for host in self.responders.hosts() {
+            if mirror.is_node(host) && !announcers.has(host) {
+                let since_ms = before.get(&host).copied().unwrap_or(now_ms);
+                self.former_since_ms.insert(host, since_ms);
+            }
+        }
+        is_requested
+    }
+
+    /// Sends the next request, and an announcement if one is due. `is_announcing` tells whether
+    /// this node answers for the address itself. `working` is the first earlier announcer that
+    /// works, if any.
+    pub fn send(
+        &mut self,
+        announcers: &Announcers,
+        working: Option<&Listed>,
+        is_announcing: bool,
+        now_ms: u64,
+    ) {
+        let is_alone = is_announcing && self.responders.hosts().next().is_none();
+        let is_first = announcers.earlier().is_empty();
+        if !(is_first && is_alone) || now_ms >= self.asked_at_ms + ASK_ALONE_EVERY_MS {
+            // A stand-in broadcasts only after a missed answer, so that a healthy link stays quiet.
+            let working = working.filter(|_| !is_announcing);
+            let host = working.and_then(|node| self.responders.latest_of(&node.macs));
+            self.asker.ask(self.address, host.map(|mac| mac.0));
+            self.asked_at_ms = now_ms;
+            self.is_awaiting_answers = true;
+        }
+        let is_contested = self.former_announcers(now_ms).next().is_some()
+            && now_ms >= self.announced_at_ms + FORMER_GRACE_MS;
+        // Leave the announcement to a later announcer that still answers. It may have taken over
+        // because this node has lost the tunnel.
+        let mut later = announcers.later().iter();
+        let is_replaced = later.any(|node| self.responders.latest_of(&node.macs).is_some());
+        if is_announcing && !is_replaced && (self.repeats_left > 0 || is_contested) {
+            self.announced_at_ms = now_ms;
+            let interface = self.segment.interface.name();
+            if let Err(reason) = neighbour::announce_once(interface, &[self.address]) {
+                debug!(interface, %reason, "cannot announce an egress address again");
+            }
+        }
+        self.repeats_left = self.repeats_left.saturating_sub(1);
+    }
+
+    /// Returns the MACs of the nodes that keep answering although they are no announcers.
+    pub fn former_announcers(&self, now_ms: u64) -> impl Iterator<Item = Mac> {
+        let all = self.former_since_ms.iter();
+        let lasting = all.filter(move |(_, since_ms)| now_ms >= **since_ms + FORMER_GRACE_MS);
+        lasting.map(|(host, _)| *host)
+    }
+
+    /// Describes a former announcer for the user, and says how to silence it.
+    pub fn describe_former(&self, cluster: &Cluster, claim: &str, host: Mac) -> String {
+        let mirror = cluster.mirror();
+        let mut nodes = mirror.state.nodes.values();
+        let node = match nodes.find(|node| node.macs.contains(&host)) {
+            Some(node) => format!("node {}", node.name),
+            None => "a removed node".to_owned(),
+        };
+        let address = self.address;
+        let link = self.segment.interface.name();
+        format!(
+            "address conflict on {link}: {node} ({host}) is no longer an announcer of egress claim {claim}, but still answers for \
+             {address}, so replies may get lost there. Let berth-agent run on that machine and reach the servers, or run \
+             `ip neigh del proxy {address} dev {link}` there, with that machine's name for the interface"
+        )
+    }
+}

@@ -1,0 +1,73 @@
+//! Tracks which hosts answer this node's requests for one address. This module does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_datapath::Mac;
+
+use super::MISSES;
+
+/// The maximum number of hosts to track, which bounds the memory that a faulty link can use.
+const HOSTS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct Responders {
+    /// Maps each host to the number of requests that it has missed since its last answer.
+    misses: BTreeMap<Mac, usize>,
+    /// The number of requests whose answers have been recorded.
+    requests: usize,
+}
+
+impl Responders {
+    /// Records the answers to one request. Returns the hosts that now count as silent.
+    pub fn record(&mut self, answers: &BTreeSet<Mac>) -> Vec<Mac> {
+        self.requests = self.requests.saturating_add(1);
+        self.misses.values_mut().for_each(|misses| *misses += 1);
+        self.misses
+            .extend(answers.iter().take(HOSTS_MAX).map(|host| (*host, 0)));
+        let silent = self.misses.extract_if(.., |_, misses| *misses >= MISSES);
+        silent.map(|(host, _)| host).collect()
+    }
+
+    /// Returns the hosts that have answered one of the last three requests.
+    pub fn hosts(&self) -> impl Iterator<Item = Mac> {
+        self.misses.keys().copied()
+    }
+
+    /// Returns true if none of a node's MACs has answered any of the last three requests. If the
+    /// node's MACs are unknown, every answer is taken as the node's.
+    pub fn is_silent(&self, macs: &[Mac]) -> bool {
+        let is_own = |host| macs.is_empty() || macs.contains(&host);
+        self.requests >= MISSES && !self.hosts().any(is_own)
+    }
+
+    /// Returns the one of these MACs that answered the last request, if any.
+    pub fn latest_of(&self, macs: &[Mac]) -> Option<Mac> {
+        let mut all = macs.iter().copied();
+        all.find(|mac| self.misses.get(mac) == Some(&0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: an announcer counts as silent after three missed requests in a row, even if another
+    /// host answers. Control: two misses, or too few requests after a start, are not enough.
+    #[test]
+    fn three_misses_make_an_announcer_silent() {
+        let announcer = Mac([2; 6]);
+        let other = Mac([4; 6]);
+        let mut responders = Responders::default();
+        let mut is_silent_after = |host| {
+            let vanished = responders.record(&BTreeSet::from([host]));
+            let is_silent = responders.is_silent(&[announcer]);
+            assert_eq!(vanished.contains(&announcer), is_silent);
+            is_silent
+        };
+        let answers = [other, other, announcer, other, other, other, announcer];
+        assert_eq!(
+            answers.map(&mut is_silent_after),
+            [false, false, false, false, false, true, false]
+        );
+    }
+}

@@ -1,0 +1,174 @@
+//! Keeps egress addresses announced while the agent restarts.
+//!
+//! The kernel goes on answering ARP and ND requests after the agent has ended. That is what a lone
+//! announcer needs. But if the agent never returns, the node would go on answering after it has
+//! been replaced. So a stopping agent withdraws each address for which another announcer answers.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::thread::sleep;
+use std::time::Duration;
+
+use berth_datapath::Mac;
+use berth_datapath::announce::proxied_addresses;
+use tracing::info;
+
+use super::{Announcers, find_conflict, is_on_link, tunnel};
+use crate::cluster::Cluster;
+use crate::features::announce::{Announcer, interface};
+use crate::features::egress_claim::{EgressClaims, orders};
+use crate::kernel::dad::Dad;
+use crate::kernel::neighbour::{Asker, Unicast};
+use crate::pods::record;
+
+/// The pause after each request to the other announcers.
+const STEP: Duration = Duration::from_millis(50);
+/// The number of steps after which the node gives up, and keeps the address. Half of them are
+/// enough for one stand-in, which reads its requests twice a second.
+const STEPS_MAX: usize = 30;
+/// The number of steps in which another announcer must answer again after the node's withdrawal.
+const STEPS_TO_CONFIRM: usize = 4;
+
+/// The handover of one address to another announcer.
+struct Handover {
+    address: IpAddr,
+    asker: Asker,
+    /// The MACs of the earlier announcers and of the next stand-in.
+    preferred: Vec<Mac>,
+    /// The MACs of all other announcers that can be reached through the tunnel.
+    others: Vec<Mac>,
+}
+
+impl EgressClaims {
+    /// Resumes the announcements of the agent's previous run. On a link, those are the addresses
+    /// for which the kernel still answers. By BGP, the first announcer resumes, unless another host
+    /// has the address. Blocks the thread.
+    pub fn resume_announcing(&self, cluster: &Cluster, dad: &Dad) {
+        let claims = self.applied.borrow().claims.clone();
+        let mut resumed = BTreeSet::new();
+        for claim in &claims {
+            let Some(rank) = orders::rank(claim, &self.node) else {
+                continue;
+            };
+            let proxied = proxied_addresses().unwrap_or_default();
+            let was_announced = |address: &IpAddr| {
+                proxied.contains(address)
+                    || rank == 0
+                        && !is_on_link(cluster, *address)
+                        && find_conflict(cluster, dad, *address).is_none()
+            };
+            resumed.extend(
+                record::addresses(&claim.addresses)
+                    .into_iter()
+                    .filter(was_announced),
+            );
+        }
+        self.role
+            .send_modify(|role| role.announce(resumed, &claims));
+    }
+
+    /// Ends the election, asks the other announcers to take over, and withdraws the addresses for
+    /// which one of them answers. Needs no server. Blocks the thread for at most 2.5 s.
+    pub fn hand_over(&self, cluster: &Cluster, announcer: &Announcer) {
+        self.role.send_modify(|role| role.is_stopping = true);
+        let announced = self.role.borrow().addresses.clone();
+        let claims = self.applied.borrow().claims.clone();
+        let keep_all_but = |handovers: &[Handover]| {
+            let mut kept = announced.clone();
+            kept.retain(|address| handovers.iter().all(|it| it.address != *address));
+            self.role.send_modify(|role| role.announce(kept, &claims));
+            announcer.update();
+        };
+        let taken_over = wait_for_answers(self.handovers(cluster, &announced), STEPS_MAX);
+        if taken_over.is_empty() {
+            return;
+        }
+        keep_all_but(&taken_over);
+        // Ask again, because the other announcer may be stopping too, and may have relied on this
+        // node. The node that withdraws last then gets no answer, and announces the address again.
+        let confirmed = wait_for_answers(taken_over, STEPS_TO_CONFIRM);
+        keep_all_but(&confirmed);
+        for Handover { address, .. } in confirmed {
+            info!(%address, "another node has taken over the egress address");
+        }
+    }
+
+    /// Prepares a handover for each of the addresses that is announced on a link, and has another
+    /// announcer that can be reached through the tunnel.
+    fn handovers(&self, cluster: &Cluster, announced: &BTreeSet<IpAddr>) -> Vec<Handover> {
+        let claims = self.applied.borrow().claims.clone();
+        let mut candidates = Vec::new();
+        let mut nodes = BTreeSet::new();
+        for claim in &claims {
+            let announcers = Announcers::new(cluster, claim, &self.node);
+            for address in record::addresses(&claim.addresses) {
+                if announced.contains(&address)
+                    && let Ok(Some(link)) = interface(cluster, address)
+                    && let Ok(asker) = Asker::open(link.name(), vec![address])
+                {
+                    let others = announcers.earlier().iter().chain(announcers.later());
+                    nodes.extend(others.map(|node| node.name.clone()));
+                    candidates.push((address, asker, announcers.clone()));
+                }
+            }
+        }
+        if nodes.is_empty() {
+            return Vec::new();
+        }
+        let reachable = tunnel::find_reachable(cluster, nodes);
+        let mut handovers = Vec::new();
+        for (address, asker, announcers) in candidates {
+            let is_reachable = |node: &&super::Listed| reachable.contains(&node.name);
+            let earlier = announcers.earlier().iter().filter(is_reachable);
+            let later = announcers.later().iter().filter(is_reachable);
+            let preferred = earlier.clone().chain(later.clone().take(1));
+            handovers.push(Handover {
+                address,
+                asker,
+                preferred: preferred.flat_map(|node| node.macs.clone()).collect(),
+                others: earlier
+                    .chain(later)
+                    .flat_map(|node| node.macs.clone())
+                    .collect(),
+            });
+        }
+        handovers.retain(|handover| !handover.others.is_empty());
+        handovers
+    }
+}
+
+/// Asks the other announcers directly for each address, which makes a stand-in take over. Returns
+/// the handovers whose address one of them has answered for within `steps`. The last
+/// stand-in is only asked in the second half, so that normally just one node takes over.
+fn wait_for_answers(mut open: Vec<Handover>, steps: usize) -> Vec<Handover> {
+    let mut answered = Vec::new();
+    // Discard the answers to earlier requests.
+    open.iter()
+        .for_each(|handover| drop(handover.asker.receive()));
+    for step in 0..steps {
+        if open.is_empty() {
+            break;
+        }
+        for handover in &open {
+            let hosts = if step < steps / 2 {
+                &handover.preferred
+            } else {
+                &handover.others
+            };
+            for host in hosts {
+                handover.asker.ask(handover.address, Some(host.0));
+            }
+        }
+        sleep(STEP);
+        answered.extend(open.extract_if(.., |handover| handover.is_answered()));
+    }
+    answered
+}
+
+impl Handover {
+    fn is_answered(&self) -> bool {
+        let mut received = self.asker.receive().into_iter();
+        received
+            .any(|frame| matches!(frame, Unicast::Answer(host) if self.others.contains(&Mac(host))))
+    }
+}

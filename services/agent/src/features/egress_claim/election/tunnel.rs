@@ -1,0 +1,110 @@
+//! Finds out which of the announcers ranked before this node can be reached through the tunnel. An
+//! announcer without the tunnel may still attract replies, but cannot pass them on.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use tokio::sync::watch;
+
+use super::{MISSES, PROBE_EVERY, WITNESSES_MAX};
+use crate::clock::boot_time_ms;
+use crate::cluster::Cluster;
+use crate::features::egress_claim::orders;
+use crate::features::{Parts, peers};
+use crate::runner::Reconciler;
+
+/// The time without a response after which the leader counts as unreachable. It normally responds
+/// every five seconds.
+const SERVERS_SILENT_AFTER_MS: u64 = 15_000;
+
+/// The results of the latest probes through the tunnel.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tunnel {
+    /// The announcers ranked before this node that are not answering probes.
+    pub silent: BTreeSet<String>,
+    /// True if this node reaches neither the servers nor another node.
+    pub is_cut_off: bool,
+}
+
+/// Creates the reconciler that probes the earlier announcers. It is separate from the election,
+/// because probing a dead node blocks for longer than a round of the election may take.
+pub fn reconciler(parts: &'static Parts, results: watch::Sender<Tunnel>) -> Reconciler {
+    let egress = parts.egress_claims;
+    let task = "probe the announcers of egress claims";
+    let reconciler = Reconciler::new(task, move |round| {
+        // For each claim that lists this node as an announcer, collect the announcers ranked before
+        // it.
+        let mut earlier = Vec::new();
+        for claim in &egress.applied.borrow().claims {
+            if let Some(rank) = orders::rank(claim, &egress.node) {
+                let announcers = claim.announcers[..rank].iter();
+                earlier.push(BTreeSet::from_iter(announcers.map(|it| it.node.clone())));
+            }
+        }
+        round.interval = (!earlier.is_empty()).then_some(PROBE_EVERY);
+        let before = results.borrow().silent.clone();
+        let probed = earlier.iter().flatten().cloned().collect();
+        let silent = find_silent(parts.cluster, probed, &before);
+        let answered_at_ms = egress.leader_answered_at_ms.load(Ordering::Relaxed);
+        let new = Tunnel {
+            is_cut_off: boot_time_ms() > answered_at_ms + SERVERS_SILENT_AFTER_MS
+                && earlier.iter().any(|nodes| nodes.is_subset(&silent))
+                && is_cut_off(parts.cluster, &silent),
+            silent,
+        };
+        results.send_if_modified(|known| std::mem::replace(known, new) != *known);
+        Ok(())
+    });
+    reconciler.at_least_every(PROBE_EVERY)
+}
+
+/// Probes the given nodes up to three times, and returns those that never answer.
+///
+/// Stops retrying once all remaining nodes are in `known_silent`. Retrying those would only delay
+/// detecting the next failure. Blocks the thread.
+fn find_silent(
+    cluster: &Cluster,
+    mut silent: BTreeSet<String>,
+    known_silent: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    for miss in 0..MISSES {
+        if silent.is_empty() || miss > 0 && silent.is_subset(known_silent) {
+            break;
+        }
+        let answers = peers::probe_nodes(cluster, &silent);
+        silent.retain(|node| answers.get(node) == Some(&false));
+    }
+    silent
+}
+
+/// Probes the given nodes once, and returns those that answer. Blocks the thread.
+pub fn find_reachable(cluster: &Cluster, mut nodes: BTreeSet<String>) -> BTreeSet<String> {
+    let answers = peers::probe_nodes(cluster, &nodes);
+    nodes.retain(|node| answers.get(node) == Some(&true));
+    nodes
+}
+
+/// Returns true if this node seems to be cut off from the network, because no other node answers
+/// its probes. It could then not forward reply packets to the other nodes.
+///
+/// Always false if there is only one other node, because that node may simply be down. Blocks the
+/// thread.
+pub fn is_cut_off(cluster: &Cluster, silent: &BTreeSet<String>) -> bool {
+    let others = {
+        let state = &cluster.mirror().state;
+        let others = state
+            .nodes
+            .values()
+            .filter(|peer| peer.vxlan_port != 0 && peer.name != state.own_name);
+        Vec::from_iter(others.map(|peer| peer.name.clone()))
+    };
+    let witnesses = others.iter().filter(|node| !silent.contains(*node));
+    let witnesses = BTreeSet::from_iter(witnesses.take(WITNESSES_MAX).cloned());
+    let all_miss = |_| {
+        let answers = peers::probe_nodes(cluster, &witnesses);
+        witnesses
+            .iter()
+            .all(|node| answers.get(node) == Some(&false))
+    };
+    others.len() > 1 && (0..MISSES).all(all_miss)
+}

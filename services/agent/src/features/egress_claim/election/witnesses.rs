@@ -1,0 +1,116 @@
+//! Finds out whether this node is itself cut off: from the tunnel, or from a link on which its
+//! interface has a carrier, as when its switch port has left the VLAN.
+//!
+//! Such a node gets no answer from the announcer either. It must not conclude that the announcer
+//! has failed, because its announcements might still reach the router and divert the replies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use super::link::Segment;
+use super::{WITNESSES_MAX, tunnel};
+use crate::clock::boot_time_ms;
+use crate::features::Parts;
+use crate::kernel::neighbour;
+use crate::pods::record;
+
+/// How long the result of a check is reused.
+const VALID_FOR_MS: u64 = 2_000;
+
+/// Caches the results of recent checks.
+#[derive(Default)]
+pub struct Witnesses(BTreeMap<Path, Verdict>);
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Path {
+    /// The link of the interface with this index.
+    Link(u32),
+    Tunnel,
+}
+
+struct Verdict {
+    is_cut_off: bool,
+    until_ms: u64,
+}
+
+impl Witnesses {
+    /// Returns true if neither a router nor another node answers on the link of `address`. Blocks
+    /// the thread.
+    pub fn are_silent_on_link(
+        &mut self,
+        parts: &Parts,
+        segment: &Segment,
+        address: IpAddr,
+    ) -> bool {
+        let path = Path::Link(segment.interface.index());
+        self.cached(path, || is_cut_off(parts, segment, address))
+    }
+
+    /// Returns true if no other node answers through the tunnel. The nodes in `silent` are not
+    /// probed again. Blocks the thread.
+    pub fn are_silent_in_tunnel(&mut self, parts: &Parts, silent: &BTreeSet<String>) -> bool {
+        self.cached(Path::Tunnel, || tunnel::is_cut_off(parts.cluster, silent))
+    }
+
+    fn cached(&mut self, path: Path, is_cut_off: impl FnOnce() -> bool) -> bool {
+        let now_ms = boot_time_ms();
+        self.0.retain(|_, verdict| now_ms < verdict.until_ms);
+        let verdict = self.0.entry(path).or_insert_with(|| Verdict {
+            is_cut_off: is_cut_off(),
+            until_ms: boot_time_ms() + VALID_FOR_MS,
+        });
+        verdict.is_cut_off
+    }
+}
+
+fn is_cut_off(parts: &Parts, segment: &Segment, address: IpAddr) -> bool {
+    let routers = routers(parts, segment, address);
+    let nodes = other_nodes(parts, segment);
+    let witnesses = Vec::from_iter(routers.iter().chain(nodes.values()).copied());
+    if neighbour::any_answers(segment.interface.name(), &witnesses) != Some(false) {
+        return false;
+    }
+    // Without a router, only nodes that are alive count. One is not enough, because that node may
+    // be the one that is cut off.
+    !routers.is_empty()
+        || tunnel::find_reachable(parts.cluster, nodes.into_keys().collect()).len() > 1
+}
+
+/// Returns the routers on the link: those of the address's vSwitch, and the node's gateways.
+fn routers(parts: &Parts, segment: &Segment, address: IpAddr) -> BTreeSet<IpAddr> {
+    let mut routers = BTreeSet::from_iter(segment.interface.gateways().unwrap_or_default());
+    if let Some((_, outside)) = parts.cluster.mirror().outside_of(address) {
+        routers.extend(
+            outside
+                .routers
+                .iter()
+                .filter(|at| is_neighbour(segment, **at)),
+        );
+    }
+    routers
+}
+
+/// Returns some other nodes on the link, each with one of its addresses there.
+fn other_nodes(parts: &Parts, segment: &Segment) -> BTreeMap<String, IpAddr> {
+    let egress = parts.egress_claims;
+    let further = egress.applied.borrow().node_addresses.clone();
+    let further = further
+        .into_iter()
+        .map(|it| (it.node, record::addresses(&it.addresses)));
+    let mirror = parts.cluster.mirror();
+    let peers = mirror.state.nodes.values();
+    let uplinks = peers.map(|peer| (peer.name.clone(), peer.addresses.clone()));
+    let on_link = uplinks.chain(further).filter_map(|(node, addresses)| {
+        let address = addresses
+            .into_iter()
+            .find(|at| is_neighbour(segment, *at))?;
+        (!node.eq_ignore_ascii_case(&egress.node)).then_some((node, address))
+    });
+    on_link.take(WITNESSES_MAX).collect()
+}
+
+fn is_neighbour(segment: &Segment, address: IpAddr) -> bool {
+    let networks = &segment.networks;
+    networks.iter().any(|own| own.contains(&address))
+        && networks.iter().all(|own| own.addr() != address)
+}
