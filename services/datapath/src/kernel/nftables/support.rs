@@ -36,7 +36,7 @@ impl Nftables {
             && self.is_unsupported(&route_lookup_trial(Family::Inet))
     }
 
-    /// Returns true if `table` rejects packets, and the kernel cannot do that in the table's family.
+    /// Returns true if `table` rejects packets, and the kernel cannot do that in its family.
     pub(super) fn lacks_reject_for(&mut self, table: &Table) -> bool {
         let chain = Chain::regular(TRIAL, vec![[Step::Reset].into()]);
         steps(table).any(Step::is_reject)

@@ -23,7 +23,7 @@ pub(crate) struct Coverage<'a> {
     pub shares: Vec<Share<'a>>,
     /// The hosts to which no claim applies.
     pub uncovered: Vec<IpNet>,
-    /// The uncovered hosts that a claim would cover if they were not directly connected to the node.
+    /// The hosts that are uncovered only because they are directly connected to the node.
     pub connected: Vec<IpNet>,
 }
 
