@@ -4,6 +4,7 @@
 //! lowest priority. The two Kubernetes clusters come last, and run side by side too.
 
 mod built;
+mod earlier_release;
 mod filter;
 mod long_only;
 pub mod packages;
@@ -87,6 +88,8 @@ pub enum Name {
     Allowlist,
     /// With --long: the same guide's address for many pods, whose announcer loses power
     Egress,
+    /// With --long: an upgrade from 0.8.0 under the open connections of an egress claim; builds that release from git's history
+    Upgrade,
     /// With --long: a release is pushed to a registry, and real kubelets install it from there
     Release,
     /// With --long: the guide to static addresses, applications' owners and the platform team, on the overlay and in a simulated VPC
@@ -210,6 +213,9 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         } else if matches!(name, Name::Ipvs | Name::OldestKernel) {
             let programs = with_tests(&selected, |test| stage_of(test) == name);
             stages.add(side_by_side::run(name, &programs, &[])?);
+        } else if name == Name::Upgrade {
+            let programs = with_tests(&selected, |test| stage_of(test) == name);
+            stages.add(earlier_release::run_tests(&programs)?);
         } else if name == Name::Cluster {
             stages.add(clusters(arguments.variables())?);
         } else if let Some(mut command) = exclusive(name)? {
@@ -263,7 +269,8 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         | Name::Cluster
         | Name::PathsV2
         | Name::Ipvs
-        | Name::OldestKernel => {
+        | Name::OldestKernel
+        | Name::Upgrade => {
             return Ok(None);
         }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
@@ -305,6 +312,7 @@ fn stage_of(test: &str) -> Name {
     match test.split("::").next() {
         Some("real_ipvs") => Name::Ipvs,
         Some("oldest_kernel") => Name::OldestKernel,
+        Some("from_earlier_release") => Name::Upgrade,
         _ => Name::Tests,
     }
 }

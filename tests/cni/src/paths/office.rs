@@ -6,6 +6,7 @@ use berth_testkit::namespace::Namespace;
 use berth_testkit::process::Setup;
 use berth_testkit::shell::run;
 
+use super::bpf::OtherBuild;
 use super::overlay::{script, sysctl};
 use super::{Ground, POD_CIDRS, World, ZONE, ip};
 use crate::lan::{self, Lan};
@@ -68,6 +69,16 @@ impl World {
     /// `outside` is the router. It has no route to pods, and the server listens on its loopback. The nodes are set up as by the chart,
     /// and their agents get these options beside `--overlay`.
     pub fn office(nodes: u8, options: &[&str]) -> Self {
+        Self::office_with(nodes, options, Setup::default(), None)
+    }
+
+    /// Like [`Self::office`], with other settings of the server, and possibly another build's agents.
+    pub fn office_with(
+        nodes: u8,
+        options: &[&str],
+        setup: Setup,
+        other_build: Option<OtherBuild>,
+    ) -> Self {
         super::mounts::isolate_test();
         let lan = Lan::new();
         let router = plug(&lan, "router", ROUTER);
@@ -80,8 +91,9 @@ impl World {
         let server = Ipv4Addr::new(10, 78, 0, SERVER);
         ip(&router, &format!("addr add {server}/32 dev lo"));
         let far = far_host(&router);
-        let setup = Setup::default().listening_at(server);
+        let setup = setup.listening_at(server);
         let mut world = Self::start(router, &setup, Ground::Office { lan, far });
+        world.other_build = other_build;
         let [ipv4, ipv6] = POD_CIDRS;
         world.berthctl(&format!(
             "vswitch create pods --zone {ZONE} --cidr {ipv4} --ipv6-cidr {ipv6} --cooling 1s"

@@ -14,6 +14,7 @@ mod fencing;
 mod firewalls;
 mod first_packet;
 mod flows;
+mod from_earlier_release;
 mod hosts;
 mod kube_proxy;
 mod laptop_kernel;
