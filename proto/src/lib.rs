@@ -15,7 +15,7 @@ pub mod rpc;
 #[allow(clippy::all, clippy::unwrap_used)]
 pub mod v1 {
     include!("gen/berth.v1.rs");
-    pub use crate::egress::is_egress_claim;
+    pub use crate::egress::{is_egress_claim, ranges_by_node};
 }
 
 /// Which fields of a request are to be set.

@@ -405,14 +405,14 @@ reasons! {
             "another program's rule changes the source of pods that only have `masquerade: false`, or the rule has the comment `berth-allow`",
             "nothing if that is wanted; else remove the rule";
         EgressFailed(IPClaim: Error) alert "BerthAddressNotAnnounced",
-            "selected pods cannot call from an egress claim's address: no block of ports is left, no node can announce it, a node cannot translate, or a recovery has lost the claim",
+            "selected pods cannot call from an egress claim's address: no ports are left, another host has the address, no node can announce it, a node cannot translate, or a recovery has lost the claim",
             "follow the message";
         EgressBlocksLow(IPClaim: Warning) alert "",
-            "nodes hold four fifths of an egress claim's blocks of ports",
-            "lower its portsPerNode";
+            "an egress claim has few ports left for new nodes, and Berth cannot take enough back; the message names dead nodes that hold some",
+            "remove the dead nodes, finish the upgrade, or move some pods to another egress claim";
         EgressPortsLow(Node: Warning) alert "",
-            "a node's connections to one destination use four fifths of its block of ports",
-            "raise the claim's portsPerNode, or spread its pods over more nodes";
+            "a node's connections to one destination use four fifths of its ports of an egress claim, and it gets no more",
+            "let the pods reuse their connections, or move some pods to another egress claim. During an upgrade from 0.8.0, finish it";
         EgressNotAccepted(Node: Error) alert "BerthAddressNotAnnounced",
             "a router answers pings from the node, but not those that the node sends from an egress claim's address",
             "let the network accept that source from every node, and route it to the announcers";

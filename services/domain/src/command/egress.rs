@@ -49,7 +49,7 @@ stored! {
             ports: PortRange = 2,
         } = 7 hashed 7,
         /// Grants the node these ports, in addition to those that it has. Each port must be free,
-        /// or have been this node's last.
+        /// or this node must have been its last holder.
         Add {
             node: NodeId = 1,
             ports: PortRange = 2,

@@ -134,7 +134,7 @@ impl Egress {
 }
 
 impl EgressSpec {
-    /// Returns true if the two egress claims have a destination in common that neither excepts.
+    /// Returns true if both egress claims cover some destination that is in neither `except` list.
     pub fn overlaps(&self, other: &Self) -> bool {
         let excepted = IpNet::aggregate(&[&self.except[..], &other.except].concat());
         let is_excepted = |network: &IpNet| excepted.iter().any(|wider| wider.contains(network));

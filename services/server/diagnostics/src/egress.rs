@@ -8,6 +8,7 @@ pub use explain::{explain, names_a_claim};
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
+use berth_domain::address::Family;
 use berth_domain::id::{ClaimIdentity, ClaimName};
 use berth_domain::row::{Claim, Egress};
 use berthd_facts::Facts;
@@ -35,7 +36,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         found.extend(
             shortage.map(|message| Finding::new(Reason::EgressBlocksLow, subject(name), message)),
         );
-        found.extend(missing_family(ledger, claim));
+        found.extend(missing_family(ledger, claim, egress));
         found.extend(not_served(ledger, backend.reads.facts(), name, egress));
         for pod in status.pods.values().flatten() {
             let older = selecting.entry(&pod.container_id).or_default();
@@ -84,7 +85,7 @@ fn subject(name: &ClaimName) -> Subject {
 
 /// Reports an egress claim that lacks the IP family which was added to its vSwitch. Berth does not
 /// choose that address by itself, because outside hosts must allow it and it can never change.
-fn missing_family(ledger: &Ledger, claim: &berth_domain::row::Claim) -> Option<Finding> {
+fn missing_family(ledger: &Ledger, claim: &Claim, egress: &Egress) -> Option<Finding> {
     let vswitch = ledger.vswitch(claim.vswitch)?;
     let family = vswitch.added_family()?;
     let name = &claim.name;
@@ -93,8 +94,9 @@ fn missing_family(ledger: &Ledger, claim: &berth_domain::row::Claim) -> Option<F
          {family}; add an address or a range to spec.addresses of its IPClaim, or run `berthctl claim move {name} --vswitch {vswitch}`",
         vswitch = vswitch.name
     );
-    vswitch
-        .is_missing_added_family(&claim.addresses)
+    let mut excepted = egress.spec.except.iter();
+    let is_excepted = excepted.any(|all| all.prefix_len() == 0 && Family::of(all.addr()) == family);
+    (vswitch.is_missing_added_family(&claim.addresses) && !is_excepted)
         .then(|| Finding::new(Reason::EgressFailed, subject(name), message))
 }
 

@@ -319,8 +319,8 @@ impl EgressController {
         Ok(())
     }
 
-    /// Returns an estimate of the current ledger time. It is never too late, so a block that has
-    /// cooled by this time can be granted.
+    /// Returns an estimate of the current ledger time. It is never ahead of the real ledger time,
+    /// so a block that has cooled by this time can be granted.
     fn ledger_time_ms(&self, ledger: &Ledger) -> u64 {
         let now_ms = self.admission.reads.facts().now_ms();
         let mut reports = self.reports();
@@ -406,11 +406,11 @@ pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -
             .iter()
             .filter(|block| node.name.matches_lenient(&block.node));
         let blocks = Vec::from_iter(own.filter_map(port_range));
-        let ports = *blocks.first()?;
         let node = node.id;
         let change = if ledger.version() >= V12 {
             EgressChange::ReportedAll { node, blocks }
         } else {
+            let ports = *blocks.first()?;
             EgressChange::Reported { node, ports }
         };
         let claim = claim.id;

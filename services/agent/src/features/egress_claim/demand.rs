@@ -3,6 +3,8 @@
 //!
 //! The leader uses the result to grant more ports and to take drained ones back. The node itself
 //! uses it to give new connections the ranges that have free ports.
+//!
+//! One count of a claim's connections in the conntrack table is called a census.
 
 pub(super) mod blocks;
 mod census;
@@ -180,10 +182,14 @@ impl Meter {
         let earlier = std::mem::take(&mut self.low_since);
         let mut problems = Vec::new();
         for claim in claims {
-            let size: usize = claim.ports.own.iter().map(ExactSizeIterator::len).sum();
+            let size = open_ports(claim);
+            let is_nearly_full = |census: &&Census| {
+                let mut ranges = claim.ports.open.iter();
+                ranges.all(|open| census.free_eighths(&open.ports) <= 1)
+            };
             let Some(destination) = censuses
                 .get(&claim.name)
-                .filter(|census| census.used as usize * 5 >= size * 4)
+                .filter(is_nearly_full)
                 .and_then(|census| census.busiest)
             else {
                 continue;
@@ -195,9 +201,9 @@ impl Meter {
             self.low_since.insert(claim.name.clone(), since);
             if since.elapsed() >= LOW_AFTER {
                 let message = format!(
-                    "connections to {destination} use at least four fifths of this node's {size} ports of egress claim {}, and the node \
-                     has got no more; new connections fail without a free port. Let the pods reuse their connections, or move some pods to \
-                     another egress claim",
+                    "connections to {destination} use at least four fifths of this node's {size} ports of egress claim {}, and the leader \
+                     has granted it no more; new connections fail without a free port. Let the pods reuse their connections, or move some \
+                     pods to another egress claim",
                     claim.name
                 );
                 problems.push(Problem::new(Reason::EgressPortsLow, message));

@@ -49,8 +49,8 @@ pub async fn run(parts: &'static Parts, client: Client) {
             continue;
         };
         if applied.claims.is_empty() {
-            // No reconciler follows the links yet, but the first report and the first rules need
-            // them. If this fails, that reconciler reports the error later.
+            // The reconciler that watches the links starts only once there is a claim, but the
+            // first report already needs them. If this fails, that reconciler reports the error.
             drop(spawn_blocking(|| networks::read_links(parts)).await);
         }
         let mut request = SyncEgressRequest {

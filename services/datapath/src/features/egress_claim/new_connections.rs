@@ -10,7 +10,7 @@ use crate::pods::netfilter;
 /// Reads the counters of the translation chains, in the calling thread's network namespace.
 #[derive(Debug, Default)]
 pub struct NewConnections {
-    /// Only this value's socket is used.
+    /// Used only for its netlink socket.
     table: ManagedTable,
     /// Maps each chain to its counter at the previous reading.
     counters: BTreeMap<String, u64>,

@@ -48,6 +48,13 @@ pub fn is_translation(chain: &Chain) -> bool {
 /// identifier by which their replies could be routed to this node.
 pub fn chain(claim: &EgressClaim, prefix: &str, is_ipv6: bool) -> Chain {
     let mut ranges = Vec::from_iter(&claim.ports.open);
+    // A range's weight is proportional to its free ports. If one destination has filled all ranges,
+    // connections to other destinations are spread by the ranges' sizes.
+    let are_all_full = ranges.iter().all(|range| range.free_eighths == 0);
+    let weight = |range: &OpenPorts| {
+        let eighths = if are_all_full { 1 } else { range.free_eighths };
+        range.ports.len() as u32 * u32::from(eighths)
+    };
     ranges.sort_by_key(|range| Reverse(weight(range)));
     ranges.truncate(RANGES_MAX);
     let mut rules = vec![Rule::from([Step::Count, Step::RemoveMark(KUBE_PROXY_MARK)])];
@@ -57,8 +64,8 @@ pub fn chain(claim: &EgressClaim, prefix: &str, is_ipv6: bool) -> Chain {
         for protocol in [TCP, UDP] {
             let translate = |condition, range| rule(address, protocol, condition, range);
             // Prefer the range that contains the pod's source port, because the kernel then keeps
-            // that port if it is free. A server accepts a reused port at once only if the same
-            // socket address of the pod is behind it; otherwise the handshake must be repeated.
+            // that port if it is free. A server that still has an old connection in TIME_WAIT
+            // accepts its port again at once only if the same pod address and port are behind it.
             for range in &ranges {
                 if !others.is_empty() && range.free_eighths >= KEEPS_PORT_FROM_EIGHTHS {
                     let is_within =
@@ -80,11 +87,6 @@ pub fn chain(claim: &EgressClaim, prefix: &str, is_ipv6: bool) -> Chain {
     }
     rules.push(Rule::from([Step::Count, Step::Drop]));
     Chain::regular(&chain_name(prefix), rules)
-}
-
-/// Returns a number that is proportional to the range's free ports.
-fn weight(range: &OpenPorts) -> u32 {
-    range.ports.len() as u32 * u32::from(range.free_eighths)
 }
 
 fn rule(address: IpAddr, protocol: u8, condition: Option<Step>, range: &OpenPorts) -> Rule {

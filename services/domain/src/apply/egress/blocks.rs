@@ -6,7 +6,7 @@ use crate::id::{NodeId, Revision};
 use crate::outcome::Refusal;
 use crate::row::{BlockState, Claim, Egress, PORTS_PER_NODE_MIN, PortBlock, PortRange};
 
-/// Grants a node without a block one of the size in the claim's settings.
+/// Grants a block of `ports_per_node` ports to a node that has none.
 pub(super) fn grant(
     context: &Context,
     claim: &Claim,
@@ -118,7 +118,8 @@ pub(super) fn adopt(
         for &ports in reported {
             insert(egress, granted(node, ports));
         }
-        // A node that has returned most of a block cannot be using such a small rest of it.
+        // Cutting out the reported ports can leave fewer than 32 ports of another node's stored
+        // block. Nodes never hold so few, so that rest is out of date.
         egress.blocks.retain(|block| block.ports.is_valid_block());
     }
     Ok(())
@@ -185,7 +186,7 @@ fn check_range(ports: PortRange) -> Result<(), Refusal> {
         return Ok(());
     }
     let reason = format!(
-        "{ports} is no block; a block has at least {PORTS_PER_NODE_MIN} ports from 1024 on"
+        "{ports} is not a valid block; a block needs at least {PORTS_PER_NODE_MIN} ports, all 1024 or higher"
     );
     Err(invalid("ports", reason))
 }

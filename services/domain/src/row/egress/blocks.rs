@@ -1,4 +1,4 @@
-//! The blocks of source ports that nodes hold of an egress claim's address.
+//! The blocks into which an egress claim's source ports are divided among the nodes.
 
 use super::{Egress, FIRST_PORT, PORTS_PER_NODE_MIN};
 use crate::id::{ClaimId, ClaimName, NodeId, Revision, VSwitchId};
@@ -127,6 +127,22 @@ fn replace(blocks: &[PortBlock], removed: &[PortBlock], added: &[PortBlock]) -> 
 }
 
 impl PortBlock {
+    /// Joins the adjacent blocks of each node. `blocks` must be sorted by port.
+    pub fn merge_adjacent<'a>(blocks: impl Iterator<Item = &'a Self>) -> Vec<Self> {
+        let mut merged: Vec<Self> = Vec::new();
+        for block in blocks {
+            match merged.last_mut() {
+                Some(last)
+                    if last.node == block.node && last.ports.last + 1 == block.ports.first =>
+                {
+                    last.ports.last = block.ports.last;
+                }
+                _ => merged.push(*block),
+            }
+        }
+        merged
+    }
+
     /// Returns true if the node may still send from these ports.
     pub fn is_held(&self) -> bool {
         !matches!(self.state, BlockState::Cooling(_))
@@ -172,7 +188,7 @@ impl PortRange {
         (u32::from(self.last) + 1).saturating_sub(self.first.into())
     }
 
-    /// Returns true if the range is large enough for a block, and has no server ports.
+    /// Returns true if the range is large enough for a block, and has no port below 1024.
     pub fn is_valid_block(self) -> bool {
         self.size() >= PORTS_PER_NODE_MIN && u32::from(self.first) >= FIRST_PORT
     }

@@ -1,8 +1,6 @@
 //! Handles the `egress` field of an `IPClaim`, which declares a source address that the selected
 //! pods share for outgoing connections.
 
-use std::collections::HashMap;
-
 use berth_proto::v1::{
     ClusterStatusRequest, EgressSpec, EgressStatus, PortBlock, SetEgressClaimRequest,
 };
@@ -118,27 +116,22 @@ pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     row.status["state"] = "egress".into();
     row.status["node"] = state.announcing.join(",").into();
     row.status["egress"] = json!({
-        "pods": Vec::from_iter(pods), "nodes": ports_by_node(state.blocks), "announcers": state.announcers,
+        "pods": Vec::from_iter(pods), "nodes": ports_by_node(&state.blocks), "announcers": state.announcers,
     });
     row.unservable = Some(state.unready).filter(|why| !why.is_empty());
 }
 
 /// Returns the status field `egress.nodes`, which has one entry for each node, in the order of
 /// their lowest ports. A node's adjacent blocks are merged, and its ranges are joined with commas.
-fn ports_by_node(mut blocks: Vec<PortBlock>) -> Value {
-    blocks.sort_by_key(|block| block.first_port);
-    let mut nodes = HashMap::<String, Vec<[u32; 2]>>::new();
-    for block in blocks {
-        let ranges = nodes.entry(block.node).or_default();
-        match ranges.last_mut() {
-            Some([_, last]) if *last + 1 == block.first_port => *last = block.last_port,
-            _ => ranges.push([block.first_port, block.last_port]),
-        }
-    }
-    let mut nodes = Vec::from_iter(nodes);
-    nodes.sort_by_key(|(_, ranges)| ranges.first().copied());
+fn ports_by_node(blocks: &[PortBlock]) -> Value {
+    let mut nodes = Vec::from_iter(berth_proto::v1::ranges_by_node(blocks));
+    nodes.sort_by_key(|(_, ranges)| ranges.first().map(|ports| *ports.start()));
     Value::from_iter(nodes.into_iter().map(|(name, ranges)| {
-        let texts = Vec::from_iter(ranges.iter().map(|[first, last]| format!("{first}-{last}")));
+        let texts = Vec::from_iter(
+            ranges
+                .iter()
+                .map(|ports| format!("{}-{}", ports.start(), ports.end())),
+        );
         json!({"name": name, "ports": texts.join(",")})
     }))
 }

@@ -5,7 +5,7 @@ use super::coverage::{NodeClaims, addresses, describe, family_of, intersect};
 use super::subject;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, NodeId};
-use berth_domain::row::{Claim, Egress, PortRange};
+use berth_domain::row::{Claim, Egress, PortBlock};
 use berth_proto::v1::EgressPod;
 use berthd_leader::Backend;
 use berthd_leader::egress::ClaimStatus;
@@ -82,15 +82,8 @@ fn describe_calls(on_node: &NodeClaims, claim: &Claim, pod: &EgressPod) -> Optio
 
 /// Describes the node's source ports. Adjacent blocks are shown as one range.
 fn ports(egress: &Egress, node: NodeId) -> String {
-    let mut ranges = Vec::<PortRange>::new();
-    for block in egress.granted().filter(|block| block.node == node) {
-        match ranges.last_mut() {
-            Some(range) if range.last.checked_add(1) == Some(block.ports.first) => {
-                range.last = block.ports.last;
-            }
-            _ => ranges.push(block.ports),
-        }
-    }
+    let own = PortBlock::merge_adjacent(egress.granted().filter(|block| block.node == node));
+    let ranges = Vec::from_iter(own.iter().map(|block| block.ports));
     if ranges.is_empty() {
         return "no ports yet".into();
     }

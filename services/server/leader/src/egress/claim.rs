@@ -36,7 +36,7 @@ impl<'a> ClaimPlanner<'a> {
             addresses: texts(&claim.addresses),
             destinations: texts(&egress.spec.destinations),
             blocks: ports::list(input.ledger, egress),
-            announcers: announcers::list(input, claim, egress),
+            announcers: announcers::list(input, egress),
             pods: Vec::new(),
             except: texts(&egress.spec.except),
             closed_blocks: Vec::new(),
@@ -164,7 +164,7 @@ impl<'a> ClaimPlanner<'a> {
                     self.shortage_remedy()
                 )
             } else {
-                return self.wait(format!("node {name} is getting a block of ports of egress claim {claim}; a block of another node first drains and cools"));
+                return self.wait(format!("node {name} is waiting for ports of egress claim {claim}; another node may have to release some first"));
             };
             self.status.fault = Some(why.clone());
             return Verdict::Wait(why);
@@ -182,6 +182,11 @@ impl<'a> ClaimPlanner<'a> {
         };
         if let Some(late) = late.and_then(|late| self.name(late)) {
             return self.wait_for_node(&late);
+        }
+        if let Some(conflict) = self.conflict()
+            && self.active_announcers().is_empty()
+        {
+            return Verdict::Wait(conflict);
         }
         if self.egress.announcers.is_empty() {
             return Verdict::Wait(self.no_announcer_message());
@@ -280,16 +285,6 @@ impl<'a> ClaimPlanner<'a> {
         };
         let holders = BTreeSet::from_iter(self.egress.holders());
         holders.into_iter().filter_map(proof).collect()
-    }
-
-    /// Returns false if the node would lose replies as an announcer. That is the case if its agent
-    /// knows only one block for each node, and some node has several.
-    fn can_forward_replies(&self, node: NodeId) -> bool {
-        let is_old = self
-            .report(node)
-            .is_some_and(|report| !report.request.supports_many_blocks);
-        let holders = BTreeSet::from_iter(self.shared.blocks.iter().map(|block| &block.node));
-        !is_old || holders.len() == self.shared.blocks.len()
     }
 
     fn report(&self, node: NodeId) -> Option<&'a Report> {

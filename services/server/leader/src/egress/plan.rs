@@ -229,8 +229,12 @@ impl Plan {
         let mut config = NodeEgress {
             revision: self.revision.0,
             claims: own.chain(kept).collect(),
-            node_addresses: self.node_networks.addresses(),
+            node_addresses: Vec::new(),
         };
+        // The list can be long, and only nodes with selected pods need it.
+        if config.claims.iter().any(|claim| !claim.pods.is_empty()) {
+            config.node_addresses = self.node_networks.addresses();
+        }
         if self.single_block_nodes.contains(&node) {
             config = older_agents::reduce(config);
         }

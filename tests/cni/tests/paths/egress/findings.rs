@@ -45,7 +45,7 @@ fn shortages_and_mistakes_are_reported() {
         // The first node has all ports but the reserve, so it cannot get many more.
         let partner = world.partner()[0];
         first.inside(|| {
-            for port in 2_000..54_000 {
+            for port in 1_024..56_000 {
                 let socket = UdpSocket::bind((first.addresses[0], port)).expect("a free port");
                 socket.send_to(&[], partner).expect("sent");
             }
@@ -63,7 +63,7 @@ fn shortages_and_mistakes_are_reported() {
         );
         world.outside.inside(|| run("nft", &[&source_guard]));
         for words in [
-            "the node has got no more",
+            "has granted it no more",
             "both select the pod",
             "remove hostNetwork",
             &format!("but not its pings from {}", rival[0]),

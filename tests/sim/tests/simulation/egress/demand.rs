@@ -186,6 +186,48 @@ fn an_agent_of_0_8_0_keeps_a_single_block() {
     assert!(cluster.have_all_pods_started());
 }
 
+/// Promise: when all agents are rolled back to 0.8.0 while a node has several blocks, the address keeps its announcers.
+#[test]
+fn a_rollback_of_all_agents_leaves_an_announcer() {
+    let mut cluster = Cluster::running(3, 3);
+    cluster.agents[2].wanted_ports = 8_064;
+    cluster.come_to_rest();
+    cluster.agents[2].cut_off_until_ms = u64::MAX;
+    for agent in &mut cluster.agents {
+        agent.has_single_block = true;
+    }
+    (0..60).for_each(|_| cluster.round());
+    assert_eq!(cluster.status().announcing.len(), 2);
+}
+
+/// Promise: if long-lived connections keep all ports from draining, `check` warns. While the ports may still drain, there is no warning
+/// (control).
+#[test]
+fn ports_that_never_drain_are_reported() {
+    let mut cluster = Cluster::running(40, 1);
+    cluster.agents[0].wanted_ports = EGRESS_PORTS;
+    cluster.come_to_rest();
+    cluster.agents[0].connections = (1_024..65_536)
+        .step_by(16)
+        .filter(|port| {
+            cluster.agents[0]
+                .blocks(0)
+                .any(|block| contains(block, *port))
+        })
+        .collect();
+    (1..40).for_each(|at| cluster.start_pod(at));
+    for agent in &mut cluster.agents[1..] {
+        agent.wanted_ports = 1_008;
+    }
+    (0..3).for_each(|_| cluster.round());
+    assert_eq!(cluster.status().shortage, None);
+    for _ in 0..3 {
+        cluster.now_ms += 200_000;
+        (0..3).for_each(|_| cluster.round());
+    }
+    assert!(cluster.status().shortage.is_some());
+}
+
 /// Promise: a dead node that holds most ports is named with its blocks and the command that frees them. It is not while it lives (control).
 #[test]
 fn a_dead_nodes_blocks_are_named() {

@@ -16,8 +16,8 @@ const CELL_PORTS: u32 = 32;
 /// The smallest value of [`Census::wanted_ports`] besides 0. Doubling it five times gives the
 /// default size of a node's first block.
 const WANTED_MIN: u32 = 63;
-/// A node that uses more ports than this asks for less than twice as many. It then has enough room
-/// to get further ports in time, and other nodes may need the rest.
+/// Up to this many used ports, a node asks for twice its use. Above it, the node asks for a smaller
+/// margin, to leave ports for other nodes.
 const DOUBLED_UP_TO: u32 = 8_064;
 
 /// A protocol and a destination. Each has all the source ports to itself.
@@ -31,7 +31,7 @@ pub struct Counter {
     cells: HashMap<(Target, u32), u32>,
 }
 
-/// The use of one claim's ports at one moment.
+/// The use of one claim's ports, as counted in one pass over the conntrack table.
 #[derive(Clone, Debug, Default)]
 pub struct Census {
     /// Maps each cell that is in use to the most ports that one target uses in it.
@@ -66,8 +66,8 @@ impl Counter {
 }
 
 impl Census {
-    /// Returns the number of ports that the node should have. That is up to twice the number that
-    /// will be in use if the use grows once more as it did since the `previous` census.
+    /// Returns the number of ports that the node should have. Estimates the next use by adding the
+    /// growth since the `previous` census, and returns that estimate plus a margin.
     ///
     /// The result is rounded up in large steps, so that the report to the leader rarely changes.
     pub fn wanted_ports(&self, previous: &Self) -> u32 {

@@ -1,7 +1,6 @@
 //! Displays claims. A claim reserves static addresses, so that they survive pod restarts. It serves
 //! either one pod or several pods in turn.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use berth_proto::v1;
@@ -125,24 +124,17 @@ fn egress_fields(egress: &v1::EgressStatus) -> Vec<(&'static str, String)> {
 /// Formats one line for each node, such as "1024-5055, 9088-11103 on worker-1 (6048 ports)". A
 /// node's adjacent blocks are shown as one range.
 fn ports_by_node(blocks: &[v1::PortBlock]) -> String {
-    let mut blocks = Vec::from_iter(blocks);
-    blocks.sort_by_key(|block| block.first_port);
-    let mut nodes = BTreeMap::<&str, Vec<[u32; 2]>>::new();
-    for block in blocks {
-        let ranges = nodes.entry(&block.node).or_default();
-        match ranges.last_mut() {
-            Some([_, last]) if *last + 1 == block.first_port => *last = block.last_port,
-            _ => ranges.push([block.first_port, block.last_port]),
-        }
-    }
-    let lines = nodes.iter().map(|(node, ranges)| {
-        let total: usize = ranges
-            .iter()
-            .map(|&[first, last]| (first..=last).count())
-            .sum();
-        let texts = Vec::from_iter(ranges.iter().map(|[first, last]| format!("{first}-{last}")));
-        format!("{} on {node} ({total} ports)", texts.join(", "))
-    });
+    let lines = v1::ranges_by_node(blocks)
+        .into_iter()
+        .map(|(node, ranges)| {
+            let texts = Vec::from_iter(
+                ranges
+                    .iter()
+                    .map(|ports| format!("{}-{}", ports.start(), ports.end())),
+            );
+            let total: usize = ranges.into_iter().map(Iterator::count).sum();
+            format!("{} on {node} ({total} ports)", texts.join(", "))
+        });
     Vec::from_iter(lines).join("\n")
 }
 

@@ -125,8 +125,9 @@ async fn tenures(
         limit: Query::LIMIT_MAX,
         newest_first: false,
     };
+    let sought = name.clone();
     let read = service.read_ledger(true, move |ledger| {
-        (ledger.claim_named(&name).cloned(), ledger.revision())
+        (ledger.claim_named(&sought).cloned(), ledger.revision())
     });
     let (current, revision) = read.await?;
     let mut blocks = blocks_of(current.as_deref(), address);
@@ -138,16 +139,17 @@ async fn tenures(
             if group.revision > revision {
                 break 'pages;
             }
-            for change in &group.changes {
+            for change in group
+                .changes
+                .iter()
+                .filter(|change| concerns(change, &name))
+            {
                 match change {
                     Change::Claim { before, .. } if group.wall_time_ms > until_wall_ms => {
                         blocks = blocks_of(before.as_deref(), address);
                         break 'pages;
                     }
-                    Change::Claim { .. } | Change::PortBlocks(_) => {
-                        events.push((group.wall_time_ms, change.clone()));
-                    }
-                    _ => {}
+                    _ => events.push((group.wall_time_ms, change.clone())),
                 }
             }
         }
@@ -173,6 +175,17 @@ async fn tenures(
     }
     tenures.extend_back(&blocks, 0, ended_wall_ms);
     Ok(tenures.all)
+}
+
+/// Returns true if the change is one of this claim. An event can also change other claims.
+fn concerns(change: &Change, name: &ClaimName) -> bool {
+    match change {
+        Change::Claim { before, after, .. } => {
+            before.iter().chain(after).any(|row| row.name == *name)
+        }
+        Change::PortBlocks(change) => change.name == *name,
+        _ => false,
+    }
 }
 
 /// Returns the claim's port blocks, or none if the claim does not have this address.

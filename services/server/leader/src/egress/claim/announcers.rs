@@ -6,8 +6,8 @@ mod choice;
 use super::ClaimPlanner;
 use crate::egress::plan::{CONNECTED_FOR_MS, Input};
 use berth_domain::command::EgressChange;
-use berth_domain::id::NodeId;
-use berth_domain::row::{Claim, Egress};
+use berth_domain::id::{NodeId, NodeName};
+use berth_domain::row::Egress;
 use berth_proto::v1::EgressAnnouncer;
 use choice::{Candidate, choose};
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
 
 /// Returns the claim's announcers in the form that is sent to the nodes.
-pub(super) fn list(input: &Input, _claim: &Claim, egress: &Egress) -> Vec<EgressAnnouncer> {
+pub(super) fn list(input: &Input, egress: &Egress) -> Vec<EgressAnnouncer> {
     let announcers = egress.announcers.iter().filter_map(|announcer| {
         Some(EgressAnnouncer {
             node: input.ledger.node(announcer.node)?.name.to_string(),
@@ -29,7 +29,8 @@ pub(super) fn list(input: &Input, _claim: &Claim, egress: &Egress) -> Vec<Egress
 }
 
 impl ClaimPlanner<'_> {
-    pub(super) fn check_announcement(&mut self) {
+    /// Returns the connected nodes that announce the address now.
+    pub(super) fn active_announcers(&self) -> Vec<NodeName> {
         let announcers = self
             .egress
             .announcers
@@ -40,7 +41,12 @@ impl ClaimPlanner<'_> {
             self.silent_ms(*node) < CONNECTED_FOR_MS
                 && announced_claims.is_some_and(|all| all.contains(&self.shared.claim))
         });
-        self.status.announcing = active.filter_map(|node| self.name(node)).collect();
+        active.filter_map(|node| self.name(node)).collect()
+    }
+
+    /// Records in the claim's status which nodes announce its address, or why none does.
+    pub(super) fn check_announcement(&mut self) {
+        self.status.announcing = self.active_announcers();
         if let Some(conflict) = self.conflict() {
             self.status.fault = Some(conflict);
             return;

@@ -19,22 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Returns the blocks that are in use, in the form that is sent to the nodes. Adjacent blocks of
 /// one node are merged, because each block costs every node some rules.
 pub(super) fn list(ledger: &Ledger, egress: &Egress) -> Vec<v1::PortBlock> {
-    let in_use = merged(egress.blocks.iter().filter(|block| block.is_in_use()));
+    let in_use = PortBlock::merge_adjacent(egress.blocks.iter().filter(|block| block.is_in_use()));
     Vec::from_iter(in_use.iter().filter_map(|block| message(ledger, block)))
-}
-
-/// Joins the adjacent blocks of each node. `blocks` must be sorted by port.
-fn merged<'a>(blocks: impl Iterator<Item = &'a PortBlock>) -> Vec<PortBlock> {
-    let mut merged: Vec<PortBlock> = Vec::new();
-    for block in blocks {
-        match merged.last_mut() {
-            Some(last) if last.node == block.node && last.ports.last + 1 == block.ports.first => {
-                last.ports.last = block.ports.last;
-            }
-            _ => merged.push(*block),
-        }
-    }
-    merged
 }
 
 fn message(ledger: &Ledger, block: &PortBlock) -> Option<v1::PortBlock> {
@@ -68,7 +54,11 @@ impl<'a> ClaimPlanner<'a> {
             return changes;
         }
         let holders = Vec::from_iter(connected.map(|node| self.holder(node)));
+        let has_only_old_announcers = self.are_all_candidates_old();
         for holder in &holders {
+            if has_only_old_announcers || self.has_single_block_agent(holder.node) {
+                changes.extend(self.drain_further_blocks(holder.node));
+            }
             changes.extend(self.returns(holder.node));
         }
         changes.extend(Balance::new(self.egress, holders, self.input.ledger_ms).plan());
@@ -90,9 +80,8 @@ impl<'a> ClaimPlanner<'a> {
     fn may_have_unrecorded_blocks(&self) -> bool {
         let ledger = self.input.ledger;
         let has_further_blocks = |block: &PortBlock| {
-            self.silent_ms(block.node) < CONNECTED_FOR_MS
-                && (self.report(block.node).is_none()
-                    || self.applied_ports(block.node, block.node).count() > 1)
+            self.is_first_report_awaited(block.node)
+                || self.applied_ports(block.node, block.node).count() > 1
         };
         ledger.unreported_nodes().next().is_some()
             || ledger.version() < V12
@@ -111,11 +100,41 @@ impl<'a> ClaimPlanner<'a> {
     /// Returns true if the node's ports can grow and shrink. Its agent and those of all announcers
     /// must support several blocks for one node.
     fn is_resizable(&self, node: NodeId) -> bool {
+        let may_be_old =
+            |node| self.is_first_report_awaited(node) || self.has_single_block_agent(node);
         let mut announcers = self.egress.announcers.iter();
         self.input.ledger.version() >= V12
             && self.is_connected(node)
             && !self.has_single_block_agent(node)
-            && !announcers.any(|announcer| self.has_single_block_agent(announcer.node))
+            && !announcers.any(|announcer| may_be_old(announcer.node))
+    }
+
+    /// Returns true if this leader is new, and the node has not reported to it yet.
+    fn is_first_report_awaited(&self, node: NodeId) -> bool {
+        self.report(node).is_none() && self.silent_ms(node) < CONNECTED_FOR_MS
+    }
+
+    /// Returns false if the node should not be an announcer, because it would lose replies. That is
+    /// the case if its agent knows only one block for each node, and some node has several. Such a
+    /// node is still better than no announcer at all.
+    pub(super) fn can_forward_replies(&self, node: NodeId) -> bool {
+        let holders = BTreeSet::from_iter(self.shared.blocks.iter().map(|block| &block.node));
+        !self.has_single_block_agent(node)
+            || holders.len() == self.shared.blocks.len()
+            || self.are_all_candidates_old()
+    }
+
+    /// Returns true if some nodes can announce the address, but only with agents that know one
+    /// block for each node.
+    fn are_all_candidates_old(&self) -> bool {
+        let requests = self.input.reports.values().map(|report| &report.request);
+        let mut able = requests
+            .filter(|request| request.can_announce.contains(&self.shared.claim))
+            .peekable();
+        let mut announcers = self.egress.announcers.iter();
+        able.peek().is_some()
+            && able.all(|request| !request.supports_many_blocks)
+            && !announcers.any(|announcer| self.is_first_report_awaited(announcer.node))
     }
 
     fn has_single_block_agent(&self, node: NodeId) -> bool {
@@ -128,6 +147,21 @@ impl<'a> ClaimPlanner<'a> {
         demands.find(|demand| demand.claim == self.shared.claim)
     }
 
+    /// Returns the changes that drain all but the node's lowest range of ports. They are needed
+    /// after agents were rolled back to a release that knows only that range.
+    fn drain_further_blocks(&self, node: NodeId) -> Vec<EgressChange> {
+        let own = || self.egress.granted().filter(|block| block.node == node);
+        let lowest = PortBlock::merge_adjacent(own())
+            .first()
+            .map(|block| block.ports);
+        let further = own()
+            .map(|block| block.ports)
+            .filter(|ports| lowest.is_some_and(|lowest| !lowest.contains(*ports)));
+        further
+            .map(|ports| EgressChange::Drain { node, ports })
+            .collect()
+    }
+
     /// Returns the changes that take back the node's draining ports in which it has no connection.
     fn returns(&self, node: NodeId) -> Vec<EgressChange> {
         let own = || self.egress.blocks.iter().filter(|block| block.node == node);
@@ -138,18 +172,11 @@ impl<'a> ClaimPlanner<'a> {
         let has_seen = |block: &&PortBlock| matches!(block.state, BlockState::Draining { since, .. } if since <= seen);
         let take_back = |ports| EgressChange::Return { node, ports, seen };
         if self.has_single_block_agent(node) {
-            // The agent was rolled back to a release that can use only one block, and cannot drain
-            // the others. So take them without waiting for their connections.
-            let mut granted =
-                Vec::from_iter(own().filter(|block| block.state == BlockState::Granted));
-            granted.sort_by_key(|block| block.ports.size());
-            granted.pop();
-            let drain = |block: &PortBlock| EgressChange::Drain {
-                node,
-                ports: block.ports,
-            };
-            let draining = own().filter(has_seen).map(|block| take_back(block.ports));
-            return granted.into_iter().map(drain).chain(draining).collect();
+            // Such an agent cannot report empty ports, so take them without waiting.
+            return own()
+                .filter(has_seen)
+                .map(|block| take_back(block.ports))
+                .collect();
         }
         let reported = self
             .demand(node)

@@ -22,8 +22,8 @@ use berth_domain::row::{
 pub const RESERVE: u32 = EGRESS_PORTS / 8;
 /// The number of ports that an idle node keeps, unless new nodes are about to find none.
 const IDLE_PORTS: u32 = 252;
-/// A busy node must give up ports only to a node that has at most this fraction of them. With a
-/// third, it still has as many as that node afterwards, so ports never move back and forth.
+/// A busy node gives ports to another only if it has at least this many times as many. With 3, it
+/// still has at least as many as the other afterwards, so ports never move back and forth.
 const FAIR_RATIO: u32 = 3;
 /// Ports count as coming back only if that takes at most this long. The kernel forgets a closed
 /// connection within three minutes, so a block that drains for longer has a long-lived connection.
@@ -46,6 +46,9 @@ struct Share {
     granted: u32,
     /// The number of ports that the node should have at least.
     needed: u32,
+    /// The number of the node's ports that do not count as idle. It is higher than `needed`, so
+    /// that a demand which goes up and down does not move ports each time.
+    not_idle: u32,
     /// False if the node's ports cannot change, or have already changed in this round.
     can_change: bool,
 }
@@ -55,7 +58,8 @@ pub struct Balance<'a> {
     now_ms: u64,
     shares: Vec<Share>,
     pool: Pool,
-    /// The ports that are free or will be soon, less those that nodes in this round wait for.
+    /// The number of ports that are free or soon will be, minus those promised to waiting nodes in
+    /// this round.
     supply: i64,
     changes: Vec<EgressChange>,
 }
@@ -65,6 +69,12 @@ pub fn can_halve(ports: u32) -> bool {
     ports / 2 >= PORTS_PER_NODE_MIN
 }
 
+/// Returns true if the block has been draining for so long that it must have a long-lived
+/// connection. `now_ms` is the ledger time.
+pub fn is_stuck(block: &PortBlock, now_ms: u64) -> bool {
+    matches!(block.state, BlockState::Draining { since_ms, .. } if now_ms >= since_ms + RETURNS_WITHIN_MS)
+}
+
 impl<'a> Balance<'a> {
     /// Prepares a round. `now_ms` is the ledger time.
     pub fn new(egress: &'a Egress, holders: Vec<Holder>, now_ms: u64) -> Self {
@@ -72,10 +82,12 @@ impl<'a> Balance<'a> {
             let own = egress.granted().filter(|block| block.node == holder.node);
             let granted = own.map(|block| block.ports.size()).sum();
             let wanted = holder.wanted.unwrap_or(granted);
+            let floor = IDLE_PORTS.min(egress.spec.ports_per_node);
             Share {
                 node: holder.node,
                 granted,
-                needed: wanted.max(IDLE_PORTS.min(egress.spec.ports_per_node)),
+                needed: wanted.max(floor),
+                not_idle: wanted.saturating_add(wanted.min(RESERVE)).max(floor),
                 can_change: holder.is_resizable,
             }
         });
@@ -102,7 +114,7 @@ impl<'a> Balance<'a> {
         for place in 0..newcomers {
             self.grant_first_block(place, (newcomers - place) as u32);
         }
-        self.refill_reserve();
+        self.refill_reserve(self.changes.len() < newcomers);
         for place in newcomers..self.shares.len() {
             let share = &self.shares[place];
             if share.can_change && share.granted < share.needed {
@@ -119,7 +131,7 @@ impl<'a> Balance<'a> {
     fn returning(&self, block: &PortBlock) -> u32 {
         let is_soon = match block.state {
             BlockState::Granted => false,
-            BlockState::Draining { since_ms, .. } => self.now_ms < since_ms + RETURNS_WITHIN_MS,
+            BlockState::Draining { .. } => !is_stuck(block, self.now_ms),
             // A node that is silent may never confirm that it has stopped.
             BlockState::Revoked | BlockState::Drained => {
                 self.shares.iter().any(|share| share.node == block.node)
@@ -134,8 +146,9 @@ impl<'a> Balance<'a> {
     /// Gives a node its first block. `waiting` counts this node and the others that still need one.
     fn grant_first_block(&mut self, place: usize, waiting: u32) {
         let free = self.pool.size();
-        // Each of the three terms applies to a lower level of free ports. They shrink quickly, so
-        // that dozens of nodes can start before any block has drained.
+        // Share the ports above the reserve equally. If there are none, share half of the reserve's
+        // upper half. After that, give each node at most 1/32 of the rest, so that dozens of nodes
+        // can start before any block has drained.
         let affordable = (free.saturating_sub(RESERVE) / waiting)
             .max(free.saturating_sub(RESERVE / 2) / (2 * waiting))
             .max(free.min(RESERVE / 2) / (2 * waiting).max(32))
@@ -150,10 +163,18 @@ impl<'a> Balance<'a> {
         }
     }
 
-    /// Makes nodes drain ports if the reserve is short. Busy nodes do so only for its first half.
-    fn refill_reserve(&mut self) {
+    /// Drains idle ports until the reserve is full. Ports in use are drained only until it is half
+    /// full, and a node keeps up to 2,016 of those unless a new node has got no block.
+    fn refill_reserve(&mut self, is_node_waiting: bool) {
         self.reclaim_idle(RESERVE);
-        self.reclaim(RESERVE / 2, |share| share.granted / 2);
+        self.reclaim(RESERVE / 2, |share| {
+            let kept = if is_node_waiting {
+                0
+            } else {
+                share.needed.min(PORTS_PER_NODE)
+            };
+            share.granted.saturating_sub(kept).min(share.granted / 2)
+        });
     }
 
     /// Doubles the ports of a node that runs short, or makes other nodes drain some for it.
@@ -219,15 +240,15 @@ impl<'a> Balance<'a> {
 
     /// Makes nodes drain ports that they do not need, until the supply reaches `goal`.
     fn reclaim_idle(&mut self, goal: u32) {
-        // If one node has most of the ports, the first blocks of the others would add little to
-        // that. So they keep those blocks, which protect them against a sudden burst.
+        // If one node holds more than half of all ports, draining the others' first blocks would
+        // gain it little. So they keep 2,016 ports for sudden bursts.
         let has_dominant_node = self
             .shares
             .iter()
             .any(|share| share.granted > EGRESS_PORTS / 2);
         let kept = if has_dominant_node { PORTS_PER_NODE } else { 0 };
         self.reclaim(goal, |share| {
-            let idle = share.granted.saturating_sub(share.needed.max(kept));
+            let idle = share.granted.saturating_sub(share.not_idle.max(kept));
             // Ignore a small surplus, which would only split the node's blocks into many pieces.
             if idle >= share.granted / 4 {
                 idle.min(share.granted / 2)

@@ -1,8 +1,7 @@
 //! Explains why an egress claim has few ports left for new nodes, and what the user can do. This
 //! module does no I/O.
 
-use super::balance::{RESERVE, can_halve};
-use super::merged;
+use super::balance::{RESERVE, can_halve, is_stuck};
 use crate::egress::claim::ClaimPlanner;
 use berth_domain::id::NodeId;
 use berth_domain::row::{EGRESS_PORTS, PortBlock};
@@ -18,7 +17,8 @@ const NAMED_MAX: usize = 5;
 impl ClaimPlanner<'_> {
     /// Returns a warning if few ports are left, and the leader cannot take enough back by itself.
     pub(in crate::egress::claim) fn shortage(&self) -> Option<String> {
-        let granted = total(self.egress.granted());
+        let in_use = self.egress.blocks.iter().filter(|block| block.is_in_use());
+        let kept = total(in_use.filter(|block| !self.is_returning(block)));
         let of_dead_nodes = total(self.held().filter(|block| self.is_dead(block.node)));
         let fixed = total(
             self.egress
@@ -28,7 +28,8 @@ impl ClaimPlanner<'_> {
         let held = total(self.held());
         let is_low = of_dead_nodes > 0 && held * 5 >= EGRESS_PORTS * 4
             || fixed * 5 >= EGRESS_PORTS * 4
-            || EGRESS_PORTS - granted < RESERVE / 2 && !self.can_take_ports_back();
+            || EGRESS_PORTS - kept < RESERVE / 2 && !self.can_take_ports_back()
+            || EGRESS_PORTS - held < RESERVE / 2 && self.is_draining_in_vain();
         is_low.then(|| {
             format!(
                 "nodes hold {held} of the {EGRESS_PORTS} ports of egress claim {}, and a pod on a node that gets none cannot start; {}",
@@ -38,21 +39,31 @@ impl ClaimPlanner<'_> {
         })
     }
 
-    /// Returns true if a node without ports would wait for some in vain.
+    /// Returns true if no ports are free, and none will become free without an administrator.
     pub(in crate::egress::claim) fn is_exhausted(&self) -> bool {
-        let is_returning = |block: &PortBlock| {
-            block.awaits_confirmation() && !self.is_dead(block.node)
-                || block.is_draining() && self.is_connected(block.node)
-        };
         let has_free_block = if self.input.ledger.version() < V12 {
             self.egress.free_ports(NodeId(0), u64::MAX).is_some()
         } else {
             let free = self.egress.free_ranges(u64::MAX);
             free.iter().any(|ports| ports.is_valid_block())
         };
-        !has_free_block
-            && !self.egress.blocks.iter().any(is_returning)
-            && !self.can_take_ports_back()
+        let may_get_some =
+            self.held().any(|block| self.is_returning(block)) || self.can_take_ports_back();
+        !has_free_block && (!may_get_some || self.is_draining_in_vain())
+    }
+
+    fn is_returning(&self, block: &PortBlock) -> bool {
+        let is_draining = block.is_draining() && !is_stuck(block, self.input.ledger_ms);
+        (is_draining || block.awaits_confirmation()) && !self.is_dead(block.node)
+    }
+
+    /// Returns true if long-lived connections have kept so many ports from draining that more
+    /// draining is unlikely to help.
+    fn is_draining_in_vain(&self) -> bool {
+        let stuck = self
+            .held()
+            .filter(|block| is_stuck(block, self.input.ledger_ms));
+        total(stuck) >= RESERVE / 2
     }
 
     /// Returns the advice for a claim that has few ports left.
@@ -73,7 +84,8 @@ impl ClaimPlanner<'_> {
 
     fn dead_node_remedy(&self, node: NodeId) -> Option<String> {
         let name = self.name(node)?;
-        let own = merged(self.held().filter(|block| block.node == node)).into_iter();
+        let own =
+            PortBlock::merge_adjacent(self.held().filter(|block| block.node == node)).into_iter();
         let mut ranges = Vec::from_iter(own.map(|block| block.ports.to_string()));
         if ranges.len() > NAMED_MAX {
             let more = ranges.split_off(NAMED_MAX).len();

@@ -2,7 +2,7 @@
 
 use berth_domain::row::{PORTS_PER_NODE_MIN, PortRange};
 
-/// The port after the last one that a growing node gets by preference.
+/// The exclusive upper end of the range from which growing nodes get ports first.
 ///
 /// Linux gives connections source ports from 32,768 to 60,999, and a connection keeps its port if
 /// its node holds that port. So further blocks are taken downwards from just above that range. This
