@@ -20,7 +20,7 @@ use super::routes::office;
 use crate::faults::is_reported;
 
 const HOST_PORT: u16 = 8_443;
-const DMZ_ROUTER: [&str; 2] = ["198.51.100.1", "fd00:51::1"];
+pub const DMZ_ROUTER: [&str; 2] = ["198.51.100.1", "fd00:51::1"];
 
 fn nft(host: &Namespace, rules: &str) {
     host.inside(|| run("nft", &[rules]));
@@ -36,7 +36,8 @@ pub fn make_firewall(router: &Namespace) {
     );
 }
 
-fn plug_into_dmz(world: &World, host: &Namespace, link: &str, number: u8) {
+/// Gives a host a second card on the switch's bridge "dmz". Its port there is "dmzNUMBER".
+pub fn plug_into_dmz(world: &World, host: &Namespace, link: &str, number: u8) {
     sysctl(
         host,
         "ipv6/conf/default/accept_dad=0 ipv4/conf/default/rp_filter=1",
