@@ -215,9 +215,9 @@ fn ports_that_never_drain_are_reported() {
                 .any(|block| contains(block, *port))
         })
         .collect();
-    (1..40).for_each(|at| cluster.start_pod(at));
-    for agent in &mut cluster.agents[1..] {
-        agent.wanted_ports = 1_008;
+    for at in 1..40 {
+        cluster.start_pod(at);
+        cluster.round();
     }
     (0..3).for_each(|_| cluster.round());
     assert_eq!(cluster.status().shortage, None);

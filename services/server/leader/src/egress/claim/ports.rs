@@ -127,7 +127,12 @@ impl<'a> ClaimPlanner<'a> {
     /// Returns true if some nodes can announce the address, but only with agents that know one
     /// block for each node.
     fn are_all_candidates_old(&self) -> bool {
-        let requests = self.input.reports.values().map(|report| &report.request);
+        let connected = self
+            .input
+            .reports
+            .iter()
+            .filter(|(node, _)| self.is_connected(**node));
+        let requests = connected.map(|(_, report)| &report.request);
         let mut able = requests
             .filter(|request| request.can_announce.contains(&self.shared.claim))
             .peekable();
