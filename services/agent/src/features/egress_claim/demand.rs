@@ -33,6 +33,9 @@ const PAUSE_FACTOR: u32 = 4;
 /// How long the ports must stay nearly full before that is reported. The leader normally grants
 /// more within a second.
 const LOW_AFTER: Duration = Duration::from_secs(10);
+/// How long the node keeps asking for a number of ports. A burst pauses when it runs out of ports,
+/// and the leader must not take that pause for the burst's end.
+const PEAK_KEPT_FOR: Duration = Duration::from_secs(4);
 
 /// The results of the latest measurement.
 #[derive(Default)]
@@ -48,6 +51,10 @@ struct Meter {
     new_connections: NewConnections,
     /// The number of connections that each claim has got since the last census.
     uncounted: BTreeMap<String, u64>,
+    /// When the first of those connections was noticed.
+    uncounted_since: Option<Instant>,
+    /// For each claim, the highest recent number of wanted ports, and when it was computed.
+    peaks: BTreeMap<String, (u32, Instant)>,
     /// The blocks that were closed at the last census.
     closed_blocks: Vec<PortBlock>,
     /// When the last census ended, and how long it took.
@@ -122,12 +129,20 @@ impl Meter {
             }
             let uncounted = self.uncounted.entry(claim.name.clone()).or_default();
             *uncounted += self.new_connections.count(place);
+            if *uncounted > 0 {
+                self.uncounted_since.get_or_insert_with(Instant::now);
+            }
             let censuses = egress.usage.censuses.lock();
             let census = censuses.get(&claim.name);
             let used = census.map_or(0, |census| census.used);
             is_urgent |= census.is_none();
             is_urgent |= *uncounted * 2 > open_ports(claim).saturating_sub(used).into();
-            is_in_use |= *uncounted > 0 || used > 0;
+            is_in_use |= *uncounted > 0
+                || used > 0
+                || self
+                    .peaks
+                    .get(&claim.name)
+                    .is_some_and(|(ports, _)| *ports > 0);
         }
         self.last.is_none_or(|(ended_at, took)| {
             let waited = ended_at.elapsed();
@@ -145,6 +160,9 @@ impl Meter {
         let claims = egress.decode(&orders);
         let censuses = count(&claims)?;
         self.uncounted.clear();
+        let noticed_at = self.uncounted_since.take().unwrap_or(begun_at);
+        let growth_time = begun_at.duration_since(noticed_at) + POLL_EVERY;
+        self.peaks.retain(|_, (_, at)| at.elapsed() < PEAK_KEPT_FOR);
         self.last = Some((Instant::now(), begun_at.elapsed()));
 
         let mut routes = egress.routes.lock();
@@ -159,9 +177,12 @@ impl Meter {
             let census = censuses.get(&assignment.claim)?;
             let previous = previous.get(&assignment.claim).unwrap_or(census);
             let closed = assignment.closed_blocks.iter().filter(|_| is_current);
+            let wanted = (census.wanted_ports(previous, growth_time), begun_at);
+            let peak = self.peaks.entry(assignment.claim.clone()).or_insert(wanted);
+            *peak = wanted.max(*peak);
             Some(PortDemand {
                 claim: assignment.claim.clone(),
-                wanted_ports: census.wanted_ports(previous),
+                wanted_ports: peak.0,
                 empty_blocks: closed
                     .flat_map(|block| empty_parts(census, block))
                     .collect(),

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use berth_datapath::egress_claim::Translation;
 
@@ -19,6 +20,14 @@ const WANTED_MIN: u32 = 63;
 /// Up to this many used ports, a node asks for twice its use. Above it, the node asks for a smaller
 /// margin, to leave ports for other nodes.
 const DOUBLED_UP_TO: u32 = 8_064;
+
+/// If the use has grown by this many ports, the node expects it to go on at the same rate for
+/// `LOOK_AHEAD`.
+///
+/// A very busy node then gets its ports at once, instead of filling each block first. A filled
+/// block causes delays for a minute, because the server still has its ports in TIME_WAIT.
+const FAST_GROWTH_PORTS: u32 = 500;
+const LOOK_AHEAD: Duration = Duration::from_secs(10);
 
 /// A protocol and a destination. Each has all the source ports to itself.
 type Target = (u8, SocketAddr);
@@ -66,15 +75,21 @@ impl Counter {
 }
 
 impl Census {
-    /// Returns the number of ports that the node should have. Estimates the next use by adding the
-    /// growth since the `previous` census, and returns that estimate plus a margin.
+    /// Returns the number of ports that the node should have. Estimates the next use from the
+    /// growth since the `previous` census, which took `growth_time`, and adds a margin.
     ///
     /// The result is rounded up in large steps, so that the report to the leader rarely changes.
-    pub fn wanted_ports(&self, previous: &Self) -> u32 {
+    pub fn wanted_ports(&self, previous: &Self, growth_time: Duration) -> u32 {
         if self.used == 0 {
             return 0;
         }
-        let expected = self.used + self.used.saturating_sub(previous.used);
+        let growth = self.used.saturating_sub(previous.used);
+        let repetitions = if growth >= FAST_GROWTH_PORTS {
+            (LOOK_AHEAD.as_millis() / growth_time.as_millis().max(1)).max(1) as u32
+        } else {
+            1
+        };
+        let expected = self.used + (growth * repetitions).min(u16::MAX.into());
         if expected > DOUBLED_UP_TO {
             let spare = DOUBLED_UP_TO.max(expected / 2);
             return (expected + spare).next_multiple_of(DOUBLED_UP_TO / 2);
@@ -145,14 +160,16 @@ mod tests {
     /// the use grows. Connections to several destinations do not add up (control).
     #[test]
     fn a_node_wants_room_for_its_busiest_destination() {
-        let steady = |census: Census| census.wanted_ports(&census);
+        let steady = |census: Census| census.wanted_ports(&census, LOOK_AHEAD);
         assert_eq!(steady(census(1_024..2_032, 80..=89)), 2_016);
         assert_eq!(steady(census(1_024..2_033, 80..=80)), 4_032);
         assert_eq!(steady(census(1_024..21_024, 80..=80)), 32_256);
         let sudden = census(1_024..2_033, 80..=80);
-        assert_eq!(sudden.wanted_ports(&Census::default()), 8_064);
+        let grown_in = |time| sudden.wanted_ports(&Census::default(), time);
+        assert_eq!(grown_in(LOOK_AHEAD), 8_064);
+        assert_eq!(grown_in(Duration::from_millis(250)), 64_512);
         assert_eq!(sudden.free_eighths(&(1_024..=3_039)), 4);
-        assert_eq!(Census::default().wanted_ports(&sudden), 0);
+        assert_eq!(Census::default().wanted_ports(&sudden, LOOK_AHEAD), 0);
     }
 
     /// Promise: only parts without a connection are offered back, and no piece is too small to be a

@@ -11,7 +11,7 @@
 
 mod pool;
 
-use self::pool::{Pool, first_ports, last_ports};
+use self::pool::{Pool, first_ports, is_ephemeral, last_ports};
 use berth_domain::command::EgressChange;
 use berth_domain::id::NodeId;
 use berth_domain::row::{
@@ -269,9 +269,9 @@ impl<'a> Balance<'a> {
             let node = share.node;
             let size = offer(share).min(lacking.max(IDLE_PORTS));
             let own = self.egress.granted().filter(|block| block.node == node);
-            let largest = own.max_by_key(|block| block.ports.size());
+            let best = own.max_by_key(|block| (!is_ephemeral(block.ports), block.ports.size()));
             if share.can_change
-                && let Some(ports) = largest.and_then(|block| last_ports(block.ports, size))
+                && let Some(ports) = best.and_then(|block| last_ports(block.ports, size))
                 && ports.size() < share.granted
             {
                 self.supply += i64::from(ports.size());

@@ -2,11 +2,16 @@
 
 use berth_domain::row::{PORTS_PER_NODE_MIN, PortRange};
 
+/// The source ports that Linux gives connections by default.
+const EPHEMERAL: PortRange = PortRange {
+    first: 32_768,
+    last: 60_999,
+};
 /// The exclusive upper end of the range from which growing nodes get ports first.
 ///
-/// Linux gives connections source ports from 32,768 to 60,999, and a connection keeps its port if
-/// its node holds that port. So further blocks are taken downwards from just above that range. This
-/// value is a multiple of the default block size away from the first port, so no gaps remain.
+/// A connection keeps the pod's source port if its node holds that port. So further blocks are
+/// taken downwards from just above `EPHEMERAL`. This value is a multiple of the default block
+/// size away from the first port, so no gaps remain.
 const EPHEMERAL_END: u32 = 61_504;
 
 /// The free ranges of ports, in ascending order. Each is large enough for a block.
@@ -55,6 +60,12 @@ impl Pool {
         );
         taken
     }
+}
+
+/// Returns true if pods use some of these ports as their own source ports. A busy node gives such
+/// ports up last.
+pub fn is_ephemeral(ports: PortRange) -> bool {
+    ports.overlaps(EPHEMERAL)
 }
 
 /// Returns the first `size` ports of the range. See [`cut_size`] for the exceptions.
