@@ -27,7 +27,6 @@ const PORTS_PER_SLOT: u32 = 32;
 const MASK: u32 = 0xfff0_1000;
 const DISPATCH_CHAIN: &str = "dispatch";
 const OUTGOING_CHAIN: &str = "outgoing";
-const UNMARK_REPLY_CHAIN: &str = "unmark_reply";
 
 pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-egress-ip")
@@ -78,21 +77,29 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet
     let mut table = Table::empty(id());
     let mut untrack = Vec::new();
     let mut dispatch = Vec::new();
+    let mut drop_unmarked = Vec::new();
     let mut unmark = Vec::new();
     for (place, claim) in claims.iter().enumerate() {
         for &address in &claim.addresses {
             let is_ipv6 = address.is_ipv6();
             let name = name_prefix(place, is_ipv6);
-            let to_address = |chain: &str| {
-                let destination = Step::destination(address.into());
-                Rule::from([Step::family(is_ipv6), destination, goto(chain)])
+            let to_address = |then: &[Step]| {
+                let matches = [Step::family(is_ipv6), Step::destination(address.into())];
+                Rule::from([&matches, then].concat())
             };
             let arrival = arrival_chain(claim, &name, is_ipv6);
-            untrack.push(to_address(&arrival.name));
+            untrack.push(to_address(&[goto(&arrival.name)]));
             table.chains.push(arrival);
-            dispatch.push(to_address(&name));
+            dispatch.push(to_address(&[goto(&name)]));
             add_dispatch(&mut table, claim, &name, is_ipv6);
-            unmark.push(to_address(UNMARK_REPLY_CHAIN));
+            // Drop a packet for an egress address if it has no mark. Such a packet either belongs
+            // to no connection, or has a port that no node owns.
+            drop_unmarked.push(to_address(&[
+                !Field::Mark.has_any(MASK),
+                Step::Count,
+                Step::Drop,
+            ]));
+            unmark.push(to_address(&[Step::RemoveMark(MASK)]));
         }
     }
     if untrack.is_empty() {
@@ -114,24 +121,18 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet
         ]));
     }
     unmark.extend(outgoing_slots.into_iter().map(remove_mark));
-    // Drop a packet for an egress address if it has no mark. Such a packet either belongs to no
-    // connection, or has a port that no node owns.
-    let unmark_reply = vec![
-        Rule::from([
-            Field::Mark.has_any(MASK),
-            Step::RemoveMark(MASK),
-            Step::Accept,
-        ]),
-        Rule::from([Step::Count, Step::Drop]),
-    ];
     // Set the mark just before routing and clear it right afterwards, so that other programs'
     // chains never see it.
+    //
+    // While the kernel replaces this table, a packet passes both its old and its new chains. So all
+    // checks for the mark must have an earlier priority than all chains that clear it. Release
+    // 0.8.0 does both at -1000.
     table.chains.extend([
         Chain::filter("untrack", Hook::Prerouting, -300, untrack),
         Chain::filter("mark_route", Hook::Prerouting, 1000, mark),
         Chain::regular(DISPATCH_CHAIN, dispatch),
-        Chain::filter("unmark", Hook::Forward, -1000, unmark),
-        Chain::regular(UNMARK_REPLY_CHAIN, unmark_reply),
+        Chain::filter("drop_unmarked", Hook::Forward, -1001, drop_unmarked),
+        Chain::filter("unmark", Hook::Forward, -999, unmark),
     ]);
     table
 }
