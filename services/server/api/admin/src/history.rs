@@ -264,7 +264,11 @@ pub(super) async fn state(
     let since_revision = then.since_revision.0;
     let revision = then.revision.0;
     let on = then.allocation.as_ref().map(|allocation| allocation.node);
-    let (mut allocation, mut claim, is_gone) = service
+    let held_for = match then.state {
+        Some(AddressState::Held { claim, .. }) => Some(claim),
+        _ => None,
+    };
+    let (mut allocation, mut claim, is_gone, is_claim_gone) = service
         .backend
         .reads
         .read_stale(move |ledger, _| {
@@ -273,6 +277,7 @@ pub(super) async fn state(
                 allocation.map(|allocation| view::allocation(ledger, allocation)),
                 view::claim_of(ledger, then.state.as_ref(), allocation),
                 on.is_some_and(|node| ledger.node(node).is_none()),
+                held_for.is_some_and(|claim| ledger.claim(claim).is_none()),
             )
         })
         .await?;
@@ -280,6 +285,14 @@ pub(super) async fn state(
     // moves it. So look up its claim separately.
     if [v1::AddressState::Reserved, v1::AddressState::Releasing].contains(&state) {
         claim = holdings::claim_at(service, address, at.unwrap_or_else(now_wall_ms)).await?;
+    }
+    // The ledger no longer has the name of a deleted claim. For an egress claim we need that name,
+    // because it shows that pods shared the address.
+    if is_claim_gone {
+        let name = holdings::claim_at(service, address, at.unwrap_or_else(now_wall_ms)).await?;
+        if v1::is_egress_claim(&name) {
+            claim = name;
+        }
     }
     if is_gone && let (Some(allocation), Some(node)) = (&mut allocation, on) {
         let names = reader.node_names(BTreeSet::from([node])).await?;
