@@ -52,7 +52,7 @@ struct Rules {
     /// The IP families in which a pod is selected: `true` for IPv6 and `false` for IPv4.
     families: BTreeSet<bool>,
     translations: Vec<Rule>,
-    /// The guard's rules that accept translated packets, if their position does not matter.
+    /// Accept rules for claims that share no pod with an older claim, and so can run first.
     shortcuts: Vec<Rule>,
     /// The guard's rules that judge the packets of selected pods.
     checks: Vec<Rule>,
@@ -124,10 +124,12 @@ impl EgressNat {
             let was_translated =
                 former.contains(&seen_as.ip()) && connection.source != seen_as.ip();
             match self.claims_of(connection, &covered).next() {
-                // Until the node has ports, the guard stops the pod's untranslated connections, but
-                // they are not ended. The other nodes may not have reported their addresses yet.
+                // Do not end untranslated connections before the node has ports. Their destination
+                // may be a node address that has not been reported yet, and the guard drops their
+                // packets meanwhile.
                 Some(claim) => !fits(claim) && (was_translated || !claim.ports.own.is_empty()),
-                // Keep a working connection to a host that counts as connected now.
+                // Keep an answered, translated connection even if its destination has since become
+                // directly connected.
                 None => {
                     was_translated
                         && !(connection.is_answered

@@ -11,26 +11,35 @@ use ipnet::IpNet;
 
 use crate::features::Parts;
 use crate::pods::record;
-use crate::runner::{Reconciler, USUAL_INTERVAL};
+use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
 /// The maximum number of addresses, and of networks, in one report to the leader.
 const REPORTED_MAX: usize = 256;
 
 /// Creates the reconciler that follows the node's addresses and routes.
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
-    let reconciler = Reconciler::new("report the node's addresses for egress claims", |round| {
+    let task = "report the node's addresses for egress claims";
+    let mut has_links = false;
+    let reconciler = Reconciler::new(task, move |round| {
         let claims = parts.egress_claims.claims();
         round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
         if claims.is_empty() {
+            has_links = false;
             return Ok(());
         }
-        read_links(parts)?;
+        // A signal means new assignments from the leader. They are frequent and do not change the
+        // links, and reading a large routing table is expensive.
+        if !has_links || !matches!(round.cause, Cause::Signal) {
+            let read = read_links(parts);
+            has_links = read.is_ok();
+            read?;
+        }
         let addresses = further_addresses(parts, &claims);
         match addresses.get(REPORTED_MAX) {
             Some(address) if is_covered(&allowed_hosts(&claims), *address) => {
                 Err(Error::Config(format!(
                     "the node has {} further addresses, but only {REPORTED_MAX} can be reported, so selected pods on other nodes get no \
-                     answer from the others, such as {address}; add their networks to spec.egress.except of the IPClaims",
+                     answer from the remaining addresses, such as {address}; add their networks to spec.egress.except of the IPClaims",
                     addresses.len()
                 )))
             }

@@ -12,6 +12,9 @@ use crate::kernel::{IPVS_LINK, Kernel, Link};
 use crate::pods::egress_nat::is_link_local;
 use crate::{Error, Host, Settings, Uplink};
 
+/// How many hosts at each end of a network are tried, to find one without a route of its own.
+const SAMPLES: usize = 8;
+
 /// The node's links that have an address, except Berth's own and kube-proxy's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLinks {
@@ -45,15 +48,18 @@ impl NodeLinks {
             }
         }
         // Most nodes have only the uplink, and then their routes do not matter.
+        let kernel = &mut Kernel::open()?;
         let routes = if own.len() > 1 {
-            read_routes(&own)?
+            read_routes(kernel, &own)?
         } else {
             Vec::new()
         };
         let links = own.iter().map(|(link, networks)| NodeLink {
             name: link.name.clone(),
             addresses: networks.iter().map(IpNet::addr).collect(),
-            connected: connected(link, networks, &routes),
+            connected: connected(link, networks, &routes, |to, part| {
+                is_bypassed(kernel, &own, to, part)
+            }),
         });
         Ok(Self {
             links: links.collect(),
@@ -71,11 +77,9 @@ impl NodeLinks {
         addresses.copied().collect()
     }
 
-    /// Returns the networks that are directly connected to the links which have nothing to do with
-    /// an egress claim.
-    ///
-    /// That leaves out the uplink, the link called `interface`, and each link on which one of
-    /// `neighbours` is. The caller passes the claim's addresses and routers there.
+    /// Returns the networks directly connected to the node's other links. It skips the uplink,
+    /// `interface`, and any link whose networks contain an uplink address or one of `neighbours`
+    /// (the claim's addresses, routers and BGP peers).
     pub fn other_networks(&self, interface: Option<&str>, neighbours: &[IpAddr]) -> Vec<IpNet> {
         let is_other = |link: &&NodeLink| {
             let mut hosts = neighbours.iter().chain(&self.uplink_addresses);
@@ -90,8 +94,7 @@ impl NodeLinks {
 
 /// Returns the main table's routes that lead directly to a network on one of the links, and all
 /// routes within those networks. The rest is not kept, because a node may have a million routes.
-fn read_routes(links: &[(&Link, Vec<IpNet>)]) -> Result<Vec<Paths>, Error> {
-    let kernel = &mut Kernel::open()?;
+fn read_routes(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)]) -> Result<Vec<Paths>, Error> {
     // An IPv6 address with the prefix length 128 has a route of its own, which leads to no host.
     let addresses = links.iter().flat_map(|(_, networks)| networks);
     let own = BTreeSet::from_iter(addresses.map(|network| IpNet::from(network.addr())));
@@ -111,22 +114,46 @@ fn is_direct(route: &Paths, link: &Link, networks: &[IpNet]) -> bool {
     let mut hops = route.hops.iter();
     // The routes of a VPN name no gateway, although the other end of the tunnel is one. So only the
     // network of the link's own address counts there.
-    hops.any(|hop| hop.link == link.index && hop.gateway.is_none())
+    hops.any(|hop| hop.link == link.index)
+        && route.hops.iter().all(|hop| hop.gateway.is_none())
         && route.to.prefix_len() > 0
         && !is_link_local(route.to.addr())
         && (!link.lacks_arp || networks.iter().any(|own| own.trunc() == route.to))
 }
 
+/// Returns true if the kernel does not use the direct route to the network `to` for the hosts in
+/// `part` of that network. Another route may have a lower metric, or the kernel may ignore the
+/// routes of a link without a carrier.
+fn is_bypassed(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)], to: IpNet, part: IpNet) -> bool {
+    let hosts = part.hosts();
+    let samples = hosts.take(SAMPLES).chain(hosts.rev().take(SAMPLES));
+    let mut routes = samples.filter_map(|host| kernel.paths_to(host, None));
+    // A more specific route, such as that to the node's own address, says nothing about the others.
+    let chosen = routes.find(|route| route.to.prefix_len() <= to.prefix_len());
+    chosen.is_some_and(|route| {
+        let mut links = links.iter();
+        route.to != to || !links.any(|(link, networks)| is_direct(&route, link, networks))
+    })
+}
+
 /// Returns the hosts that the node reaches on `link` without a gateway. A more specific route takes
-/// its hosts out of a network, as it does in the kernel.
-fn connected(link: &Link, networks: &[IpNet], routes: &[Paths]) -> Vec<IpNet> {
+/// its hosts out of a network, as it does in the kernel. Each remaining part is left out too if
+/// `is_bypassed` returns true for the network and that part.
+fn connected(
+    link: &Link,
+    networks: &[IpNet],
+    routes: &[Paths],
+    mut is_bypassed: impl FnMut(IpNet, IpNet) -> bool,
+) -> Vec<IpNet> {
     let (direct, others): (Vec<_>, Vec<_>) = routes
         .iter()
         .partition(|route| is_direct(route, link, networks));
     let parts = direct.iter().flat_map(|route| {
         let inside = others.iter().map(|other| other.to);
         let narrower = inside.filter(|to| to.prefix_len() > route.to.prefix_len());
-        subtract(&[route.to], &Vec::from_iter(narrower))
+        let mut parts = subtract(&[route.to], &Vec::from_iter(narrower));
+        parts.retain(|part| !is_bypassed(route.to, *part));
+        parts
     });
     IpNet::aggregate(&parts.collect())
 }
@@ -163,7 +190,7 @@ mod tests {
                 lacks_arp,
                 ..Link::default()
             };
-            connected(&link, &[parse("10.20.0.11/24")], &routes)
+            connected(&link, &[parse("10.20.0.11/24")], &routes, |_, _| false)
         };
         assert_eq!(found(true), ["10.20.0.0/25"].map(parse::<IpNet>));
         let on_ethernet = ["10.20.0.0/25", "10.30.0.0/24"];
@@ -171,9 +198,9 @@ mod tests {
     }
 
     /// Promise: the uplink, a second card in the uplink's network, and a link with the claim's
-    /// address, router or interface name are no other links.
+    /// address, router or interface name do not count as other links.
     #[test]
-    fn the_claims_links_are_no_other_links() {
+    fn the_claims_links_do_not_count_as_other_links() {
         let link = |name: &str, network: &str| NodeLink {
             name: name.into(),
             addresses: Vec::new(),
