@@ -9,8 +9,9 @@ use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::address::Family;
+use berth_domain::address::egress::Scope;
 use berth_domain::id::{ClaimIdentity, ClaimName};
-use berth_domain::row::{Claim, Egress};
+use berth_domain::row::{Claim, Egress, EgressSpec};
 use berthd_facts::Facts;
 use berthd_leader::Backend;
 use std::collections::BTreeMap;
@@ -42,11 +43,11 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             let older = selecting.entry(&pod.container_id).or_default();
             if let Some((first, _)) = older
                 .iter()
-                .find(|(_, other)| other.spec.overlaps(&egress.spec))
+                .find(|(_, other)| share_a_host(&other.spec, &egress.spec))
             {
                 let message = format!(
                     "egress claims {} and {name} both select the pod, and the first wins where their destinations overlap; narrow the \
-                     podSelector or the destinations of one",
+                     podSelector or the destinations of one, or list the shared destinations in its `except`",
                     first.name
                 );
                 let subject = Subject::pod(&name.cluster, &name.namespace, &pod.name);
@@ -69,6 +70,19 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         ));
     }
     found
+}
+
+/// Returns true if both egress claims cover some host.
+fn share_a_host(first: &EgressSpec, second: &EgressSpec) -> bool {
+    let hosts = |spec: &EgressSpec| {
+        let scope = Scope {
+            destinations: &spec.destinations,
+            except: &spec.except,
+            connected: &[],
+        };
+        scope.hosts()
+    };
+    !coverage::intersect(&hosts(first), &hosts(second)).is_empty()
 }
 
 fn subject(name: &ClaimName) -> Subject {
@@ -126,4 +140,21 @@ fn not_served(ledger: &Ledger, facts: &Facts, name: &ClaimName, egress: &Egress)
         }
     }
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: two claims do not overlap if each excepts the other's IP family. They do if both
+    /// except the same family (control).
+    #[test]
+    fn claims_of_different_families_do_not_overlap() {
+        let except = |network: &str| EgressSpec {
+            except: vec![network.parse().expect("a CIDR")],
+            ..EgressSpec::default()
+        };
+        assert!(!share_a_host(&except("::/0"), &except("0.0.0.0/0")));
+        assert!(share_a_host(&except("::/0"), &except("::/0")));
+    }
 }

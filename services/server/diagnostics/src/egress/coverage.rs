@@ -1,19 +1,22 @@
 //! Works out which hosts see which egress claim's address when a pod calls them. It starts from the
-//! configuration that the leader sends to the pod's node, and applies the same rule as that node.
+//! configuration that the pod's node has reported as applied, and uses the same rule as that node.
 
+use berth_domain::Ledger;
 use berth_domain::address::egress::{EVERYWHERE, Scope, subtract};
 use berth_domain::address::{AddressRange, merge, parse};
-use berth_domain::id::NodeId;
-use berth_proto::v1::EgressAssignment;
-use berthd_leader::egress::Plan;
+use berth_domain::row::Allocation;
+use berth_proto::v1::{EgressAssignment, SyncEgressRequest};
+use berthd_leader::egress::{EgressController, Verdict};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// The egress claims of one node, oldest first.
+/// The egress claims that one node has applied, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct NodeClaims {
     claims: Vec<EgressAssignment>,
     connected: Vec<IpNet>,
+    /// The addresses of all nodes. Calls to them are never translated.
+    nodes: Vec<IpNet>,
 }
 
 /// Divides the hosts outside the cluster among the egress claims that select one pod.
@@ -35,11 +38,40 @@ pub(crate) struct Share<'a> {
 }
 
 impl NodeClaims {
-    pub fn new(plan: &Plan, node: NodeId) -> Self {
-        Self {
-            claims: plan.node_config(node).unwrap_or_default().claims,
-            connected: networks(plan.node_networks.connected(node)),
+    /// Returns `None` if the report does not tell which rules are in the node's kernel.
+    pub fn from_report(ledger: &Ledger, report: &SyncEgressRequest) -> Option<Self> {
+        let applied = report.applied.as_ref()?;
+        // An agent reports revision 0 if it had to leave its earlier rules in place.
+        if applied.revision == 0 && !applied.claims.is_empty() {
+            return None;
         }
+        let endpoints = ledger.nodes().flat_map(|node| &node.endpoint);
+        let registered = endpoints.flat_map(|endpoint| endpoint.addresses.iter().copied());
+        let listed = applied.node_addresses.iter();
+        let further = listed.flat_map(|node| addresses(&node.addresses));
+        Some(Self {
+            claims: applied.claims.clone(),
+            connected: networks(&report.connected_networks),
+            nodes: registered.chain(further).map(IpNet::from).collect(),
+        })
+    }
+
+    /// Returns the claims on the node of the pod that has this allocation. Returns `None` if a
+    /// claim may select the pod, but the leader does not know what the node has applied.
+    pub fn for_pod(ledger: &Ledger, egress: &EgressController, row: &Allocation) -> Option<Self> {
+        let known = egress.read(|plan| match plan.node_networks.report(row.node) {
+            Some(report) => Self::from_report(ledger, report),
+            // Without a report from its node, a pod may start only if no claim selects it.
+            None => (plan.verdict(row.generation) == Verdict::Start).then(Self::default),
+        });
+        known.or_else(|| ledger.egress_claims().next().is_none().then(Self::default))
+    }
+
+    /// Returns true if the node applies the named claim to the pod with this container ID.
+    pub fn applies(&self, claim: &str, container_id: &str) -> bool {
+        let named = self.claims.iter().filter(|known| known.claim == claim);
+        let mut pods = named.flat_map(|known| &known.pods);
+        pods.any(|pod| pod.container_id == container_id)
     }
 
     /// Divides the hosts in `families` among the claims that select the pod with this container ID.
@@ -71,7 +103,10 @@ impl NodeClaims {
             };
             let covered = scope.hosts();
             connected.extend(subtract(&allowed.hosts(), &covered));
-            let hosts = intersect(&uncovered, &covered);
+            let mut hosts = intersect(&uncovered, &covered);
+            // Leave out a network that holds only nodes. The nodes within a larger network are not
+            // listed, because they would make every description very long.
+            hosts.retain(|network| !subtract(&[*network], &self.nodes).is_empty());
             uncovered = subtract(&uncovered, &hosts);
             shares.extend((!hosts.is_empty()).then_some(Share { claim, hosts }));
         }
@@ -168,7 +203,11 @@ mod tests {
     /// Describes each claim's hosts for the pod, and then the uncovered ones.
     fn described(claims: Vec<EgressAssignment>, pod: &str) -> Vec<String> {
         let connected = networks(&texts("10.20.0.0/24"));
-        let node = NodeClaims { claims, connected };
+        let node = NodeClaims {
+            claims,
+            connected,
+            nodes: networks(&texts("192.168.50.100/32")),
+        };
         let ipv4 = &EVERYWHERE[..1];
         let coverage = node.coverage(pod, ipv4);
         let shares = coverage.shares.iter();
@@ -203,5 +242,16 @@ mod tests {
             "wide: the hosts in 11.0.0.0/32 and 11.0.0.2-11.255.255.255"
         );
         assert_eq!(described(vec![all], "other"), ["outside hosts"]);
+    }
+
+    /// Promise: a claim does not cover a node's address, even if its destinations name it. It
+    /// covers another host in the same network (control).
+    #[test]
+    fn no_claim_covers_a_nodes_address() {
+        let named = claim("named", "192.168.50.100/32 192.168.50.50/32", "");
+        assert_eq!(
+            described(vec![named], "billing")[0],
+            "named: the hosts in 192.168.50.50/32"
+        );
     }
 }

@@ -41,8 +41,19 @@ pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<Str
             if pods.is_empty() {
                 continue;
             }
-            let on_node = backend.egress.read(|plan| NodeClaims::new(plan, *node));
+            let on_node = backend
+                .egress
+                .read(|plan| NodeClaims::from_report(ledger, plan.node_networks.report(*node)?))
+                .unwrap_or_default();
             for pod in pods {
+                if !on_node.applies(&name.to_string(), &pod.container_id) {
+                    sentences.push(format!(
+                        "Claim {name} selects pod {}, but node {} has not reported that it applies the claim; if that lasts, see \
+                         `berthctl check` and the agent's log.",
+                        pod.name, pod.node
+                    ));
+                    continue;
+                }
                 match describe_calls(&on_node, claim, pod) {
                     Some(calls) => sentences.push(format!(
                         "Pod {} calls {calls} (claim {name}), through {} of node {}.",

@@ -21,7 +21,8 @@ struct PodAddress<'a> {
     row: &'a Allocation,
     vswitch: &'a VSwitch,
     node: &'a Node,
-    egress_claims: &'a NodeClaims,
+    /// The egress claims on the pod's node, or `None` if they are not known.
+    egress_claims: Option<&'a NodeClaims>,
 }
 
 impl OutsideView<'_> {
@@ -39,14 +40,14 @@ impl OutsideView<'_> {
             else {
                 continue;
             };
-            let egress_claims = &egress.read(|plan| NodeClaims::new(plan, node.id));
+            let egress_claims = NodeClaims::for_pod(ledger, egress, row);
             for &address in &row.addresses {
                 all.extend(self.sentences(PodAddress {
                     address,
                     row,
                     vswitch,
                     node,
-                    egress_claims,
+                    egress_claims: egress_claims.as_ref(),
                 }));
             }
         }
@@ -89,6 +90,13 @@ impl OutsideView<'_> {
     /// Returns sentences that say which source address each outside host sees.
     fn sources(&self, pod: PodAddress<'_>, report: &OutsideReport) -> Vec<String> {
         let address = pod.address;
+        let Some(egress_claims) = pod.egress_claims else {
+            return vec![format!(
+                "How hosts outside the cluster see {address} is not known: node {} has not reported to this leader which egress claims \
+                 it applies; {IF_IT_LASTS}.",
+                pod.node.name
+            )];
+        };
         // Egress claims do not select the interfaces of a pod's further networks.
         let is_selectable = pod.row.key.is_of_cluster_network();
         let container_id = if is_selectable {
@@ -96,9 +104,7 @@ impl OutsideView<'_> {
         } else {
             ""
         };
-        let coverage = pod
-            .egress_claims
-            .coverage(container_id, &[family_of(address)]);
+        let coverage = egress_claims.coverage(container_id, &[family_of(address)]);
         let mut all = Vec::from_iter(
             coverage
                 .shares
@@ -225,7 +231,7 @@ impl OutsideView<'_> {
     }
 }
 
-/// Describes what the hosts see to which an egress claim applies.
+/// Describes the source address seen by hosts that an egress claim covers.
 fn seen_as_claim(pod: PodAddress<'_>, share: &Share<'_>) -> String {
     let address = pod.address;
     let node = &pod.node.name;
@@ -260,7 +266,7 @@ fn subject(hosts: &[IpNet], address: IpAddr) -> String {
     text
 }
 
-/// Describes what the hosts see to which no egress claim applies.
+/// Describes the source address seen by hosts that no egress claim covers.
 fn seen_as(pod: PodAddress<'_>, report: &OutsideReport, hosts: &[IpNet]) -> String {
     let address = pod.address;
     let outside = &pod.vswitch.outside;

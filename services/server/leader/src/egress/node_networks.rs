@@ -28,9 +28,14 @@ impl NodeNetworks {
         let mut lists = Lists::new();
         let mut silent = BTreeSet::new();
         for node in input.ledger.nodes() {
-            if let Some(report) = input.reports.get(&node.id) {
+            let report = input.reports.get(&node.id);
+            reports.extend(report.map(|report| (node.id, Arc::clone(&report.request))));
+            // A dead node's addresses may have moved to a host outside the cluster.
+            if input.ledger.open_session(node.id).is_none() && (input.is_out_of_service)(node) {
+                continue;
+            }
+            if let Some(report) = report {
                 lists.insert(node.name.as_str(), &report.request.node_addresses);
-                reports.insert(node.id, Arc::clone(&report.request));
             } else {
                 silent.insert(node.name.as_str());
             }
@@ -49,10 +54,10 @@ impl NodeNetworks {
         self.addresses.clone()
     }
 
-    /// Returns the CIDRs of the networks that the node's selected pods reach directly.
-    pub fn connected(&self, node: NodeId) -> &[String] {
-        let report = self.reports.get(&node);
-        report.map_or(&[], |report| &report.connected_networks)
+    /// Returns the node's latest report to this leader. It holds the configuration that the node
+    /// has applied, and the networks that its selected pods reach directly.
+    pub fn report(&self, node: NodeId) -> Option<&SyncEgressRequest> {
+        self.reports.get(&node).map(Arc::as_ref)
     }
 }
 
@@ -97,6 +102,12 @@ fn merge(lists: &Lists) -> Vec<NodeAddresses> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::egress::Report;
+    use berth_domain::Ledger;
+    use berth_domain::command::{Command, Header, RegisterNode};
+    use berth_domain::id::{ClusterId, InstanceType, NodeIdentity, NodeName, Zone};
+    use berthd_facts::Lookup;
+    use berthd_replica::versions::server_proposal;
 
     fn listed(node: &str, address: &str) -> NodeAddresses {
         NodeAddresses {
@@ -125,6 +136,53 @@ mod tests {
         let partial = config(3, Vec::new());
         let lists = last_known(["silent"].into(), vec![&old, &partial, &new]);
         assert_eq!(merge(&lists), [listed("silent", "10.0.0.2")]);
+    }
+
+    /// Promise: a node without a session loses its addresses once it is out of service. Until then
+    /// it keeps them (control).
+    #[test]
+    fn a_dead_node_loses_its_addresses() {
+        let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
+        let register = Command::RegisterNode(RegisterNode {
+            name: NodeName::new("dead").expect("a name"),
+            identity: NodeIdentity::new("i-1").expect("a name"),
+            zone: Zone::new("").expect("a name"),
+            instance_type: InstanceType::new("").expect("a name"),
+            eni_slots: 0,
+            addresses_per_eni: 0,
+            warm_target: 0,
+            pool: None,
+            joined: false,
+        });
+        let header = Header {
+            ledger_time_ms: 0,
+            wall_time_ms: 0,
+        };
+        ledger.apply(&header, vec![server_proposal("", register)]);
+        let report = Report {
+            request: Arc::new(SyncEgressRequest {
+                node_addresses: vec!["10.0.0.1".into()],
+                ..SyncEgressRequest::default()
+            }),
+            received_at_ms: 0,
+        };
+        let reports = [(ledger.nodes().next().expect("a node").id, report)].into();
+        let addresses = |is_out_of_service: bool| {
+            let input = Input {
+                ledger: &ledger,
+                reports: &reports,
+                began_ms: 0,
+                now_ms: 0,
+                ledger_ms: 0,
+                pod: &|_| Lookup::NoSource,
+                is_out_of_service: &|_| is_out_of_service,
+                is_outdated: &|_| false,
+                zone: &|_| None,
+            };
+            NodeNetworks::new(&input).addresses()
+        };
+        assert_eq!(addresses(true), []);
+        assert_eq!(addresses(false), [listed("dead", "10.0.0.1")]);
     }
 
     /// Promise: the list is bounded and has no address twice, and a node with too many addresses

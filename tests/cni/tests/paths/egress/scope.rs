@@ -65,6 +65,23 @@ fn sources(pod: &Namespace, host: &Namespace, to: [IpAddr; 2]) -> [IpAddr; 2] {
     to.map(|address| talk(pod, host, (address, PORT)))
 }
 
+/// Waits until `host` sees the source `wanted` at its address `to`, and then exchanges data with it.
+/// The wait only opens connections, because the change of source may cut an open one.
+fn wait_for_source(pod: &Namespace, host: &Namespace, to: IpAddr, wanted: IpAddr) {
+    until(&format!("{to} sees the source {wanted}"), || {
+        let (_client, server) = connect(pod, host, (to, PORT));
+        let peer = server.peer_addr();
+        peer.is_ok_and(|peer| peer.ip().to_canonical() == wanted)
+    });
+    assert_eq!(talk(pod, host, (to, PORT)), wanted);
+}
+
+fn wait_for_sources(pod: &Namespace, host: &Namespace, to: [IpAddr; 2], wanted: &[IpAddr]) {
+    for family in 0..2 {
+        wait_for_source(pod, host, to[family], wanted[family]);
+    }
+}
+
 fn texts(networks: &[&str]) -> Vec<String> {
     networks.iter().map(ToString::to_string).collect()
 }
@@ -126,13 +143,13 @@ fn only_calls_to_the_outside_are_translated() {
 
         // A newer claim gets only the hosts that the older one leaves out.
         let newer = kubernetes.set_egress("default/shop/egress=rest", spec());
-        until("the newer claim covers the excepted host", || {
-            sources(&billing, &neighbour, on_lan(50)) == newer[..]
-        });
+        wait_for_sources(&billing, &neighbour, on_lan(50), &newer);
         assert_eq!(seen_as(&world, &billing), shared);
-        let explained = explain(&world);
         let sentence = format!("The hosts in 192.168.50.50/32 see {}", newer[0]);
-        assert!(explained.contains(&sentence), "{explained}");
+        until("explain names the newer claim", || {
+            explain(&world).contains(&sentence)
+        });
+        let explained = explain(&world);
         assert!(!explained.contains("address of node"), "{explained}");
 
         drop(kubernetes);
@@ -146,9 +163,7 @@ fn only_calls_to_the_outside_are_translated() {
         let fact = pod(0, "billing", &[("app", SELECTED)]);
         let kubernetes = Kubernetes::start(&world, vec![fact]);
         kubernetes.set_egress(CLAIM, spec());
-        until("the node follows the new leader", || {
-            sources(&billing, &neighbour, on_lan(50)) == shared[..]
-        });
+        wait_for_sources(&billing, &neighbour, on_lan(50), &shared);
         assert_eq!(sources(&billing, &peer, on_lan(FLOATING)), own_on_lan);
         world.nodes[1].agent.signal(Signal::CONT);
 
@@ -160,9 +175,74 @@ fn only_calls_to_the_outside_are_translated() {
             &world.nodes[0].namespace,
             &format!("neigh flush to {floating}"),
         );
-        until("the former floating address is outside", || {
-            talk(&billing, &neighbour, (floating, PORT)) == shared[0]
-        });
+        wait_for_source(&billing, &neighbour, floating, shared[0]);
+    });
+}
+
+/// Promise: calls to a connected network get the claim's address if the kernel sends them through a
+/// gateway, because that route is preferred or the card has no carrier. A backup route through the
+/// gateway changes nothing (control).
+#[test]
+fn a_connected_network_behind_a_gateway_is_translated() {
+    with_vxlan(|| {
+        let world = office("vxlan", 1);
+        let database = add_second_network(&world);
+        world.announce_on_link();
+        let node = &world.nodes[0].namespace;
+        let change_routes = |verb: &str, metric: u32| {
+            for (network, router) in ["198.51.100.0/24", "fd00:51::/64"]
+                .iter()
+                .zip(on_lan(ROUTER))
+            {
+                // The metric 0 is the lowest in IPv4, but stands for 1024 in IPv6.
+                let metric = metric + u32::from(router.is_ipv6());
+                ip(
+                    node,
+                    &format!("route {verb} {network} via {router} metric {metric}"),
+                );
+            }
+        };
+        change_routes("prepend", 0);
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let shared = kubernetes.set_egress(CLAIM, spec());
+        let billing = kubernetes.run(&world, 0, "billing", SELECTED);
+        assert_eq!(sources(&billing, &database, in_dmz(DATABASE)), shared[..]);
+
+        change_routes("del", 0);
+        change_routes("add", 500);
+        let own = in_dmz(node_number(0));
+        wait_for_sources(&billing, &database, in_dmz(DATABASE), &own);
+
+        sysctl(
+            node,
+            "ipv4/conf/eth1/ignore_routes_with_linkdown=1 ipv6/conf/eth1/ignore_routes_with_linkdown=1",
+        );
+        let unplug = format!("link set dmz{} down", node_number(0));
+        ip(world.switch(), &unplug);
+        wait_for_sources(&billing, &database, in_dmz(DATABASE), &shared);
+    });
+}
+
+/// Promise: `explain` does not state a claim's address for a pod whose node has not applied the
+/// claim. It does once the node has (control).
+#[test]
+fn explain_states_only_what_the_node_has_applied() {
+    with_vxlan(|| {
+        let world = office("vxlan", 1);
+        world.announce_on_link();
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let _billing = kubernetes.run(&world, 0, "billing", SELECTED);
+        world.nodes[0].agent.signal(Signal::STOP);
+        let shared = kubernetes.set_egress(CLAIM, spec());
+        let explained = explain(&world);
+        world.nodes[0].agent.signal(Signal::CONT);
+        let sentence = "has not reported that it applies the claim";
+        assert!(explained.contains(sentence), "{explained}");
+        assert!(!explained.contains(&shared[0].to_string()), "{explained}");
+
+        kubernetes.wait_for_egress(&["billing"]);
+        let explained = explain(&world);
+        assert!(explained.contains(&shared[0].to_string()), "{explained}");
     });
 }
 
