@@ -283,7 +283,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
     let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
     let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
     let egress_claims = leak(EgressClaims::open(state_dir, node));
-    egress_claims.resume_announcing(cluster, &kernel.dad);
+    egress_claims.resume_announcing(cluster);
     let parts = Parts {
         host,
         session,

@@ -11,7 +11,7 @@ mod probe;
 mod report;
 mod round;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -26,7 +26,6 @@ use tokio::task::spawn_blocking;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::bgp::Bgp;
-use crate::features::egress_claim::EgressClaims;
 use crate::kernel::Kernel;
 use crate::mutex::Mutex;
 use crate::pods::Pods;
@@ -45,7 +44,17 @@ pub struct Parts {
     pub cluster: &'static Cluster,
     pub streams: &'static Streams,
     pub bgp: &'static Bgp,
-    pub egress_claims: &'static EgressClaims,
+    pub egress_claims: &'static dyn EgressAddresses,
+}
+
+/// Tells the announcer about the addresses of egress claims.
+pub trait EgressAddresses: Sync {
+    /// Returns the egress addresses that this node should announce now. Each maps to its handover
+    /// number, which tells routers to prefer the node that was chosen last.
+    fn announced(&self) -> BTreeMap<IpAddr, u32>;
+
+    /// Returns the name of the egress claim that has this address.
+    fn claim_with(&self, address: IpAddr) -> Option<String>;
 }
 
 /// Keeps the node's ARP, ND and BGP announcements in line with its pods, and reports them to the

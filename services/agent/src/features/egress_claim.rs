@@ -69,8 +69,8 @@ struct Change {
 }
 
 impl EgressClaims {
-    /// Loads the egress settings that an earlier run saved. If this node is first in the list of
-    /// nodes that may announce an egress address, it resumes announcing that address immediately.
+    /// Loads the egress settings that an earlier run saved. The node announces nothing until
+    /// [`Self::resume_announcing`] is called.
     pub fn open(state_dir: &Path, node: &str) -> Self {
         let file = state_dir.join("egress");
         let records = journal::read(&fs::read(&file).unwrap_or_default()).records;

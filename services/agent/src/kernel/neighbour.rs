@@ -4,9 +4,9 @@
 //! A probe is only an additional check on top of the servers' records. A host that does not answer
 //! may still be using the address.
 
-mod asker;
 mod listener;
 mod packet;
+mod querier;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -24,9 +24,9 @@ use nix::sys::time::{TimeVal, TimeValLike};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, eth, socket_with};
 
 use crate::pods::sandbox::ip;
-pub use asker::{Asker, Unicast, any_answers};
 pub use listener::Listener;
 pub use packet::{Mac, NeighbourMessage};
+pub use querier::{NeighbourQuerier, ReceivedFrame, any_answers};
 
 /// How long to wait for the main plugin to put an address on the pod's interface, which normally
 /// takes a few milliseconds.

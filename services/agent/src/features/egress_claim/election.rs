@@ -6,12 +6,14 @@
 //! exclusion, because it is harmless if two nodes announce the address at once.
 
 mod ability;
+mod claim_election;
 mod gate;
 mod link;
+mod overlap;
 mod responders;
 mod restart;
-mod seat;
 mod tunnel;
+mod withheld;
 mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +24,7 @@ use berth_datapath::{Announce, Error, Mac, Problem, Topic};
 use berth_proto::v1::EgressAssignment;
 use ipnet::IpNet;
 use tokio::sync::watch;
+use tracing::warn;
 
 use super::{Role, orders};
 use crate::clock::boot_time_ms;
@@ -30,9 +33,10 @@ use crate::features::Parts;
 use crate::features::announce::conflict::{Check, Conflict};
 use crate::features::announce::interface;
 use crate::kernel::dad::Dad;
+use crate::pods::record;
 use crate::runner::{Cause, Reconciler};
+use claim_election::ClaimElection;
 use link::Segment;
-use seat::Seat;
 use tunnel::Tunnel;
 use witnesses::Witnesses;
 
@@ -47,37 +51,44 @@ const MISSES: usize = 3;
 /// The maximum number of other nodes that an announcer probes before it concludes that it is cut
 /// off from the network.
 const WITNESSES_MAX: usize = 8;
+/// How long the second probe of a conflict check waits, so that a slow host can answer it.
+const SLOW_HOST_ANSWERS_WITHIN: Duration = Duration::from_millis(200);
 
 /// A claim's announcers in the order of their rank, and this node's place among them.
 #[derive(Clone)]
 struct Announcers {
-    all: Vec<Listed>,
+    all: Vec<AnnouncerNode>,
     rank: Option<usize>,
 }
 
 #[derive(Clone)]
-struct Listed {
+struct AnnouncerNode {
     name: String,
     macs: Vec<Mac>,
 }
 
 #[derive(Default)]
 struct Election {
-    seats: BTreeMap<String, Seat>,
+    elections: BTreeMap<String, ClaimElection>,
     witnesses: Witnesses,
+    /// The addresses that are saved in the file of the module [`withheld`].
+    withheld: BTreeSet<IpAddr>,
 }
 
 /// The data that all claims share during one round of the election.
-struct Turn<'a> {
+struct RoundContext<'a> {
     parts: &'a Parts,
     now_ms: u64,
-    /// True in the periodic rounds. Only they send requests and count missed answers, so that a
-    /// series of events cannot shorten the time in which an announcer must answer.
+    /// True if the timer started this round, and false if an event did. Requests are sent and
+    /// missed answers are counted only in the timer's rounds. Otherwise a burst of events would
+    /// shorten the time that an announcer has to answer.
     is_tick: bool,
     tunnel: Tunnel,
     /// The addresses that the node announced before this round.
     announced: BTreeSet<IpAddr>,
-    /// Caches the link of each subnet.
+    /// The addresses that need no further conflict check.
+    cleared: BTreeSet<IpAddr>,
+    /// Caches the interface on which each subnet is announced, so that it is read once per round.
     segments: BTreeMap<IpNet, Segment>,
     witnesses: &'a mut Witnesses,
 }
@@ -86,11 +97,14 @@ struct Turn<'a> {
 pub fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let (results, tunnel) = watch::channel(Tunnel::default());
     let changes = tunnel.clone();
-    let mut election = Election::default();
+    let mut election = Election {
+        withheld: withheld::load(parts.egress_claims),
+        ..Election::default()
+    };
     let elect = Reconciler::new("watch the announcers of egress claims", move |round| {
         let tunnel = tunnel.borrow().clone();
         round.problems = election.run(parts, tunnel, matches!(round.cause, Cause::Timer));
-        round.interval = (!election.seats.is_empty()).then_some(PROBE_EVERY);
+        round.interval = (!election.elections.is_empty()).then_some(PROBE_EVERY);
         Ok(())
     });
     let elect = elect.on(Cause::Signal, changes).on_host(Topic::Links);
@@ -110,38 +124,58 @@ impl Election {
             return Vec::new();
         }
         let claims = egress.applied.borrow().claims.clone();
-        let mut turn = Turn {
+        let mut context = RoundContext {
             parts,
             now_ms: boot_time_ms(),
             is_tick,
             tunnel,
             announced: before.addresses,
+            cleared: before.cleared,
             segments: BTreeMap::new(),
             witnesses: &mut self.witnesses,
         };
-        let mut seats = std::mem::take(&mut self.seats);
+        let mut elections = std::mem::take(&mut self.elections);
         let mut new = Role::default();
         let mut announced = BTreeSet::new();
+        let mut listed = BTreeSet::new();
         let mut problems = Vec::new();
         for claim in &claims {
             let name = &claim.claim;
             let is_listed = orders::rank(claim, &egress.node).is_some();
-            let Some(mut seat) = seats.remove(name).or_else(|| is_listed.then(Seat::default))
+            let Some(mut election) = elections
+                .remove(name)
+                .or_else(|| is_listed.then(ClaimElection::default))
             else {
                 continue;
             };
-            let outcome = seat.run(&mut turn, claim);
+            let outcome = election.run(&mut context, claim);
             if is_listed || outcome.has_link_fault {
-                self.seats.insert(name.clone(), seat);
+                self.elections.insert(name.clone(), election);
+            }
+            if is_listed {
+                listed.extend(record::addresses(&claim.addresses));
             }
             announced.extend(outcome.announced);
             problems.extend(outcome.problems);
-            new.off_link
-                .extend(outcome.is_off_link.then(|| name.clone()));
+            new.with_silent_link
+                .extend(outcome.has_silent_link.then(|| name.clone()));
             new.conflicts
                 .extend(outcome.conflict.map(|message| (name.clone(), message)));
         }
         new.announce(announced, &claims);
+        let addresses = claims
+            .iter()
+            .flat_map(|claim| record::addresses(&claim.addresses));
+        new.cleared = addresses
+            .filter(|at| context.cleared.contains(at))
+            .collect();
+        let unchecked = &listed - &new.cleared;
+        if unchecked != self.withheld {
+            if let Err(reason) = withheld::save(egress, &unchecked) {
+                warn!(%reason, "cannot save which egress addresses are withheld; check that --state-dir is writable");
+            }
+            self.withheld = unchecked;
+        }
         egress.role.send_if_modified(|role| {
             new.can_announce.clone_from(&role.can_announce);
             !role.is_stopping && std::mem::replace(role, new) != *role
@@ -150,7 +184,7 @@ impl Election {
     }
 }
 
-impl Turn<'_> {
+impl RoundContext<'_> {
     /// Returns the link on which the address is announced, or `None` if it is announced by BGP.
     fn segment(&mut self, address: IpAddr) -> Result<Option<Segment>, Error> {
         let cluster = self.parts.cluster;
@@ -197,7 +231,7 @@ impl Announcers {
         let all = claim.announcers.iter().map(|announcer| {
             let mut peers = mirror.state.nodes.values();
             let peer = peers.find(|peer| peer.name == announcer.node);
-            Listed {
+            AnnouncerNode {
                 name: announcer.node.clone(),
                 macs: peer.map(|peer| peer.macs.clone()).unwrap_or_default(),
             }
@@ -208,15 +242,15 @@ impl Announcers {
         }
     }
 
-    fn earlier(&self) -> &[Listed] {
+    fn earlier(&self) -> &[AnnouncerNode] {
         self.rank.map_or(&[], |rank| &self.all[..rank])
     }
 
-    fn later(&self) -> &[Listed] {
+    fn later(&self) -> &[AnnouncerNode] {
         self.rank.map_or(&[], |rank| &self.all[rank + 1..])
     }
 
-    fn has(&self, mac: Mac) -> bool {
+    fn contains_mac(&self, mac: Mac) -> bool {
         self.all.iter().any(|node| node.macs.contains(&mac))
     }
 }
@@ -227,15 +261,20 @@ fn is_on_link(cluster: &Cluster, address: IpAddr) -> bool {
     outside.is_some_and(|(_, outside)| outside.announce == Announce::Link)
 }
 
-/// Runs the conflict check of a pod's static address. An answer from a node's MAC is no conflict,
-/// because it comes from another announcer or from a switch's cache. Blocks the thread.
+/// Returns the host outside the claim that uses the address, if any. Blocks the thread.
+///
+/// This is the same check as for a pod's static address. If no host answers it, it is repeated with
+/// a longer wait. An answer from a node's MAC is ignored, because it comes from another announcer
+/// or from a switch's cache.
 pub fn find_conflict(cluster: &Cluster, dad: &Dad, address: IpAddr) -> Option<Conflict> {
-    let check = Check {
-        wait: dad.wait,
-        is_static: true,
-        is_shared: true,
-    };
-    check
-        .run(cluster, address)
-        .filter(|found| !found.may_be_stale)
+    let longer = dad.wait.map(|wait| wait.max(SLOW_HOST_ANSWERS_WITHIN));
+    let found = [dad.wait, longer].into_iter().find_map(|wait| {
+        let check = Check {
+            wait,
+            is_static: true,
+            is_shared: true,
+        };
+        check.run(cluster, address)
+    });
+    found.filter(|found| !found.may_be_stale)
 }

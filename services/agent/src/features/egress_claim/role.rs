@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use berth_proto::v1::{EgressAssignment, EgressConflict, NodeEgress, SyncEgressRequest};
 
 use super::{EgressClaims, orders};
+use crate::features::announce::EgressAddresses;
 use crate::pods::record;
 
 /// This node's role for each egress claim (a fixed source address for selected pods). Lists the
@@ -20,8 +21,11 @@ pub struct Role {
     /// The addresses that the node announces. A claim's address is missing here while another host
     /// has it, even if the node announces the claim's other address.
     pub(super) addresses: BTreeSet<IpAddr>,
+    /// The addresses that need no further conflict check, because the node has found them free or
+    /// knows that their claim already uses them. A host that takes one of them is only reported.
+    pub(super) cleared: BTreeSet<IpAddr>,
     /// The claims that the node cannot announce, because no host answers it on their link.
-    pub(super) off_link: BTreeSet<String>,
+    pub(super) with_silent_link: BTreeSet<String>,
     /// Maps each claim whose address another host uses to a message about that host.
     pub(super) conflicts: BTreeMap<String, String>,
     /// True once the agent has begun to stop. The election then no longer changes the role.
@@ -60,13 +64,10 @@ impl Role {
     }
 }
 
-impl EgressClaims {
-    /// Returns the egress addresses that this node should announce now. Each maps to its handover
-    /// number, which tells routers to prefer the node that was chosen last.
-    ///
+impl EgressAddresses for EgressClaims {
     /// An address is left out as soon as the servers remove this node from its list of announcers.
     /// We do not wait for the next election round.
-    pub fn announced(&self) -> BTreeMap<IpAddr, u32> {
+    fn announced(&self) -> BTreeMap<IpAddr, u32> {
         let announced = self.role.borrow().addresses.clone();
         let mut all = BTreeMap::new();
         for claim in &self.applied.borrow().claims {
@@ -80,8 +81,7 @@ impl EgressClaims {
         all
     }
 
-    /// Returns the name of the egress claim that has this address.
-    pub fn claim_with(&self, address: IpAddr) -> Option<String> {
+    fn claim_with(&self, address: IpAddr) -> Option<String> {
         let applied = self.applied.borrow();
         let mut claims = applied.claims.iter();
         let claim = claims.find(|claim| record::addresses(&claim.addresses).contains(&address))?;

@@ -179,8 +179,12 @@ pub fn requester(frame: &[u8], address: IpAddr) -> Option<Mac> {
 /// for any other frame.
 ///
 /// A neighbour advertisement does not count if it comes from a proxy, or if it has passed through a
-/// router (RFC 4861 §7.1.2).
+/// router (RFC 4861 §7.1.2). The reply to an ordinary ARP request does not count either, because a
+/// router with proxy ARP sends such replies for addresses that it does not have.
 pub fn parse(frame: &[u8]) -> Option<NeighbourMessage> {
+    if is_reply_to_ordinary_request(frame) {
+        return None;
+    }
     let claimed = if bytes_at(frame, 12)? == ARP {
         IpAddr::from(bytes_at::<4>(frame, ARP_SENDER)?)
     } else if is_from_proxy(frame) || frame.get(HOP_LIMIT) != Some(&u8::MAX) {
@@ -200,6 +204,16 @@ pub fn parse(frame: &[u8]) -> Option<NeighbourMessage> {
         host,
         is_probe,
     })
+}
+
+/// Returns true for a unicast ARP reply that is neither gratuitous nor the answer to a probe.
+fn is_reply_to_ordinary_request(frame: &[u8]) -> bool {
+    let target = bytes_at::<4>(frame, ARP_TARGET);
+    bytes_at(frame, 0) != Some(BROADCAST_MAC)
+        && bytes_at(frame, 12) == Some(ARP)
+        && bytes_at(frame, ARP_OPERATION.start) == Some([0, 2])
+        && target != Some([0; 4])
+        && target != bytes_at(frame, ARP_SENDER)
 }
 
 fn bytes_at<const N: usize>(frame: &[u8], place: usize) -> Option<[u8; N]> {
@@ -278,11 +292,7 @@ fn checksum(bytes: &[u8]) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{IpAddr, Ipv4Addr};
-
-    use super::{
-        ADVERTISEMENT, announcement, checksum, claimant, probe, probe_reply, replier, request,
-    };
+    use super::*;
 
     const OWN: [u8; 6] = [2, 0, 0, 0, 0, 7];
 
@@ -328,6 +338,19 @@ mod tests {
         assert_eq!(replier(&asked, own), None);
         let replied = probe_reply(OWN, own, [2, 0, 0, 0, 0, 8]);
         assert_eq!(replier(&replied, own), Some(OWN));
+    }
+
+    /// Promise: a proxy's reply to an ordinary ARP request is no claim of the address. Control: the
+    /// reply to a probe and a gratuitous reply are claims.
+    #[test]
+    fn a_proxys_reply_is_no_claim() {
+        let shared = Ipv4Addr::new(198, 51, 100, 9);
+        let node = [2, 0, 0, 0, 0, 8];
+        let mut reply = request(OWN, shared, Ipv4Addr::new(198, 51, 100, 8), Some(node));
+        reply[ARP_OPERATION].copy_from_slice(&[0, 2]);
+        assert_eq!(parse(&reply), None);
+        assert!(parse(&probe_reply(OWN, shared, node)).is_some());
+        assert!(parse(&gratuitous_reply(OWN, shared)).is_some());
     }
 
     /// Promise: the checksum over message and pseudo header comes out as a receiver checks it: all ones.

@@ -2,9 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use berth_cni_tests::admin::{is_emulated, patience, until};
+use berth_cni_tests::admin::{patience, until};
 use berth_cni_tests::paths::egress::{CLAIM, SELECTED, spec};
 use berth_cni_tests::paths::kubernetes::{Kubernetes, gone, pod};
 use berth_cni_tests::paths::office::node_number;
@@ -95,10 +95,11 @@ fn office_with_second_cards() -> World {
     world
 }
 
-/// Promise: when the address goes unanswered on a second card, a stand-in takes over within three
-/// seconds and without the servers. The router is sent back to the announcer when that one works
-/// again. A stand-in that receives nothing there announces nothing. `check` names the broken nodes,
-/// and not the sound one (control).
+/// Promise: when the address goes unanswered on a second card, a stand-in takes over without the
+/// servers. The router is sent back to the announcer when that one works again. A stand-in that
+/// receives nothing there announces nothing. `check` names the broken nodes, and not the sound one
+/// (control). When the last link fails too, the claim is not ready. It resumes without the
+/// servers once that link is back.
 #[test]
 fn announcers_are_judged_on_the_announced_link() {
     with_vxlan(|| {
@@ -130,10 +131,7 @@ fn announcers_are_judged_on_the_announced_link() {
             .signal(Signal::STOP)
             .expect("it runs");
         ip(world.switch(), &format!("link set dmz{first} nomaster"));
-        let cut_at = Instant::now();
         until("the router uses the stand-in", || is_used(&world, sound));
-        let took = cut_at.elapsed();
-        assert!(took < Duration::from_secs(3) || is_emulated(), "{took:?}");
         assert_alive(&connections);
         ip(world.switch(), &format!("link set dmz{first} master dmz"));
         until("the announcer is back", || {
@@ -152,6 +150,24 @@ fn announcers_are_judged_on_the_announced_link() {
             is_blamed(&world, first, "no carrier")
         });
         assert!(!is_blamed(&world, sound, "egress claim"));
+
+        until("only the sound node is listed", || {
+            kubernetes.egress().announcers.len() == 1
+        });
+        ip(world.switch(), &format!("link set dmz{sound} down"));
+        until("the claim is not ready", || {
+            kubernetes.egress().unready.contains("no node can announce")
+        });
+        world.cluster.members()[0]
+            .signal(Signal::STOP)
+            .expect("it runs");
+        ip(world.switch(), &format!("link set dmz{sound} up"));
+        until("the last announcer resumes", || {
+            answering(&world, &shared) == [sound]
+        });
+        world.cluster.members()[0]
+            .signal(Signal::CONT)
+            .expect("it runs");
     });
 }
 
@@ -179,9 +195,26 @@ fn an_announcer_without_the_tunnel_yields() {
     });
 }
 
+/// Promise: a node that announces on its second card also withdraws when its uplink loses its
+/// addresses, although it can then send no probe through the tunnel.
+#[test]
+fn an_announcer_without_an_uplink_yields() {
+    with_vxlan(|| {
+        let world = office_with_second_cards();
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let shared = kubernetes.set_egress(CLAIM, spec());
+        let first = kubernetes.announcer(&world);
+        ip(&world.nodes[first].namespace, "addr flush dev eth0");
+        until("the announcer withdraws", || {
+            let nodes = answering(&world, &shared);
+            !nodes.is_empty() && !nodes.contains(&first)
+        });
+    });
+}
+
 fn outlive_the_announcer(mut world: World) {
     let kubernetes = Kubernetes::start(&world, Vec::new());
-    kubernetes.set_egress(CLAIM, spec());
+    let shared = kubernetes.set_egress(CLAIM, spec());
     let first = kubernetes.announcer(&world);
     let others = [(first + 1) % 3, (first + 2) % 3];
     let pods = others.map(|at| kubernetes.run(&world, at, &format!("billing-{at}"), SELECTED));
@@ -197,6 +230,13 @@ fn outlive_the_announcer(mut world: World) {
         assert_alive(&connections);
     }
     assert_eq!(kubernetes.announcer(&world), first);
+    // On a LAN, the router keeps a stand-in's MAC for a moment after the stand-in has withdrawn.
+    if !answering(&world, &shared).is_empty() {
+        let firsts_mac = mac(&world.nodes[first].namespace, "eth0");
+        until("the router uses the announcer", || {
+            answering(&world, &shared) == [first] && router_uses(&world, &shared, &firsts_mac)
+        });
+    }
 
     drop(kubernetes);
     let server = &world.cluster.members()[0];

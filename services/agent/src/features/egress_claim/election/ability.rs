@@ -22,20 +22,22 @@ const LINK_GRACE_MS: u64 = 3_000;
 /// The interval between rounds while a grace period is running.
 const GRACE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Creates the reconciler that keeps the role's `can_announce` current. An announcer that loses its
+/// link or its BGP sessions still counts as able during a grace period.
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_claims;
     let mut unable_since_ms = BTreeMap::new();
     let task = "find the egress claims that this node can announce";
     let reconciler = Reconciler::new(task, move |round| {
         let claims = egress.applied.borrow().claims.clone();
-        let off_link = egress.role.borrow().off_link.clone();
+        let with_silent_link = egress.role.borrow().with_silent_link.clone();
         round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
         let before = std::mem::take(&mut unable_since_ms);
         let now_ms = boot_time_ms();
         let mut able = BTreeSet::new();
         for claim in claims {
             let addresses = record::addresses(&claim.addresses);
-            if !off_link.contains(&claim.claim)
+            if !with_silent_link.contains(&claim.claim)
                 && addresses.iter().all(|at| parts.announcer.can_announce(*at))
             {
                 able.insert(claim.claim);

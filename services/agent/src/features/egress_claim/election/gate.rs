@@ -1,6 +1,7 @@
 //! Holds back the first announcement of an egress address while another host has that address. This
 //! module does no I/O.
 
+use super::responders::Responders;
 use crate::features::announce::conflict::Conflict;
 
 /// The pause between two checks of an address that another host has.
@@ -10,31 +11,36 @@ const CHECK_EVERY_MS: u64 = 2_000;
 const UNANSWERED_MIN: u32 = 3;
 
 #[derive(Debug, Default)]
-pub struct Gate {
-    /// Describes the host that has the address.
-    host: Option<String>,
+pub struct ConflictGate {
+    conflict: Option<Conflict>,
     unanswered: u32,
     next_check_ms: u64,
 }
 
-impl Gate {
+impl ConflictGate {
     /// Calls `check` if a check is due. Returns the host that has the address, or `None` if the
     /// node may announce the address now.
-    pub fn holder(
+    ///
+    /// A host that answers too late for `check` keeps the address while it is among `responders`.
+    pub fn find_conflicting_host(
         &mut self,
         now_ms: u64,
+        responders: Option<&Responders>,
         check: impl FnOnce() -> Option<Conflict>,
     ) -> Option<&str> {
-        if self.host.is_none() || now_ms >= self.next_check_ms {
+        if self.conflict.is_none() || now_ms >= self.next_check_ms {
             self.next_check_ms = now_ms + CHECK_EVERY_MS;
             self.unanswered = self.unanswered.saturating_add(1);
             if let Some(conflict) = check() {
-                self.host = Some(conflict.host);
+                self.conflict = Some(conflict);
                 self.unanswered = 0;
             }
-            self.host.take_if(|_| self.unanswered >= UNANSWERED_MIN);
+            let mut hosts = responders.into_iter().flat_map(Responders::hosts);
+            self.conflict.take_if(|known| {
+                self.unanswered >= UNANSWERED_MIN && hosts.all(|host| host != known.mac)
+            });
         }
-        self.host.as_deref()
+        self.conflict.as_ref().map(|known| known.host.as_str())
     }
 }
 
@@ -44,22 +50,36 @@ mod tests {
 
     use super::*;
 
-    /// Promise: a host keeps its address until it has missed three checks in a row. Control: a free
-    /// address passes at once.
-    #[test]
-    fn a_lost_answer_takes_no_address_away() {
-        assert_eq!(Gate::default().holder(0, || None), None);
+    const PRINTER: Mac = Mac([2; 6]);
+
+    /// Returns when the gate opens, if the printer answers only the checks at 0 s and 6 s.
+    fn opens_at_ms(responders: Option<&Responders>) -> Option<u64> {
         let printer = Conflict {
             address: [192, 0, 2, 7].into(),
-            mac: Mac::default(),
+            mac: PRINTER,
             host: "printer".into(),
             may_be_stale: false,
         };
-        let mut gate = Gate::default();
-        let free_at_ms = (0..20_000).step_by(500).find(|&now_ms| {
+        let mut gate = ConflictGate::default();
+        (0..20_000).step_by(500).find(|&now_ms| {
             let answer = [0, 6_000].contains(&now_ms).then(|| printer.clone());
-            gate.holder(now_ms, || answer).is_none()
-        });
-        assert_eq!(free_at_ms, Some(12_000));
+            gate.find_conflicting_host(now_ms, responders, || answer)
+                .is_none()
+        })
+    }
+
+    /// Promise: a host keeps its address until it has missed three checks in a row, and no longer
+    /// answers ordinary requests. Control: a free address passes at once.
+    #[test]
+    fn a_lost_or_late_answer_takes_no_address_away() {
+        assert_eq!(
+            ConflictGate::default().find_conflicting_host(0, None, || None),
+            None
+        );
+        let mut responders = Responders::default();
+        responders.record(&[Mac([4; 6])].into());
+        assert_eq!(opens_at_ms(Some(&responders)), Some(12_000));
+        responders.record(&[PRINTER].into());
+        assert_eq!(opens_at_ms(Some(&responders)), None);
     }
 }

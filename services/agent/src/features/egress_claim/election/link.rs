@@ -10,17 +10,19 @@ use ipnet::IpNet;
 use tracing::debug;
 
 use super::responders::Responders;
-use super::{Announcers, Listed};
+use super::{AnnouncerNode, Announcers};
 use crate::cluster::Cluster;
-use crate::kernel::neighbour::{self, Asker, Unicast};
+use crate::kernel::neighbour::{self, NeighbourQuerier, ReceivedFrame};
 
-/// How often a node asks while it is the only one that answers. A stand-in answers for longer than
-/// this (see `LINK_OVERLAP_MS`), so the node notices every stand-in.
+/// The interval between the first announcer's requests while no other host answers them. It is
+/// shorter than the time for which a stand-in answers (`LINK_OVERLAP_MS`), so the first announcer
+/// notices every takeover.
 const ASK_ALONE_EVERY_MS: u64 = 2_000;
 /// How many times a node announces the address again after another announcer has withdrawn it.
 const REPEATS: u32 = 3;
-/// How long a node that is no longer an announcer may go on answering before that is reported. The
-/// address is announced again at the same interval, to take back the neighbours' caches.
+/// How long a former announcer may keep answering before it is reported as a conflict. While the
+/// conflict lasts, this node also repeats its announcement at this interval, so that the
+/// neighbours' caches point to this node again.
 const FORMER_GRACE_MS: u64 = 5_000;
 
 /// The interface on which an address is announced, with that interface's own addresses.
@@ -33,7 +35,7 @@ pub struct Segment {
 pub struct LinkWatch {
     address: IpAddr,
     segment: Segment,
-    asker: Asker,
+    querier: NeighbourQuerier,
     pub responders: Responders,
     /// The time of the last request, in ms since boot.
     asked_at_ms: u64,
@@ -48,12 +50,13 @@ impl LinkWatch {
     /// Returns `None` if the node cannot ask on this link, for example because the interface has no
     /// address in the same IP family. The election then relies on the probes through the tunnel.
     pub fn open(address: IpAddr, segment: &Segment) -> Option<Self> {
-        let asker = Asker::open(segment.interface.name(), vec![address]);
-        let asker = asker.inspect_err(|reason| debug!(%address, %reason, "cannot ask on the link"));
+        let querier = NeighbourQuerier::open(segment.interface.name(), vec![address]);
+        let querier =
+            querier.inspect_err(|reason| debug!(%address, %reason, "cannot ask on the link"));
         Some(Self {
             address,
             segment: segment.clone(),
-            asker: asker.ok()?,
+            querier: querier.ok()?,
             responders: Responders::default(),
             asked_at_ms: 0,
             is_awaiting_answers: false,
@@ -72,10 +75,10 @@ impl LinkWatch {
     pub fn receive(&mut self, cluster: &Cluster, announcers: &Announcers, now_ms: u64) -> bool {
         let mut answers = BTreeSet::new();
         let mut is_requested = false;
-        for frame in self.asker.receive() {
+        for frame in self.querier.receive() {
             match frame {
-                Unicast::Answer(host) => drop(answers.insert(Mac(host))),
-                Unicast::Request(host) => {
+                ReceivedFrame::Answer(host) => drop(answers.insert(Mac(host))),
+                ReceivedFrame::Request(host) => {
                     let mut earlier = announcers.earlier().iter();
                     is_requested |= earlier.any(|node| node.macs.contains(&Mac(host)));
                 }
@@ -90,7 +93,7 @@ impl LinkWatch {
         }
         let before = std::mem::take(&mut self.former_since_ms);
         for host in self.responders.hosts() {
-            if mirror.is_node(host) && !announcers.has(host) {
+            if mirror.is_node(host) && !announcers.contains_mac(host) {
                 let since_ms = before.get(&host).copied().unwrap_or(now_ms);
                 self.former_since_ms.insert(host, since_ms);
             }
@@ -104,27 +107,29 @@ impl LinkWatch {
     pub fn send(
         &mut self,
         announcers: &Announcers,
-        working: Option<&Listed>,
+        working: Option<&AnnouncerNode>,
         is_announcing: bool,
         now_ms: u64,
     ) {
         let is_alone = is_announcing && self.responders.hosts().next().is_none();
         let is_first = announcers.earlier().is_empty();
         if !(is_first && is_alone) || now_ms >= self.asked_at_ms + ASK_ALONE_EVERY_MS {
-            // A stand-in broadcasts only after a missed answer, so that a healthy link stays quiet.
+            // A stand-in asks a working announcer by unicast. A switch with ARP suppression would
+            // answer a broadcast from its cache, even after the announcer has failed.
             let working = working.filter(|_| !is_announcing);
-            let host = working.and_then(|node| self.responders.latest_of(&node.macs));
-            self.asker.ask(self.address, host.map(|mac| mac.0));
+            let host = working.and_then(|node| self.responders.find_responder(&node.macs));
+            self.querier.ask(self.address, host.map(|mac| mac.0));
             self.asked_at_ms = now_ms;
             self.is_awaiting_answers = true;
         }
         let is_contested = self.former_announcers(now_ms).next().is_some()
             && now_ms >= self.announced_at_ms + FORMER_GRACE_MS;
-        // Leave the announcement to a later announcer that still answers. It may have taken over
-        // because this node has lost the tunnel.
+        // Do not announce while a later announcer still answers. It may have taken over because
+        // this node has lost the tunnel, and the router should then keep using it.
         let mut later = announcers.later().iter();
-        let is_replaced = later.any(|node| self.responders.latest_of(&node.macs).is_some());
-        if is_announcing && !is_replaced && (self.repeats_left > 0 || is_contested) {
+        let later_announcer_answers =
+            later.any(|node| self.responders.find_last_responder(&node.macs).is_some());
+        if is_announcing && !later_announcer_answers && (self.repeats_left > 0 || is_contested) {
             self.announced_at_ms = now_ms;
             let interface = self.segment.interface.name();
             if let Err(reason) = neighbour::announce_once(interface, &[self.address]) {
@@ -134,7 +139,8 @@ impl LinkWatch {
         self.repeats_left = self.repeats_left.saturating_sub(1);
     }
 
-    /// Returns the MACs of the nodes that keep answering although they are no announcers.
+    /// Returns the MACs of the nodes that are not in the list of announcers, but have been
+    /// answering for the address for longer than the grace period.
     pub fn former_announcers(&self, now_ms: u64) -> impl Iterator<Item = Mac> {
         let all = self.former_since_ms.iter();
         let lasting = all.filter(move |(_, since_ms)| now_ms >= **since_ms + FORMER_GRACE_MS);

@@ -40,8 +40,15 @@ impl Responders {
         self.requests >= MISSES && !self.hosts().any(is_own)
     }
 
+    /// Returns the one of these MACs that answered most recently, unless all of them are silent.
+    pub fn find_responder(&self, macs: &[Mac]) -> Option<Mac> {
+        let own = self.misses.iter().filter(|(host, _)| macs.contains(host));
+        own.min_by_key(|(_, misses)| **misses)
+            .map(|(host, _)| *host)
+    }
+
     /// Returns the one of these MACs that answered the last request, if any.
-    pub fn latest_of(&self, macs: &[Mac]) -> Option<Mac> {
+    pub fn find_last_responder(&self, macs: &[Mac]) -> Option<Mac> {
         let mut all = macs.iter().copied();
         all.find(|mac| self.misses.get(mac) == Some(&0))
     }
@@ -69,5 +76,19 @@ mod tests {
             answers.map(&mut is_silent_after),
             [false, false, false, false, false, true, false]
         );
+    }
+
+    /// Promise: an announcer's MAC stays known after a missed answer, so that it is still asked by
+    /// unicast. Control: the MAC is forgotten once the announcer is silent.
+    #[test]
+    fn a_mac_is_known_until_it_is_silent() {
+        let announcer = Mac([2; 6]);
+        let mut responders = Responders::default();
+        responders.record(&[announcer].into());
+        let known = [(); MISSES].map(|()| {
+            responders.record(&BTreeSet::new());
+            responders.find_responder(&[announcer])
+        });
+        assert_eq!(known, [Some(announcer), Some(announcer), None]);
     }
 }

@@ -13,26 +13,30 @@ use berth_datapath::Mac;
 use berth_datapath::announce::proxied_addresses;
 use tracing::info;
 
-use super::{Announcers, find_conflict, is_on_link, tunnel};
+use super::{Announcers, is_on_link, tunnel, withheld};
 use crate::cluster::Cluster;
 use crate::features::announce::{Announcer, interface};
 use crate::features::egress_claim::{EgressClaims, orders};
-use crate::kernel::dad::Dad;
-use crate::kernel::neighbour::{Asker, Unicast};
+use crate::kernel::neighbour::{NeighbourQuerier, ReceivedFrame};
 use crate::pods::record;
 
 /// The pause after each request to the other announcers.
 const STEP: Duration = Duration::from_millis(50);
-/// The number of steps after which the node gives up, and keeps the address. Half of them are
-/// enough for one stand-in, which reads its requests twice a second.
+/// The number of steps after which a stopping node gives up the handover and keeps the address. A
+/// stand-in reads its requests twice a second, so it normally takes over within half of this time.
 const STEPS_MAX: usize = 30;
 /// The number of steps in which another announcer must answer again after the node's withdrawal.
 const STEPS_TO_CONFIRM: usize = 4;
+/// The number of steps in which only the earlier announcers are asked. If one of them already
+/// answers, no later announcer needs to take over.
+const STEPS_FOR_EARLIER: usize = 2;
 
 /// The handover of one address to another announcer.
 struct Handover {
     address: IpAddr,
-    asker: Asker,
+    querier: NeighbourQuerier,
+    /// The MACs of the earlier announcers.
+    earlier: Vec<Mac>,
     /// The MACs of the earlier announcers and of the next stand-in.
     preferred: Vec<Mac>,
     /// The MACs of all other announcers that can be reached through the tunnel.
@@ -41,30 +45,30 @@ struct Handover {
 
 impl EgressClaims {
     /// Resumes the announcements of the agent's previous run. On a link, those are the addresses
-    /// for which the kernel still answers. By BGP, the first announcer resumes, unless another host
-    /// has the address. Blocks the thread.
-    pub fn resume_announcing(&self, cluster: &Cluster, dad: &Dad) {
+    /// for which the kernel still answers. By BGP, the first announcer resumes every address that
+    /// the previous run did not withhold. Blocks the thread.
+    pub fn resume_announcing(&self, cluster: &Cluster) {
         let claims = self.applied.borrow().claims.clone();
+        let withheld = withheld::load(self);
         let mut resumed = BTreeSet::new();
+        let mut cleared = BTreeSet::new();
         for claim in &claims {
             let Some(rank) = orders::rank(claim, &self.node) else {
                 continue;
             };
             let proxied = proxied_addresses().unwrap_or_default();
-            let was_announced = |address: &IpAddr| {
-                proxied.contains(address)
-                    || rank == 0
-                        && !is_on_link(cluster, *address)
-                        && find_conflict(cluster, dad, *address).is_none()
-            };
-            resumed.extend(
-                record::addresses(&claim.addresses)
-                    .into_iter()
-                    .filter(was_announced),
-            );
+            for address in record::addresses(&claim.addresses) {
+                let is_proxied = proxied.contains(&address);
+                if is_proxied || !is_on_link(cluster, address) && !withheld.contains(&address) {
+                    cleared.insert(address);
+                    resumed.extend((is_proxied || rank == 0).then_some(address));
+                }
+            }
         }
-        self.role
-            .send_modify(|role| role.announce(resumed, &claims));
+        self.role.send_modify(|role| {
+            role.announce(resumed, &claims);
+            role.cleared = cleared;
+        });
     }
 
     /// Ends the election, asks the other announcers to take over, and withdraws the addresses for
@@ -104,11 +108,11 @@ impl EgressClaims {
             for address in record::addresses(&claim.addresses) {
                 if announced.contains(&address)
                     && let Ok(Some(link)) = interface(cluster, address)
-                    && let Ok(asker) = Asker::open(link.name(), vec![address])
+                    && let Ok(querier) = NeighbourQuerier::open(link.name(), vec![address])
                 {
                     let others = announcers.earlier().iter().chain(announcers.later());
                     nodes.extend(others.map(|node| node.name.clone()));
-                    candidates.push((address, asker, announcers.clone()));
+                    candidates.push((address, querier, announcers.clone()));
                 }
             }
         }
@@ -117,14 +121,15 @@ impl EgressClaims {
         }
         let reachable = tunnel::find_reachable(cluster, nodes);
         let mut handovers = Vec::new();
-        for (address, asker, announcers) in candidates {
-            let is_reachable = |node: &&super::Listed| reachable.contains(&node.name);
+        for (address, querier, announcers) in candidates {
+            let is_reachable = |node: &&super::AnnouncerNode| reachable.contains(&node.name);
             let earlier = announcers.earlier().iter().filter(is_reachable);
             let later = announcers.later().iter().filter(is_reachable);
             let preferred = earlier.clone().chain(later.clone().take(1));
             handovers.push(Handover {
                 address,
-                asker,
+                querier,
+                earlier: earlier.clone().flat_map(|node| node.macs.clone()).collect(),
                 preferred: preferred.flat_map(|node| node.macs.clone()).collect(),
                 others: earlier
                     .chain(later)
@@ -144,19 +149,21 @@ fn wait_for_answers(mut open: Vec<Handover>, steps: usize) -> Vec<Handover> {
     let mut answered = Vec::new();
     // Discard the answers to earlier requests.
     open.iter()
-        .for_each(|handover| drop(handover.asker.receive()));
+        .for_each(|handover| drop(handover.querier.receive()));
     for step in 0..steps {
         if open.is_empty() {
             break;
         }
         for handover in &open {
-            let hosts = if step < steps / 2 {
+            let hosts = if step < STEPS_FOR_EARLIER && !handover.earlier.is_empty() {
+                &handover.earlier
+            } else if step < steps / 2 {
                 &handover.preferred
             } else {
                 &handover.others
             };
             for host in hosts {
-                handover.asker.ask(handover.address, Some(host.0));
+                handover.querier.ask(handover.address, Some(host.0));
             }
         }
         sleep(STEP);
@@ -167,8 +174,8 @@ fn wait_for_answers(mut open: Vec<Handover>, steps: usize) -> Vec<Handover> {
 
 impl Handover {
     fn is_answered(&self) -> bool {
-        let mut received = self.asker.receive().into_iter();
+        let mut received = self.querier.receive().into_iter();
         received
-            .any(|frame| matches!(frame, Unicast::Answer(host) if self.others.contains(&Mac(host))))
+            .any(|frame| matches!(frame, ReceivedFrame::Answer(host) if self.others.contains(&Mac(host))))
     }
 }

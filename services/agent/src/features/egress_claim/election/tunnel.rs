@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use berth_datapath::Uplink;
 use tokio::sync::watch;
 
 use super::{MISSES, PROBE_EVERY, WITNESSES_MAX};
@@ -82,6 +83,12 @@ pub fn find_reachable(cluster: &Cluster, mut nodes: BTreeSet<String>) -> BTreeSe
     let answers = peers::probe_nodes(cluster, &nodes);
     nodes.retain(|node| answers.get(node) == Some(&true));
     nodes
+}
+
+/// Returns true if the node has an uplink with an address. Without one the tunnel cannot work, and
+/// no probe can be sent to show that. Blocks the thread.
+pub fn has_uplink(cluster: &Cluster) -> bool {
+    Uplink::find(&cluster.settings).is_ok_and(|uplink| !uplink.addresses.is_empty())
 }
 
 /// Returns true if this node seems to be cut off from the network, because no other node answers

@@ -70,8 +70,9 @@ fn is_cut_off(parts: &Parts, segment: &Segment, address: IpAddr) -> bool {
     if neighbour::any_answers(segment.interface.name(), &witnesses) != Some(false) {
         return false;
     }
-    // Without a router, only nodes that are alive count. One is not enough, because that node may
-    // be the one that is cut off.
+    // No host has answered. If the link has no router, the other nodes may simply be down, so count
+    // only those that answer through the tunnel. At least two are needed, because a single one may
+    // itself be cut off from the link.
     !routers.is_empty()
         || tunnel::find_reachable(parts.cluster, nodes.into_keys().collect()).len() > 1
 }
@@ -93,19 +94,21 @@ fn routers(parts: &Parts, segment: &Segment, address: IpAddr) -> BTreeSet<IpAddr
 /// Returns some other nodes on the link, each with one of its addresses there.
 fn other_nodes(parts: &Parts, segment: &Segment) -> BTreeMap<String, IpAddr> {
     let egress = parts.egress_claims;
-    let further = egress.applied.borrow().node_addresses.clone();
-    let further = further
+    let secondary_addresses = egress.applied.borrow().node_addresses.clone();
+    let secondary_addresses = secondary_addresses
         .into_iter()
         .map(|it| (it.node, record::addresses(&it.addresses)));
     let mirror = parts.cluster.mirror();
     let peers = mirror.state.nodes.values();
     let uplinks = peers.map(|peer| (peer.name.clone(), peer.addresses.clone()));
-    let on_link = uplinks.chain(further).filter_map(|(node, addresses)| {
-        let address = addresses
-            .into_iter()
-            .find(|at| is_neighbour(segment, *at))?;
-        (!node.eq_ignore_ascii_case(&egress.node)).then_some((node, address))
-    });
+    let on_link = uplinks
+        .chain(secondary_addresses)
+        .filter_map(|(node, addresses)| {
+            let address = addresses
+                .into_iter()
+                .find(|at| is_neighbour(segment, *at))?;
+            (!node.eq_ignore_ascii_case(&egress.node)).then_some((node, address))
+        });
     on_link.take(WITNESSES_MAX).collect()
 }
 

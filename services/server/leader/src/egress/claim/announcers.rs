@@ -29,7 +29,8 @@ pub(super) fn list(input: &Input, egress: &Egress) -> Vec<EgressAnnouncer> {
 }
 
 impl ClaimPlanner<'_> {
-    /// Returns the connected nodes that announce the address now.
+    /// Returns the connected nodes that announce the address now. A node that reports a broken link
+    /// or no BGP session does not count, because its announcement reaches no router.
     pub(super) fn active_announcers(&self) -> Vec<NodeName> {
         let announcers = self
             .egress
@@ -37,9 +38,12 @@ impl ClaimPlanner<'_> {
             .iter()
             .map(|announcer| announcer.node);
         let active = announcers.filter(|node| {
-            let announced_claims = self.report(*node).map(|report| &report.request.announcing);
+            let claim = &self.shared.claim;
+            let request = self.report(*node).map(|report| &report.request);
             self.silent_ms(*node) < CONNECTED_FOR_MS
-                && announced_claims.is_some_and(|all| all.contains(&self.shared.claim))
+                && request.is_some_and(|it| {
+                    it.announcing.contains(claim) && it.can_announce.contains(claim)
+                })
         });
         active.filter_map(|node| self.name(node)).collect()
     }
@@ -93,6 +97,16 @@ impl ClaimPlanner<'_> {
         )
     }
 
+    /// Returns whether the node is able to announce the address, or `None` if it has not yet
+    /// reported on this claim.
+    pub(super) fn can_announce(&self, node: NodeId) -> Option<bool> {
+        let report = self.report(node).filter(|_| self.applied(node).is_some())?;
+        Some(
+            report.request.can_announce.contains(&self.shared.claim)
+                && self.can_forward_replies(node),
+        )
+    }
+
     /// Chooses the nodes that announce the claim's address, and returns a change if the list
     /// differs from the current one.
     ///
@@ -113,24 +127,18 @@ impl ClaimPlanner<'_> {
                 && self.input.ledger.unreported_nodes().next().is_none();
             return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));
         }
-        let can_announce = |node: NodeId| {
-            let report = self.report(node).filter(|_| self.applied(node).is_some());
-            report.map(|report| {
-                report.request.can_announce.contains(&self.shared.claim)
-                    && self.can_forward_replies(node)
-            })
-        };
         let candidate = |node: NodeId| {
             let row = self.input.ledger.node(node)?;
             Some(Candidate {
                 node,
                 zone: (self.input.zone)(row),
                 is_connected: self.silent_ms(node) < CONNECTED_FOR_MS,
+                has_reported: self.report(node).is_some(),
                 is_announcing: self.status.announcing.contains(&row.name),
             })
         };
         let kept = current.iter().copied().filter(|node| {
-            self.silent_ms(*node) < ANNOUNCER_KEPT_FOR_MS && can_announce(*node) != Some(false)
+            self.silent_ms(*node) < ANNOUNCER_KEPT_FOR_MS && self.can_announce(*node) != Some(false)
         });
         let mut seen = BTreeSet::from_iter(current.iter().copied());
         let with_blocks = self.egress.granted().map(|block| block.node);
@@ -138,12 +146,18 @@ impl ClaimPlanner<'_> {
         let spare = all.filter(|node| {
             seen.insert(*node)
                 && self.silent_ms(*node) < CONNECTED_FOR_MS
-                && can_announce(*node) == Some(true)
+                && self.can_announce(*node) == Some(true)
         });
-        let wanted = choose(
+        let mut wanted = choose(
             kept.filter_map(candidate).collect(),
             spare.filter_map(candidate).collect(),
         );
+        if wanted.is_empty() {
+            // No node is able to announce, for example while a switch reboots. Keep the connected
+            // announcers, so that they can resume later without a leader.
+            wanted.clone_from(&current);
+            wanted.retain(|node| self.silent_ms(*node) < CONNECTED_FOR_MS);
+        }
         (wanted != current).then_some(EgressChange::Announce(wanted))
     }
 }

@@ -9,13 +9,17 @@ pub struct Candidate {
     pub node: NodeId,
     pub zone: Option<Zone>,
     pub is_connected: bool,
+    /// False until the node's first report to this leader. The node may then be announcing even
+    /// though `is_announcing` is false.
+    pub has_reported: bool,
     pub is_announcing: bool,
 }
 
 /// Returns the new list of announcers. `listed` holds the current announcers that may stay, in the
 /// order of their rank. `spare` holds the other connected nodes, with the preferred ones first.
 ///
-/// A node that announces the address is never replaced. New nodes get the last ranks.
+/// A node that is announcing the address always stays in the list. New nodes are added at the end
+/// of the list, so they start as stand-ins.
 pub fn choose(mut listed: Vec<Candidate>, mut spare: Vec<Candidate>) -> Vec<NodeId> {
     drop_lost(&mut listed, spare.len());
     if listed.len() == ANNOUNCERS_MAX
@@ -31,7 +35,8 @@ pub fn choose(mut listed: Vec<Candidate>, mut spare: Vec<Candidate>) -> Vec<Node
     listed.into_iter().map(|node| node.node).collect()
 }
 
-/// Makes room in a full list whose announcers seem to be lost, if `spares` nodes can replace them.
+/// Removes announcers that seem to be lost from a full list, so that other nodes can be added.
+/// `spares` is the number of nodes that are available as replacements.
 ///
 /// When all announcers are silent, only the last one is replaced. Their kernels may still be
 /// answering, for example while their agents restart or after this leader was frozen. The new
@@ -61,6 +66,7 @@ fn is_redundant(listed: &[Candidate], place: usize) -> bool {
     let node = &listed[place];
     let mut earlier = listed[..place].iter();
     node.zone.is_some()
+        && node.has_reported
         && !node.is_announcing
         && earlier.any(|known| known.is_connected && known.zone == node.zone)
 }
@@ -70,14 +76,15 @@ mod tests {
     use super::*;
 
     /// Parses nodes such as "1a! 2b? 3": a number, an optional zone, and "!" for a node that
-    /// announces or "?" for a silent one.
+    /// announces, "?" for a silent one, or "~" for one that has not reported yet.
     fn nodes(text: &str) -> Vec<Candidate> {
         let node = |word: &str| {
-            let zone = word[1..].trim_end_matches(['!', '?']);
+            let zone = word[1..].trim_end_matches(['!', '?', '~']);
             Candidate {
                 node: NodeId(word[..1].parse().expect("a number")),
                 zone: (!zone.is_empty()).then(|| Zone::new(zone).expect("a zone")),
                 is_connected: !word.ends_with('?'),
+                has_reported: !word.ends_with('~'),
                 is_announcing: word.ends_with('!'),
             }
         };
@@ -90,7 +97,8 @@ mod tests {
     }
 
     /// Promise: announcers come from different zones, also if a zone's first node reports late.
-    /// Control: nothing changes without labels, without a new zone, or for a node that announces.
+    /// Control: nothing changes without labels, without a new zone, or for a node that may
+    /// be announcing.
     #[test]
     fn announcers_are_spread_over_zones() {
         assert_eq!(chosen("", "1a 2a 3a 4b 5b 6c"), [1, 4, 6]);
@@ -102,6 +110,7 @@ mod tests {
         assert_eq!(chosen("1! 2 3", "4a"), [1, 2, 3]);
         assert_eq!(chosen("1a! 2a 3b", "4b 5"), [1, 2, 3]);
         assert_eq!(chosen("1a 2a! 3b", "4c"), [1, 2, 3]);
+        assert_eq!(chosen("1a~ 2a~ 3b", "4c"), [1, 2, 3]);
     }
 
     /// Promise: when all announcers are silent, a new one is added at once, and replaces the others

@@ -23,22 +23,22 @@ const TRIES: usize = 4;
 const ANSWERED_WITHIN: Duration = Duration::from_millis(200);
 
 /// A non-blocking packet socket that asks for a set of addresses of one IP family.
-pub struct Asker {
+pub struct NeighbourQuerier {
     link: Link,
     source: IpAddr,
     addresses: Vec<IpAddr>,
 }
 
-/// A frame about one of an [`Asker`]'s addresses that another host has sent to this node only.
+/// A unicast frame that another host has sent about one of a [`NeighbourQuerier`]'s addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unicast {
+pub enum ReceivedFrame {
     /// The host answers for the address.
     Answer(Mac),
     /// The host asks whether this node answers for the address.
     Request(Mac),
 }
 
-impl Asker {
+impl NeighbourQuerier {
     /// Opens a socket that asks for `addresses`. Fails with `NotFound` if the interface is not
     /// Ethernet, or has no address in their IP family.
     pub fn open(interface: &str, addresses: Vec<IpAddr>) -> io::Result<Self> {
@@ -71,7 +71,7 @@ impl Asker {
     }
 
     /// Returns the answers and requests that have arrived since the last call.
-    pub fn receive(&self) -> Vec<Unicast> {
+    pub fn receive(&self) -> Vec<ReceivedFrame> {
         let mut all = Vec::new();
         let mut buffer = [0; FRAME_BYTES];
         for _ in 0..LATE_READS_MAX {
@@ -87,8 +87,8 @@ impl Asker {
             }
             let frame = &buffer[..length];
             for &address in &self.addresses {
-                all.extend(packet::requester(frame, address).map(Unicast::Request));
-                all.extend(packet::claimant(frame, address).map(Unicast::Answer));
+                all.extend(packet::requester(frame, address).map(ReceivedFrame::Request));
+                all.extend(packet::claimant(frame, address).map(ReceivedFrame::Answer));
             }
         }
         all
@@ -101,15 +101,15 @@ impl Asker {
 pub fn any_answers(interface: &str, addresses: &[IpAddr]) -> Option<bool> {
     let open = |is_ipv4: bool| {
         let of_family = addresses.iter().filter(|at| at.is_ipv4() == is_ipv4);
-        Asker::open(interface, of_family.copied().collect()).ok()
+        NeighbourQuerier::open(interface, of_family.copied().collect()).ok()
     };
-    let askers = Vec::from_iter([true, false].into_iter().filter_map(open));
-    if askers.is_empty() {
+    let queriers = Vec::from_iter([true, false].into_iter().filter_map(open));
+    if queriers.is_empty() {
         return None;
     }
     let has_answer = || {
-        let mut received = askers.iter().flat_map(Asker::receive);
-        received.any(|frame| matches!(frame, Unicast::Answer(_)))
+        let mut received = queriers.iter().flat_map(NeighbourQuerier::receive);
+        received.any(|frame| matches!(frame, ReceivedFrame::Answer(_)))
     };
     for count in 0..TRIES {
         let asked = if count == 0 {
@@ -117,12 +117,12 @@ pub fn any_answers(interface: &str, addresses: &[IpAddr]) -> Option<bool> {
         } else {
             addresses
         };
-        for asker in &askers {
-            asked.iter().for_each(|address| asker.ask(*address, None));
+        for querier in &queriers {
+            asked.iter().for_each(|address| querier.ask(*address, None));
         }
         let until = Instant::now() + ANSWERED_WITHIN;
         while let Some(left) = until.checked_duration_since(Instant::now()) {
-            let sockets = askers.iter().map(|asker| &asker.link.socket);
+            let sockets = queriers.iter().map(|querier| &querier.link.socket);
             let mut sources =
                 Vec::from_iter(sockets.map(|socket| PollFd::new(socket, PollFlags::IN)));
             // Ignore an error, because an interrupted poll only starts the next iteration early.

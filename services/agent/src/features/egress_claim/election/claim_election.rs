@@ -1,0 +1,257 @@
+//! Decides, for one egress claim, which of its addresses this node announces.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use berth_conventions::reason::Reason;
+use berth_datapath::{Error, Problem};
+use berth_proto::v1::EgressAssignment;
+
+use super::gate::ConflictGate;
+use super::link::{LinkWatch, Segment};
+use super::overlap::Overlap;
+use super::{AnnouncerNode, Announcers, RoundContext, find_conflict, tunnel};
+use crate::pods::record;
+
+/// This node's state as an announcer of one claim.
+///
+/// If the leader removes the node from the announcers because its link is broken, the node keeps
+/// this state and goes on checking the link. It can then tell the leader when the link works again.
+#[derive(Default)]
+pub struct ClaimElection {
+    overlap: Overlap,
+    watches: BTreeMap<IpAddr, LinkWatch>,
+    gates: BTreeMap<IpAddr, ConflictGate>,
+    /// The last round's outcome, which is reused if the node's links cannot be read.
+    last: Outcome,
+}
+
+/// What a node does for one claim, and what it reports about the claim.
+#[derive(Clone, Default)]
+pub struct Outcome {
+    pub announced: BTreeSet<IpAddr>,
+    /// True if the node's interface has no carrier, or no host answers on its link.
+    pub has_link_fault: bool,
+    /// True if the node's interface has a carrier, but no host answers on its link.
+    pub has_silent_link: bool,
+    pub conflict: Option<String>,
+    pub problems: Vec<Problem>,
+}
+
+impl ClaimElection {
+    /// Runs one round for the claim. Blocks the thread.
+    pub fn run(&mut self, context: &mut RoundContext, claim: &EgressAssignment) -> Outcome {
+        let parts = context.parts;
+        let name = &claim.claim;
+        let addresses = record::addresses(&claim.addresses);
+        let announcers = Announcers::new(parts.cluster, claim, &parts.egress_claims.node);
+        let mut outcome = Outcome::default();
+        let mut segments = BTreeMap::new();
+        for &address in &addresses {
+            match context.segment(address) {
+                Ok(segment) => segments.extend(segment.map(|segment| (address, segment))),
+                Err(reason) => {
+                    if matches!(reason, Error::Config(_)) {
+                        *self = Self::default();
+                    } else {
+                        // The links could not be read, which says nothing about their state.
+                        outcome = self.last.clone();
+                        outcome.announced =
+                            &context.announced & &BTreeSet::from_iter(addresses.iter().copied());
+                    }
+                    let problem = link_problem(name, &reason.to_string());
+                    outcome.problems.extend(announcers.rank.map(|_| problem));
+                    return outcome;
+                }
+            }
+        }
+        if let Some(down) = segments.values().find(|it| !it.interface.has_carrier()) {
+            let link = down.interface.name();
+            let cause = format!(
+                "interface {link} is down or has no carrier; check its cable and its switch port, or run `ip link set {link} up`"
+            );
+            *self = Self::default();
+            outcome.has_link_fault = true;
+            outcome.problems.push(link_problem(name, &cause));
+            return outcome;
+        }
+
+        self.update_watches(&segments, &announcers);
+        let was_announcing = addresses.iter().any(|at| context.announced.contains(at));
+        let mut should_announce =
+            self.should_announce(context, &announcers, was_announcing, !segments.is_empty());
+        if (should_announce || announcers.rank.is_none())
+            && let Some(cause) = context.find_silent_link(&segments)
+        {
+            outcome.has_link_fault = true;
+            outcome.problems.push(link_problem(name, &cause));
+            outcome.has_silent_link = true;
+            // A claim's only announcer keeps announcing. It cannot divert replies from another
+            // node, and the link may only seem silent because the router is down.
+            if announcers.all.len() > 1 {
+                should_announce = false;
+                self.overlap.needed_at_ms = None;
+            }
+        }
+        let has_yielded = self.should_yield(context, &announcers, should_announce);
+        should_announce &= !context.tunnel.is_cut_off && !has_yielded;
+        for &address in addresses.iter().filter(|_| announcers.rank.is_some()) {
+            // An idle stand-in also checks the address. If it waited until a failover, it could not
+            // tell whether a conflicting host came before or after the claim.
+            let host = self.find_prior_host(context, &announcers, address);
+            if should_announce {
+                outcome.announce(context, name, address, host);
+            }
+        }
+        let working = self.find_working(context, &announcers);
+        for (address, watch) in &mut self.watches {
+            let is_announcing = outcome.announced.contains(address);
+            if context.is_tick {
+                watch.send(&announcers, working, is_announcing, context.now_ms);
+            }
+            for host in watch
+                .former_announcers(context.now_ms)
+                .filter(|_| is_announcing)
+            {
+                let message = watch.describe_former(parts.cluster, name, host);
+                outcome
+                    .problems
+                    .push(Problem::new(Reason::AddressConflict, message));
+            }
+        }
+        self.last = outcome.clone();
+        outcome
+    }
+
+    /// Keeps one [`LinkWatch`] open for each address that is announced on a link. Closes all
+    /// watches if this node is not one of the announcers.
+    fn update_watches(&mut self, segments: &BTreeMap<IpAddr, Segment>, announcers: &Announcers) {
+        let mut before = std::mem::take(&mut self.watches);
+        for (&address, segment) in segments.iter().filter(|_| announcers.rank.is_some()) {
+            let known = before.remove(&address).filter(|watch| watch.is_on(segment));
+            let watch = known.or_else(|| LinkWatch::open(address, segment));
+            self.watches.extend(watch.map(|watch| (address, watch)));
+        }
+    }
+
+    /// Returns the first working announcer that is ranked before this node. An announcer works if
+    /// it answers probes through the tunnel, and also answers the requests for each of the claim's
+    /// addresses on the link.
+    fn find_working<'a>(
+        &self,
+        context: &RoundContext,
+        announcers: &'a Announcers,
+    ) -> Option<&'a AnnouncerNode> {
+        announcers.earlier().iter().find(|node| {
+            let mut watches = self.watches.values();
+            !context.tunnel.silent.contains(&node.name)
+                && !watches.any(|watch| watch.responders.is_silent(&node.macs))
+        })
+    }
+
+    /// Returns true if no earlier announcer works, or none did a short while ago.
+    fn should_announce(
+        &mut self,
+        context: &RoundContext,
+        announcers: &Announcers,
+        was_announcing: bool,
+        is_on_link: bool,
+    ) -> bool {
+        if announcers.rank.is_none() {
+            self.overlap.needed_at_ms = None;
+            return false;
+        }
+        let mut is_requested = false;
+        for watch in self.watches.values_mut().filter(|_| context.is_tick) {
+            is_requested |= watch.receive(context.parts.cluster, announcers, context.now_ms);
+        }
+        let has_resumed = was_announcing && self.overlap.needed_at_ms.is_none();
+        if is_requested || has_resumed || self.find_working(context, announcers).is_none() {
+            self.overlap.needed_at_ms = Some(context.now_ms);
+        }
+        self.overlap.is_running(context.now_ms, is_on_link)
+    }
+
+    /// Returns true if this node has lost the tunnel to all other nodes, while another announcer
+    /// answers on the link. This node would then only divert the replies. Blocks the thread, unless
+    /// `is_needed` is false.
+    fn should_yield(
+        &mut self,
+        context: &mut RoundContext,
+        announcers: &Announcers,
+        is_needed: bool,
+    ) -> bool {
+        let is_answering = |node: &AnnouncerNode| {
+            let mut watches = self.watches.values();
+            !self.watches.is_empty()
+                && watches.all(|watch| watch.responders.find_responder(&node.macs).is_some())
+        };
+        let earlier_answers = announcers.earlier().iter().any(is_answering);
+        let later_answers = announcers.later().iter().any(is_answering);
+        let later_persists = self
+            .overlap
+            .record_later_announcer(context.now_ms, later_answers);
+        is_needed
+            && (earlier_answers || later_persists)
+            && (!tunnel::has_uplink(context.parts.cluster)
+                || context
+                    .witnesses
+                    .are_silent_in_tunnel(context.parts, &context.tunnel.silent))
+    }
+
+    /// Returns the host that had the address before the claim used it, if that host still has it.
+    /// Blocks the thread.
+    fn find_prior_host(
+        &mut self,
+        context: &mut RoundContext,
+        announcers: &Announcers,
+        address: IpAddr,
+    ) -> Option<String> {
+        let parts = context.parts;
+        let responders = self.watches.get(&address).map(|watch| &watch.responders);
+        let is_in_use =
+            responders.is_some_and(|all| all.hosts().any(|host| announcers.contains_mac(host)));
+        if !is_in_use && !context.cleared.contains(&address) {
+            let check = || find_conflict(parts.cluster, &parts.kernel.dad, address);
+            let gate = self.gates.entry(address).or_default();
+            if let Some(host) = gate.find_conflicting_host(context.now_ms, responders, check) {
+                return Some(host.to_owned());
+            }
+        }
+        self.gates.remove(&address);
+        context.cleared.insert(address);
+        None
+    }
+}
+
+impl Outcome {
+    /// Adds the address to those that the node announces, unless `prior_host` had it first. A host
+    /// that takes the address later is only reported, as for a pod's address.
+    fn announce(
+        &mut self,
+        context: &RoundContext,
+        claim: &str,
+        address: IpAddr,
+        prior_host: Option<String>,
+    ) {
+        if let Some(host) = prior_host {
+            let message = format!(
+                "address conflict: {address}, the address of egress claim {claim}, is already used by {host}, so Berth does not \
+                 announce it. Give that host another address, or stop it; the claim then starts by itself"
+            );
+            self.conflict.get_or_insert_with(|| message.clone());
+            self.problems
+                .push(Problem::new(Reason::AddressConflict, message));
+            return;
+        }
+        self.announced.insert(address);
+        if let Some(problem) = context.parts.announcer.conflict(address) {
+            self.conflict.get_or_insert(problem.message);
+        }
+    }
+}
+
+fn link_problem(claim: &str, cause: &str) -> Problem {
+    let message = format!("this node cannot announce egress claim {claim}: {cause}");
+    Problem::new(Reason::AnnouncementFailed, message)
+}
