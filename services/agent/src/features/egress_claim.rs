@@ -57,6 +57,9 @@ pub struct EgressClaims {
     /// then ask the servers for its egress settings, even if the cluster no longer has any egress
     /// claim.
     is_file_lost: AtomicBool,
+    /// True if open connections may have the wrong source address. It stays set until those
+    /// connections have been ended, so that a failed round does not lose the work.
+    needs_sweep: AtomicBool,
 }
 
 /// The state to write to the kernel.
@@ -89,6 +92,7 @@ impl EgressClaims {
             routes: Mutex::default(),
             leader_answered_at_ms: AtomicU64::new(boot_time_ms()),
             is_file_lost: AtomicBool::default(),
+            needs_sweep: AtomicBool::default(),
         }
     }
 
@@ -155,7 +159,9 @@ pub fn restore(parts: &Parts, node: &mut Node) {
         warn!(%reason, "cannot read the node's networks, so selected pods may not reach them; retrying");
     }
     let nodes = networks::node_addresses(parts, &egress.applied.borrow().clone());
-    node.set_egress_claims(networks::with_connected(parts, &claims), nodes);
+    // The node's networks may have changed while no agent was running.
+    let needs_sweep = node.set_egress_claims(networks::with_connected(parts, &claims), nodes);
+    egress.needs_sweep.store(needs_sweep, Ordering::Relaxed);
     if node.keep_unrecorded_egress_claims() {
         warn!(file = %egress.file.display(), "the file of egress claims is lost or damaged; the pods' rules stay until a server answers");
         egress.is_file_lost.store(true, Ordering::Relaxed);
@@ -222,10 +228,13 @@ fn write_change(parts: &Parts, routes: &mut EgressRoutes, change: Change) -> Res
         affects_translation |= node.set_egress_claims(claims, nodes);
         node.write_egress_claims()
     });
+    let needs_sweep = &parts.egress_claims.needs_sweep;
+    needs_sweep.fetch_or(affects_translation, Ordering::Relaxed);
     let is_written = routed.and(written)?;
-    if affects_translation {
+    if needs_sweep.load(Ordering::Relaxed) {
         let nat = parts.links.read(Node::egress_nat);
         end_outdated_connections(&nat, &parts.egress_claims.addresses())?;
+        needs_sweep.store(false, Ordering::Relaxed);
     }
     Ok(is_written)
 }
