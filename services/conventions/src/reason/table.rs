@@ -418,7 +418,7 @@ reasons! {
             "let the network accept that source from every node, and route it to the announcers";
         EgressClaimsOverlap(Pod: Warning) alert "",
             "two egress claims select the pod for the same destinations, so only the older one counts",
-            "narrow the selector or the destinations of one";
+            "narrow the selector or the destinations of one, or add the shared destinations to its `except`";
         EgressPodNotServed(Pod: Error, Node: Error) alert "BerthAddressNotAnnounced",
             "an egress claim selects a pod whose packets Berth does not carry, so outside hosts see another address",
             "move the pod to Berth's network, or narrow the selector";

@@ -132,20 +132,3 @@ impl Egress {
         free
     }
 }
-
-impl EgressSpec {
-    /// Returns true if both egress claims cover some destination that is in neither `except` list.
-    pub fn overlaps(&self, other: &Self) -> bool {
-        let excepted = IpNet::aggregate(&[&self.except[..], &other.except].concat());
-        let is_excepted = |network: &IpNet| excepted.iter().any(|wider| wider.contains(network));
-        let is_within = |network: &IpNet, spec: &Self| {
-            let mut destinations = spec.destinations.iter();
-            spec.destinations.is_empty() || destinations.any(|wider| wider.contains(network))
-        };
-        // Of two networks that overlap, one contains the other. So it is enough to try each listed
-        // network.
-        let mut listed = self.destinations.iter().chain(&other.destinations);
-        self.destinations.is_empty() && other.destinations.is_empty()
-            || listed.any(|to| is_within(to, self) && is_within(to, other) && !is_excepted(to))
-    }
-}

@@ -317,23 +317,3 @@ fn a_recovery_adopts_parts_of_blocks() {
     assert_eq!(site.ports_in_use(node), blocks);
     assert_eq!(site.ports_in_use(other), [range(1_024, 2_031)]);
 }
-
-/// Promise: two claims do not overlap where one of them excepts the other's destinations.
-#[test]
-fn an_exception_ends_an_overlap() {
-    let networks = |texts: &[&str]| {
-        texts
-            .iter()
-            .map(|text| text.parse().expect("a CIDR"))
-            .collect()
-    };
-    let spec = |destinations, except| EgressSpec {
-        destinations: networks(destinations),
-        except: networks(except),
-        ..EgressSpec::default()
-    };
-    let partner = spec(&["192.0.2.0/24"], &[]);
-    assert!(spec(&[], &["192.0.2.0/25"]).overlaps(&partner));
-    assert!(!spec(&[], &["192.0.2.0/25", "192.0.2.128/25"]).overlaps(&partner));
-    assert!(!spec(&["198.51.100.0/24"], &[]).overlaps(&partner));
-}

@@ -188,7 +188,8 @@ impl<'a> ClaimPlanner<'a> {
         {
             return Verdict::Wait(conflict);
         }
-        if self.egress.announcers.is_empty() {
+        let mut announcers = self.egress.announcers.iter();
+        if announcers.all(|announcer| self.can_announce(announcer.node) == Some(false)) {
             return Verdict::Wait(self.no_announcer_message());
         }
         Verdict::Start
