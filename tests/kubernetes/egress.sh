@@ -60,7 +60,9 @@ lose_announcer() {
   for pod in $pods; do retry "$PATIENCE" has_spoken_after "$off" "$pod"; done
   echo "$VSWITCH: without $announcer, the longest silence was $(longest_silence) s"
   "$HARNESS/node.sh" on "$announcer"
-  retry 400 kubectl exec "$(replicas --field-selector "spec.nodeName=$announcer" | cut -d' ' -f1)" -- true
+  # The announcer may be the API server's node, and need not have a replica.
+  retry 400 kubectl get node "$announcer"
+  for pod in $(replicas --field-selector "spec.nodeName=$announcer"); do retry 400 kubectl exec "$pod" -- true; done
 }
 
 has_forgotten() { # NODE
