@@ -53,13 +53,13 @@ struct Meter {
     uncounted: BTreeMap<String, u64>,
     /// When the first of those connections was noticed.
     uncounted_since: Option<Instant>,
-    /// For each claim, the highest recent number of wanted ports, and when it was computed.
+    /// Maps each claim to its highest recent number of wanted ports, and when that was computed.
     peaks: BTreeMap<String, (u32, Instant)>,
     /// The blocks that were closed at the last census.
     closed_blocks: Vec<PortBlock>,
     /// When the last census ended, and how long it took.
     last: Option<(Instant, Duration)>,
-    /// For each claim whose ports are nearly full, the time since which they have been.
+    /// Maps each claim whose ports are nearly full to the time at which they became so.
     low_since: BTreeMap<String, Instant>,
 }
 

@@ -35,7 +35,7 @@ type Target = (u8, SocketAddr);
 /// Collects the connections of one claim during a pass over the conntrack table.
 #[derive(Default)]
 pub struct Counter {
-    /// For each target and cell, a bit for each port in use. Bits are used instead of counts,
+    /// Maps each target and cell to a bit mask of the ports in use. A count would be wrong,
     /// because a pass can visit an entry twice.
     cells: HashMap<(Target, u32), u32>,
 }

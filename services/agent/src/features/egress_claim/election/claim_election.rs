@@ -26,7 +26,7 @@ pub struct ClaimElection {
     last: Outcome,
 }
 
-/// What a node does for one claim, and what it reports about the claim.
+/// The result of one round for one claim: the addresses to announce, and the problems to report.
 #[derive(Clone, Default)]
 pub struct Outcome {
     pub announced: BTreeSet<IpAddr>,
