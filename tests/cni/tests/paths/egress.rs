@@ -15,6 +15,7 @@ use berth_cni_tests::paths::egress::{CLAIM, SELECTED, spec};
 use berth_cni_tests::paths::kubernetes::{Kubernetes, pod, policy};
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::office::{node_number, on_lan};
+use berth_cni_tests::paths::overlay::sysctl;
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, receive, talk};
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
@@ -46,6 +47,16 @@ fn udp_socket(host: &Namespace, at: SocketAddr) -> UdpSocket {
         .set_read_timeout(Some(patience()))
         .expect("a timeout");
     socket
+}
+
+/// Makes the nodes and the router remember silent UDP flows for an hour. The kernel's default is
+/// 30 seconds, which can run out while a test waits on a busy machine.
+fn keep_silent_udp_flows(world: &World) {
+    let nodes = world.nodes.iter().map(|node| &node.namespace);
+    for host in nodes.chain([&world.outside]) {
+        sysctl(host, "netfilter/nf_conntrack_udp_timeout=3600");
+        sysctl(host, "netfilter/nf_conntrack_udp_timeout_stream=3600");
+    }
 }
 
 /// Promise: a selected pod on either of two nodes calls from the claim's address. Another pod calls

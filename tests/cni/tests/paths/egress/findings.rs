@@ -12,7 +12,7 @@ use berth_proto::v1::facts_report::Report;
 use berth_testkit::berthctl::call;
 use berth_testkit::shell::run;
 
-use super::seen_as;
+use super::{keep_silent_udp_flows, seen_as};
 use crate::outside::routes::office;
 
 fn check(world: &World) -> String {
@@ -33,6 +33,7 @@ pub(super) fn with_ports(ports_per_node: u32) -> EgressSpec {
 fn shortages_and_mistakes_are_reported() {
     with_vxlan(|| {
         let world = office("vxlan", 2);
+        keep_silent_udp_flows(&world);
         world.announce_on_link();
         let kubernetes = Kubernetes::start(&world, Vec::new());
         let shared = kubernetes.set_egress(CLAIM, with_ports(64_512));

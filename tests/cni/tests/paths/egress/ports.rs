@@ -13,7 +13,7 @@ use berth_proto::v1::list_history_request::Subject;
 use berth_proto::v1::{ListCallersRequest, ListHistoryRequest, Sighting};
 
 use super::findings::with_ports;
-use super::{guarded_office, udp_socket};
+use super::{guarded_office, keep_silent_udp_flows, udp_socket};
 use crate::flows::truth::witness::now_ms;
 
 /// A UDP flow from a pod to the partner.
@@ -113,6 +113,7 @@ fn a_busy_node_gets_more_ports() {
 fn idle_ports_go_to_another_node() {
     with_vxlan(|| {
         let world = guarded_office(3);
+        keep_silent_udp_flows(&world);
         world.announce_on_link();
         let kubernetes = Kubernetes::start(&world, Vec::new());
         let address = kubernetes.set_egress(CLAIM, with_ports(64_512))[0];
