@@ -1,5 +1,4 @@
-//! A pool of API servers for each release of Kubernetes. The tests take turns on them, because
-//! emptying a server is cheaper than starting one.
+//! One API server for each release of Kubernetes. The tests take turns on it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,37 +6,26 @@ use std::sync::{Arc, Mutex, Weak};
 
 use berth_operator_tests::control_plane::ControlPlane;
 use berth_operator_tests::kubernetes::Kubernetes;
-use tokio::sync::Semaphore;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::reset::reset;
 
-/// The tests wait about half of their time, so a single server would leave the processors idle.
-const SERVERS_PER_RELEASE: usize = 2;
+type Slot = tokio::sync::Mutex<Option<ControlPlane>>;
 
-/// The references are weak, so a pool's servers end as soon as no test uses one or waits for one.
-static POOLS: Mutex<BTreeMap<PathBuf, Weak<Pool>>> = Mutex::new(BTreeMap::new());
+/// The references are weak, so a server ends as soon as no test uses it or waits for it.
+static SERVERS: Mutex<BTreeMap<PathBuf, Weak<Slot>>> = Mutex::new(BTreeMap::new());
 
-struct Pool {
-    /// One permit for each server that is unused or not started yet.
-    permits: Semaphore,
-    unused: Mutex<Vec<ControlPlane>>,
-}
-
-/// Keeps the other tests off a server.
-struct Turn {
-    pool: Arc<Pool>,
-    server: Option<ControlPlane>,
-}
+/// Keeps the other tests off the server.
+struct Turn(OwnedMutexGuard<Option<ControlPlane>>);
 
 /// An emptied server, which the caller has to itself until it drops the result.
 pub async fn api_server(release: &Path) -> Kubernetes {
-    let mut turn = Turn::wait_for(pool(release)).await;
-    let is_used = turn.server.is_some();
+    let mut turn = Turn(slot(release).lock_owned().await);
+    let is_used = turn.0.is_some();
     if !is_used {
-        turn.server = Some(ControlPlane::start("etcd".as_ref(), release).await);
+        *turn.0 = Some(ControlPlane::start("etcd".as_ref(), release).await);
     }
-    let server = turn.server.as_ref().expect("started");
-    let kubeconfig = server.kubeconfig().to_owned();
+    let kubeconfig = turn.0.as_ref().expect("started").kubeconfig().to_owned();
     let kubernetes = Kubernetes::connect(&kubeconfig, Some(Box::new(turn))).await;
     if is_used {
         reset(&kubernetes).await;
@@ -45,34 +33,19 @@ pub async fn api_server(release: &Path) -> Kubernetes {
     kubernetes
 }
 
-fn pool(release: &Path) -> Arc<Pool> {
-    let mut pools = POOLS.lock().expect("no panic");
-    let running = pools.get(release).and_then(Weak::upgrade);
-    let pool = running.unwrap_or_else(|| {
-        Arc::new(Pool {
-            permits: Semaphore::new(SERVERS_PER_RELEASE),
-            unused: Mutex::default(),
-        })
-    });
-    pools.insert(release.to_owned(), Arc::downgrade(&pool));
-    pool
-}
-
-impl Turn {
-    async fn wait_for(pool: Arc<Pool>) -> Self {
-        pool.permits.acquire().await.expect("open").forget();
-        let server = pool.unused.lock().expect("no panic").pop();
-        Self { pool, server }
-    }
+fn slot(release: &Path) -> Arc<Slot> {
+    let mut servers = SERVERS.lock().expect("no panic");
+    let running = servers.get(release).and_then(Weak::upgrade);
+    let slot = running.unwrap_or_default();
+    servers.insert(release.to_owned(), Arc::downgrade(&slot));
+    slot
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
         // A failed test may leave anything behind, so the next one gets a new server.
-        if !std::thread::panicking() {
-            let mut unused = self.pool.unused.lock().expect("no panic");
-            unused.extend(self.server.take());
+        if std::thread::panicking() {
+            *self.0 = None;
         }
-        self.pool.permits.add_permits(1);
     }
 }

@@ -20,14 +20,17 @@ use crate::workspace;
 const QUIET_FOR: Duration = Duration::from_secs(2);
 /// How many tests of one program run at once, for each core: they wait for servers, clouds and clocks most of their time.
 const THREADS_PER_CORE: usize = 2;
-/// These programs' tests wait even more, so they get this many threads for each core.
-const MORE_THREADS_PER_CORE: [(&str, usize); 2] =
-    [("tests/cni paths", 3), ("tests/integration cloud", 4)];
+/// Its tests wait for the simulated cloud nearly all the time, so twice as many run at once.
+const PATIENT: &str = "tests/integration cloud";
 /// These packages' tests read no clock, so they yield the processor to the tests that do.
 const DETERMINISTIC: [&str; 3] = ["services/domain", "services/policy", "tests/sim"];
-/// These programs get a higher priority than the many tests beside them. The first runs one test at a time, and the second runs the
+/// These programs get a higher priority than the many tests beside them. The first two run one test at a time, and the last runs the
 /// README's load test, whose servers must keep up.
-const PRIORITIZED: [&str; 2] = ["tests/integration faults", "tests/xtask demo"];
+const PRIORITIZED: [&str; 3] = [
+    "tests/integration faults",
+    "tests/operator objects",
+    "tests/xtask demo",
+];
 /// A program that runs longer is killed, so that its output shows which test hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
@@ -48,6 +51,7 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     let flushed = File::open(&built).and_then(|folder| Ok(rustix::fs::syncfs(folder)?));
     flushed.map_err(|error| Error::system("cannot flush the build to disk", &error))?;
     let cores = thread::available_parallelism().map_or(1, usize::from);
+    let threads = THREADS_PER_CORE * cores;
     let waiting = Mutex::new(times::longest_last(programs)?);
     let ran = Mutex::new(Vec::new());
     // In a function of its own: else the lock would be held while the program runs.
@@ -55,7 +59,7 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     thread::scope(|scope| {
         let work = || -> Result<()> {
             while let Some(program) = next() {
-                let mut command = program.command(&built, cores);
+                let mut command = program.command(&built, threads);
                 command.envs(variables.iter().copied());
                 let item = Ran::of(&program.name, command)?;
                 let mut ran = lock(&ran);
@@ -112,7 +116,7 @@ fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 impl Program {
     /// As cargo would run it, and with the programs that were built beside it.
-    fn command(&self, programs: &Path, cores: usize) -> Command {
+    fn command(&self, programs: &Path, threads: usize) -> Command {
         let niceness = if PRIORITIZED.contains(&self.name.as_str()) {
             "-5"
         } else if DETERMINISTIC
@@ -123,10 +127,11 @@ impl Program {
         } else {
             "0"
         };
-        let exception = MORE_THREADS_PER_CORE
-            .iter()
-            .find(|(name, _)| *name == self.name);
-        let threads = cores * exception.map_or(THREADS_PER_CORE, |(_, per_core)| *per_core);
+        let threads = if self.name == PATIENT {
+            2 * threads
+        } else {
+            threads
+        };
         let mut command = Command::new("nice");
         command
             .args(["-n", niceness])
