@@ -1,7 +1,7 @@
 //! Keeps the callbacks of pending reads, membership changes and leadership transfers, and calls
 //! each one when the replica reports the result.
 
-use super::event::Event;
+use super::event::{Event, Sink};
 use super::handle::{ChangeDone, Command, Query, TransferDone};
 use crate::replica::input::Input;
 use crate::replica::output::{ChangeRefused, Output, ReadRefused, TransferRefused};
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub(crate) struct PendingRequests<M: StateMachine> {
     last_id: u64,
     reads: BTreeMap<u64, Query<M>>,
+    /// The reads that the replica has confirmed, and that [`Self::emit`] answers.
+    ready_reads: Vec<Query<M>>,
     changes: BTreeMap<u64, ChangeDone>,
     transfers: BTreeMap<u64, TransferDone>,
 }
@@ -23,6 +25,7 @@ impl<M: StateMachine> Default for PendingRequests<M> {
         PendingRequests {
             last_id: 0,
             reads: BTreeMap::new(),
+            ready_reads: Vec::new(),
             changes: BTreeMap::new(),
             transfers: BTreeMap::new(),
         }
@@ -67,12 +70,11 @@ impl<M: StateMachine> PendingRequests<M> {
     }
 
     /// Converts an output of the replica to an event for the application. If the output completes a
-    /// pending request, also calls that request's callback. Returns `None` if the output produces
-    /// no event.
+    /// pending request, also calls that request's callback, but a confirmed read waits for
+    /// [`Self::emit`]. Returns `None` if the output produces no event.
     ///
-    /// `machine` is passed to the callbacks of reads. Its type may differ from `N`, because the
-    /// replica may hold it inside a wrapper.
-    pub(super) fn event<N>(&mut self, output: Output<N>, machine: &M) -> Option<Event<M>>
+    /// `N` may differ from `M`, because the replica may hold the state machine inside a wrapper.
+    pub(super) fn event<N>(&mut self, output: Output<N>) -> Option<Event<M>>
     where
         N: StateMachine<Effect = M::Effect>,
     {
@@ -111,11 +113,7 @@ impl<M: StateMachine> PendingRequests<M> {
                     done(result);
                 }
             }
-            Output::ReadReady { id, .. } => {
-                if let Some(query) = self.reads.remove(&id) {
-                    query(Ok(machine));
-                }
-            }
+            Output::ReadReady { id, .. } => self.ready_reads.extend(self.reads.remove(&id)),
             Output::ReadRefused { id, reason } => {
                 if let Some(query) = self.reads.remove(&id) {
                     query(Err(reason));
@@ -131,9 +129,23 @@ impl<M: StateMachine> PendingRequests<M> {
         None
     }
 
+    /// Passes the events to the sink, and then answers the confirmed reads.
+    ///
+    /// The order matters, because `machine` already contains the entries that the events report. A
+    /// reader could otherwise act on an entry before the sink's consumers have heard of it.
+    pub(super) fn emit(&mut self, events: Vec<Event<M>>, sink: &mut Sink<M>, machine: &M) {
+        if !events.is_empty() {
+            sink(events);
+        }
+        for query in self.ready_reads.drain(..) {
+            query(Ok(machine));
+        }
+    }
+
     /// Fails every pending request with `Stopping`. Called when the replica stops.
     pub(crate) fn close(&mut self) {
-        for query in std::mem::take(&mut self.reads).into_values() {
+        let unconfirmed = std::mem::take(&mut self.reads).into_values();
+        for query in unconfirmed.chain(self.ready_reads.drain(..)) {
             query(Err(ReadRefused::Stopping));
         }
         for done in std::mem::take(&mut self.changes).into_values() {

@@ -8,7 +8,8 @@ use crate::status::Role;
 use bytes::Bytes;
 
 /// The callback that receives the replica's events, one batch at a time. It runs on the raft
-/// thread, so it must never block.
+/// thread, so it must never block. It gets each applied entry before a linearizable read can see
+/// that entry.
 pub type Sink<M> = Box<dyn FnMut(Vec<Event<M>>) + Send>;
 
 pub enum Event<M: StateMachine> {

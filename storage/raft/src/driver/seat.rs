@@ -104,11 +104,9 @@ impl<M: StateMachine> Seat<M> {
     {
         let outputs = outputs.into_iter();
         let events: Vec<Event<M>> = outputs
-            .filter_map(|output| self.desk.event(output, machine))
+            .filter_map(|output| self.desk.event(output))
             .collect();
-        if !events.is_empty() {
-            (self.sink)(events);
-        }
+        self.desk.emit(events, &mut self.sink, machine);
     }
 
     /// Fails all pending requests and emits `Event::Stopped`. Call this when the replica has

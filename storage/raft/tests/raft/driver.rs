@@ -1,5 +1,6 @@
 //! The real threads: three members in one process, with memory for disks and function calls for a network.
 
+mod order;
 mod resume;
 mod shutdown;
 

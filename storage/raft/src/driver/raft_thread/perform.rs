@@ -66,12 +66,11 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
                     snapshot_thread::fetch(disk, fetcher, from, meta)
                         .map_err(thread_spawn_failed)?;
                 }
-                other => events.extend(self.desk.event(other, self.replica.machine())),
+                other => events.extend(self.desk.event(other)),
             }
         }
-        if !events.is_empty() {
-            (self.sink)(events);
-        }
+        self.desk
+            .emit(events, &mut self.sink, self.replica.machine());
         Ok(is_removed)
     }
 
