@@ -50,7 +50,7 @@ pub struct Scope {
     pub nodes: BTreeSet<IpAddr>,
 }
 
-/// Maintains the nftables table `inet berth-nat-bypass`. The kernel deletes the table when this
+/// Maintains the nftables table `inet berth-nat-shortcut`. The kernel deletes the table when this
 /// process exits, because only a running agent can notice new NAT rules that must not be skipped.
 #[derive(Debug)]
 pub struct NatBypass {

@@ -92,7 +92,7 @@ fn closed_port(target: &str) -> Setting {
                 | iptables-restore --noflush";
     let until_table_has = |word| {
         format!(
-            "timeout 60 sh -c \"until nft list table inet berth-nat-bypass | grep -qwF {word}; do sleep 0.02; done\""
+            "timeout 60 sh -c \"until nft list table inet berth-nat-shortcut | grep -qwF {word}; do sleep 0.02; done\""
         )
     };
     Setting::new(

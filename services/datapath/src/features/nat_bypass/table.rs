@@ -1,4 +1,4 @@
-//! Builds the nftables table `inet berth-nat-bypass`, which lets connections skip other programs'
+//! Builds the nftables table `inet berth-nat-shortcut`, which lets connections skip other programs'
 //! NAT chains. This module does no I/O.
 
 use super::proof::{Exceptions, Proof};
@@ -9,7 +9,7 @@ use crate::pods::netfilter::LOCAL;
 
 /// Builds the bypass table. It is empty if no connection may skip the other NAT chains.
 pub(super) fn build(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
-    let mut table = Table::empty(TableId::new(Family::Inet, "berth-nat-bypass"));
+    let mut table = Table::empty(TableId::new(Family::Inet, "berth-nat-shortcut"));
     let mut rules = Vec::new();
     for (proof, is_ipv6) in proofs.iter().zip([false, true]) {
         let Some(proof) = proof else {
