@@ -1,6 +1,7 @@
 //! What kube-proxy puts on a node, for many Services at once. Its iptables rules and ipsets are written as nftables rules.
 //! [`KubeProxy`] is the real one.
 
+mod objects;
 mod process;
 
 pub use process::KubeProxy;

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{IpAddr, TcpListener, TcpStream};
 use std::process::{Child, Command};
 use std::sync::{Arc, Condvar, Mutex};
 use std::{fs, thread};
 
+use berth_proto::v1::NodeFact;
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{EndpointSliceFact, IpProtocol, ServiceFact};
 use berth_testkit::namespace::Namespace;
 use berth_testkit::shell::run;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
+use super::objects;
 use crate::admin::until;
-use crate::paths::kubernetes::NAMESPACE;
 use crate::paths::{POD_CIDRS, addresses};
 
 /// API version and kind.
@@ -30,6 +30,10 @@ const SERVICE_CIDR: Kind = ("networking.k8s.io/v1", "ServiceCIDR");
 /// Runs until it is dropped. Its rules stay.
 pub struct KubeProxy {
     child: Child,
+    command: Command,
+    node_name: String,
+    /// The addresses in its Node object. kube-proxy exits if they change.
+    node_addresses: Vec<IpAddr>,
     api: Arc<Api>,
     log: NamedTempFile,
 }
@@ -58,14 +62,12 @@ impl KubeProxy {
     /// Returns when its base chains exist.
     pub fn start(node: &Namespace, name: &str, flags: &[&str]) -> Self {
         let api = Arc::new(Api::default());
-        let own = addresses(node)
-            .into_iter()
-            .map(|ip| json!({"type": "InternalIP", "address": ip.to_string()}));
-        api.put(
-            NODE,
-            false,
-            json!({"metadata": {"name": name}, "status": {"addresses": Value::from_iter(own)}}),
-        );
+        let node_addresses = addresses(node);
+        let fact = NodeFact {
+            name: name.to_owned(),
+            ..NodeFact::default()
+        };
+        api.put(NODE, false, objects::node(&fact, &node_addresses));
         let listener = node
             .inside(|| TcpListener::bind("127.0.0.1:6443"))
             .expect("a free port");
@@ -91,7 +93,14 @@ impl KubeProxy {
         let child = node
             .inside(|| command.spawn())
             .expect("this test needs kube-proxy on the PATH");
-        let proxy = Self { child, api, log };
+        let proxy = Self {
+            child,
+            command,
+            node_name: name.to_owned(),
+            node_addresses,
+            api,
+            log,
+        };
         for family in ["ip", "ip6"] {
             until("kube-proxy has made its chains", || {
                 let chains = node.inside(|| run("nft", &["list", "chains", family]));
@@ -110,20 +119,38 @@ impl KubeProxy {
         proxy
     }
 
-    /// Takes the Services and EndpointSlices among these facts.
+    /// Takes the Services, the EndpointSlices and its own Node among these facts.
     pub fn report(&self, facts: &[Report]) {
         for fact in facts {
             match fact {
-                Report::Service(fact) => self.api.put(SERVICE, fact.gone, service(fact)),
+                Report::Service(fact) => self.api.put(SERVICE, fact.gone, objects::service(fact)),
+                Report::Node(fact) if fact.name == self.node_name => {
+                    self.api
+                        .put(NODE, false, objects::node(fact, &self.node_addresses));
+                }
                 Report::EndpointSlice(fact) => {
                     for family in ["IPv4", "IPv6"] {
-                        self.api.put(SLICE, fact.gone, slice(fact, family));
+                        self.api.put(SLICE, fact.gone, objects::slice(fact, family));
                     }
                 }
                 _ => {}
             }
         }
         self.api.changed.notify_all();
+    }
+
+    /// Ends the process. Its rules stay, and [`Self::report`] still works.
+    pub fn kill(&mut self) {
+        drop(self.child.kill().and_then(|()| self.child.wait()));
+    }
+
+    /// Starts a new process after [`Self::kill`], and returns at once.
+    pub fn restart(&mut self, node: &Namespace) {
+        self.child = node.inside(|| self.command.spawn()).expect("it ran before");
+    }
+
+    pub fn process_id(&self) -> u32 {
+        self.child.id()
     }
 
     /// Every sync deletes conntrack entries, so none may run between a round's calls.
@@ -140,7 +167,7 @@ impl KubeProxy {
 
 impl Drop for KubeProxy {
     fn drop(&mut self) {
-        drop(self.child.kill().and_then(|()| self.child.wait()));
+        self.kill();
         if thread::panicking() {
             eprintln!(
                 "kube-proxy said:\n{}",
@@ -213,48 +240,4 @@ impl Api {
             stream.write_all(text.as_bytes())?;
         }
     }
-}
-
-fn protocol(protocol: IpProtocol) -> &'static str {
-    if protocol == IpProtocol::Udp {
-        "UDP"
-    } else {
-        "TCP"
-    }
-}
-
-fn service(fact: &ServiceFact) -> Value {
-    let policy = |is_local| if is_local { "Local" } else { "Cluster" };
-    let ports = fact.ports.iter().map(|port| {
-        json!({"name": port.name, "protocol": protocol(port.protocol()), "port": port.port, "nodePort": port.node_port})
-    });
-    json!({
-        "metadata": {"namespace": NAMESPACE, "name": fact.name},
-        "spec": {
-            "type": "NodePort", "ports": Value::from_iter(ports), "ipFamilies": ["IPv4", "IPv6"],
-            "clusterIP": fact.cluster_ips[0], "clusterIPs": fact.cluster_ips, "externalIPs": fact.external_ips,
-            "internalTrafficPolicy": policy(fact.internal_local), "externalTrafficPolicy": policy(fact.external_local),
-        },
-    })
-}
-
-fn slice(fact: &EndpointSliceFact, family: &str) -> Value {
-    let ports = fact.ports.iter().map(|port| json!({"name": port.name, "protocol": protocol(port.protocol()), "port": port.number}));
-    let own = fact
-        .endpoints
-        .iter()
-        .filter(|endpoint| endpoint.address.contains(':') == (family == "IPv6"));
-    let endpoints = own.map(|endpoint| {
-        json!({
-            "addresses": [endpoint.address], "nodeName": endpoint.node,
-            "conditions": {"ready": endpoint.ready, "serving": endpoint.serving, "terminating": endpoint.terminating},
-        })
-    });
-    json!({
-        "metadata": {
-            "namespace": NAMESPACE, "name": format!("{}-{family}", fact.name),
-            "labels": {"kubernetes.io/service-name": fact.service},
-        },
-        "addressType": family, "ports": Value::from_iter(ports), "endpoints": Value::from_iter(endpoints),
-    })
 }
