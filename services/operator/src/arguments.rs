@@ -89,8 +89,8 @@ pub struct Arguments {
         help_heading = "Kubernetes"
     )]
     pub network_policy: Option<PolicyMode>,
-    /// Report Services and EndpointSlices, for DataPath V2 and announced subnets; requires
-    /// permission to list and watch both
+    /// Report Services and EndpointSlices, for DataPath V2, nodes without kube-proxy and announced
+    /// subnets; requires permission to list and watch both
     #[arg(long, env = "BERTH_SERVICES", value_parser = BoolishValueParser::new(), help_heading = "Kubernetes")]
     pub services: bool,
     /// The ServiceAccounts, besides the agents', that get client certificates automatically.

@@ -1,5 +1,7 @@
 //! Creates the Kubernetes client from a kubeconfig or from the pod's service account.
 
+mod fallback;
+
 use std::path::Path;
 use std::time::Duration;
 
@@ -35,6 +37,11 @@ async fn configuration(kubeconfig: Option<&Path>) -> Result<Config, Error> {
 }
 
 fn build(mut config: Config) -> Result<Client, Error> {
+    let is_in_pod = Config::incluster().is_ok_and(|own| own.cluster_url == config.cluster_url);
+    if is_in_pod {
+        return fallback::client(config, fallback::find_connected_api_servers)
+            .map_err(|error| Error::Kubernetes(Box::new(error)));
+    }
     config.connect_timeout = Some(CONNECT_WITHIN);
     // Turn off kube's retries. Callers have their own backoff, and need to measure how long the API
     // server has been unreachable.
