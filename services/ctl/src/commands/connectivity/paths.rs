@@ -19,7 +19,8 @@ const ONE_NODE: &str = "the cluster has only one ready node";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pod {
     Client,
-    /// A server pod on the same node as the client pod.
+    /// A server pod on the same node as the client pod. It opts out of translation at the socket,
+    /// so its calls to node ports arrive as packets for that port, like an outside caller's.
     Near,
     /// A server pod on the second node. It is also reachable through a node port and a host port.
     Far,
@@ -106,7 +107,7 @@ enum To {
 }
 
 #[rustfmt::skip]
-const IN_EACH_FAMILY: [(&str, Layer, Pod, To); 14] = [
+const IN_EACH_FAMILY: [(&str, Layer, Pod, To); 16] = [
     ("pod to a pod of its node", Layer::SameNode, Pod::Client, To::Pod(Pod::Near)),
     ("pod to a pod of another node", Layer::BetweenNodes, Pod::Client, To::Pod(Pod::Far)),
     ("1 MiB to a pod of another node and back", Layer::Mtu, Pod::Client, To::Transfer(Pod::Far)),
@@ -120,6 +121,8 @@ const IN_EACH_FAMILY: [(&str, Layer, Pod, To); 14] = [
     ("control plane to a Service, as for webhooks", Layer::Services, Pod::ControlPlaneHost, To::Service(Pod::Near)),
     ("node to a node port on the pod's node", Layer::NodePorts, Pod::FirstHost, To::NodePort(Pod::Far)),
     ("node to a node port on another node", Layer::NodePorts, Pod::SecondHost, To::NodePort(Pod::Client)),
+    ("as from outside: node port on the pod's node", Layer::NodePorts, Pod::Near, To::NodePort(Pod::Far)),
+    ("as from outside: node port on another node", Layer::NodePorts, Pod::Near, To::NodePort(Pod::Near)),
     ("node to a host port", Layer::HostPorts, Pod::FirstHost, To::HostPort),
 ];
 
@@ -413,16 +416,16 @@ impl Layer {
                 "Small packets pass between the nodes, but large ones do not. Lower the MTU of the nodes' uplinks, or the Helm value network.mtu (`mtu` in the CNI configuration), to fit the network between them."
             }
             Self::Services => {
-                "Pods are reachable directly, but not through Services. Check kube-proxy on these nodes; if it is only slow, raise --timeout."
+                "Pods are reachable directly, but not through Services. Run `kubectl berth check`, and check kube-proxy if these nodes have it; if it is only slow, raise --timeout."
             }
             Self::NodePorts => {
-                "A node port is unreachable. Allow the node port range (30000-32767 by default) between the nodes, and check kube-proxy."
+                "A node port is unreachable. Allow the node port range (30000-32767 by default) between the nodes, and check kube-proxy. Without kube-proxy, set the Helm value network.replaceKubeProxy=auto, and run `kubectl berth check`."
             }
             Self::HostPorts => {
                 "The host port is unreachable. Check that the nodes' firewall allows it, and that the CNI configuration has the capability portMappings."
             }
             Self::ApiServer => {
-                "Pods cannot reach the API server. Check kube-proxy, and that the control plane accepts connections from the nodes; if it has no route to the pods, set the Helm value network.masquerade=true (`ipMasq` in the CNI configuration)."
+                "Pods cannot reach the API server. Check that Services work, and that the control plane accepts connections from the nodes; if it has no route to the pods, set the Helm value network.masquerade=true (`ipMasq` in the CNI configuration)."
             }
             Self::Dns => {
                 "DNS lookups fail. Check that the cluster's DNS pods are ready, and check the kubelets' clusterDNS setting."

@@ -132,7 +132,7 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
 
 impl Client {
     /// Runs all probes in parallel, and retries each until it succeeds or `timeout` has passed.
-    /// Retries are needed because kube-proxy takes a moment to set up a new Service.
+    /// Retries are needed because a node takes a moment to set up a new Service.
     pub fn run(self, timeout: Duration) -> Box<dyn Document> {
         let deadline = Instant::now() + timeout;
         let failures = thread::scope(|scope| {

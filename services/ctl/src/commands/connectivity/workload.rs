@@ -105,7 +105,10 @@ impl Workload {
                 // Put the pod on Berth's network by requesting a static address. Unlike other
                 // annotations, this one needs no subnet name. The value "delete" releases the
                 // address when the pod is deleted.
-                object["metadata"]["annotations"] = json!({"berth.io/static-address": "delete"});
+                object["metadata"]["annotations"]["berth.io/static-address"] = json!("delete");
+            }
+            if pod == Pod::Near {
+                object["metadata"]["annotations"]["berth.io/socket-services"] = json!("false");
             }
             objects.push(object);
             objects.extend((!pod.is_on_host()).then(|| self.service(pod)));

@@ -49,11 +49,11 @@ fn planned_beside(nodes: u8, outside: &[String], beside: &Beside) -> Vec<Path> {
     plan(&cluster, &addresses, outside)
 }
 
-/// Promise: every path is tried in both families, and ports are tried from the other node.
+/// Promise: every path is tried in both families, and each node's ports are tried from the other node and from a pod.
 #[test]
 fn a_full_cluster_skips_nothing() {
     let paths = planned(3, &["203.0.113.9:443".into()]);
-    assert_eq!(paths.iter().filter(|path| path.probe.is_some()).count(), 31);
+    assert_eq!(paths.iter().filter(|path| path.probe.is_some()).count(), 35);
     let ports = paths
         .iter()
         .filter(|path| path.name.contains(" port") && path.family == Some("IPv6"));
@@ -63,6 +63,8 @@ fn a_full_cluster_skips_nothing() {
     let expected = [
         ("n1", "[2001:db8::2]:30001"),
         ("n2", "[2001:db8::1]:30001"),
+        ("n1", "[2001:db8::2]:30001"),
+        ("n1", "[2001:db8::1]:30001"),
         ("n1", "[2001:db8::2]:20001"),
     ];
     assert_eq!(ports, expected.map(Some));
@@ -72,7 +74,7 @@ fn a_full_cluster_skips_nothing() {
 #[test]
 fn one_node_skips_visibly() {
     let paths = planned(1, &[]);
-    assert_eq!(paths.len(), 31);
+    assert_eq!(paths.len(), 35);
     assert_eq!(paths.iter().filter(|path| path.probe.is_some()).count(), 9);
     assert!(
         paths
@@ -122,7 +124,7 @@ fn both_networks_are_tested_where_pods_can_be_chosen() {
         let beside = Beside::parse(&setting).expect("valid");
         let paths = planned_beside(3, &["203.0.113.9:443".into()], &beside);
         let tried = paths.iter().filter(|path| path.probe.is_some()).count();
-        assert_eq!(tried, if reason.is_empty() { 45 } else { 31 }, "{setting}");
+        assert_eq!(tried, if reason.is_empty() { 49 } else { 35 }, "{setting}");
         let said = String::from_iter(paths.into_iter().filter_map(|path| path.reason));
         assert!(said.contains(reason), "{said}");
     }
