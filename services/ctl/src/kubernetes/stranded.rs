@@ -1,8 +1,10 @@
 //! Explains why the cluster has no leader. The operator publishes that finding in a ConfigMap, so
 //! it can be read while no server answers.
 
+use berth_conventions::output::note;
 use berth_disks::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::node::Node;
@@ -14,11 +16,15 @@ use berthctl_common::kubernetes::kubectl::Kubectl;
 
 const OPERATORS: &str =
     "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
+/// The age at which the operators' Lease counts as abandoned. It is renewed every two seconds, but
+/// this machine's clock may differ from the operator's.
+const ABANDONED_AFTER: SignedDuration = SignedDuration::from_mins(1);
 
 /// Explains why `kubectl berth status` or `check` found no leader, based on what Kubernetes shows.
 ///
 /// Returns `None` if Kubernetes shows no cause, or if the user may not read Berth's objects. The
-/// caller then prints the command's own error.
+/// caller then prints the command's own error. In any case, this prints a note if the operator runs
+/// but seems unable to reach Kubernetes.
 pub fn explain(matches: &ArgMatches) -> Option<Error> {
     let asks_for_health = matches!(matches.subcommand_name(), Some("status" | "check"));
     let asks_this_cluster = plugin::is_plugin()
@@ -33,15 +39,23 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     let objects = servers(&kubectl)
         .or_else(|_| kubectl.find("statefulsets", "berth", None))
         .ok()?;
-    // A server is Ready only while it has a leader, so there is nothing to explain then.
-    if objects.iter().any(is_ready) {
-        return None;
-    }
     let namespace = namespace(objects.first()?);
     let operators = kubectl
         .json(&["get", "pods", "--namespace", namespace, OPERATORS])
         .ok()?;
-    if !items(&operators["items"]).any(is_ready) {
+    let has_operator = items(&operators["items"]).any(is_ready);
+    if has_operator && is_lease_abandoned(&kubectl, namespace) {
+        note(&format!(
+            "the operator runs, but does not renew its Lease in Kubernetes; see `kubectl --namespace {namespace} logs \
+             deployment/berth-operator`. If it cannot connect and the cluster has no kube-proxy, set the Helm values apiServer.host and \
+             apiServer.port to the address that the kubelets use"
+        ));
+    }
+    // A server is Ready only while it has a leader, so there is nothing to explain then.
+    if objects.iter().any(is_ready) {
+        return None;
+    }
+    if !has_operator {
         return Some(without_operator(
             &kubectl,
             namespace,
@@ -53,6 +67,18 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
         .ok()?;
     let finding = text(&published["data"][WAITING]);
     (!finding.is_empty()).then(|| Error::with_remedy("there is no leader", finding))
+}
+
+/// Returns true if the operators' Lease is missing, or was not renewed for a long time. Returns
+/// false if the Lease cannot be read.
+fn is_lease_abandoned(kubectl: &Kubectl, namespace: &str) -> bool {
+    let Ok(leases) = kubectl.find("leases", "berth-operator", Some(namespace)) else {
+        return false;
+    };
+    let renewed = leases
+        .first()
+        .and_then(|lease| text(&lease["spec"]["renewTime"]).parse().ok());
+    renewed.is_none_or(|renewed| Timestamp::now().duration_since(renewed) > ABANDONED_AFTER)
 }
 
 /// Explains why no operator runs. Its last finding is not shown, because that may be out of date.

@@ -127,7 +127,7 @@ fn a_check_needs_no_login() {
 }
 
 /// Promise: without a leader, `status` and `check` show the operator's finding, or why no operator runs, and advise no
-/// login. With a leader they do not (control).
+/// login. With a leader they do not (control). If the operator runs but does not renew its Lease, they name apiServer.host.
 #[test]
 fn the_finding_is_shown_without_a_server() {
     const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -160,6 +160,16 @@ fn the_finding_is_shown_without_a_server() {
             assert!(said.contains(expected), "{said}");
             assert!(!said.contains("login") && !said.contains("exec"), "{said}");
         }
+    }
+    let lease =
+        |year: u16| json!({"spec": {"renewTime": format!("{year}-01-01T00:00:00.000000Z")}});
+    for (leases, is_abandoned) in [
+        (vec![], true),
+        (vec![lease(2020)], true),
+        (vec![lease(9000)], false),
+    ] {
+        write("leases", &leases);
+        assert_eq!(failure("check").contains("apiServer.host"), is_abandoned);
     }
     pods[2]["status"] = ready;
     write("pods", &pods);

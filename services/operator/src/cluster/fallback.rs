@@ -1,9 +1,9 @@
 //! Lets a pod on the node's network reach the API server while no Service works.
 //!
-//! A pod normally calls the cluster IP of the Service `kubernetes`. Without kube-proxy, that address
-//! only works once Berth runs, so Berth's own pods need another one to start. The node's kubelet is
-//! always connected to an API server, and the kernel's list of TCP sockets shows where. Reading that
-//! list needs no privileges, and its addresses cannot be out of date.
+//! A pod normally calls the cluster IP of the Service `kubernetes`. Without kube-proxy, that
+//! address only works once Berth runs, so Berth's own pods need another one to start. The node's
+//! kubelet is always connected to an API server, and the kernel's list of TCP sockets shows where.
+//! Reading that list needs no privileges, and its addresses cannot be out of date.
 //!
 //! Such an address must present a certificate that is valid for the usual address. No request, and
 //! so no token, is sent before that has been verified.
