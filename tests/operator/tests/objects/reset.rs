@@ -1,7 +1,9 @@
-//! Empties an API server that has no controllers.
+//! Empties an API server that has no controllers. An untouched install of the chart can stay.
 //!
 //! Namespaces stay, without their labels. So do Berth's definitions and its admission policy, as after `helm uninstall`: the
 //! definitions are costly to load, and the policy does not work again once its binding was deleted.
+
+use std::collections::BTreeSet;
 
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_testkit::polling::eventually;
@@ -20,22 +22,73 @@ const BUILT_IN: [&str; 5] = [
     "prioritylevelconfigurations",
 ];
 
-pub async fn reset(kubernetes: &Kubernetes) {
-    // A deleted definition goes a little later, and calls for its kind may fail meanwhile.
-    eventually("the API server is empty", async || sweep(kubernetes).await).await;
-    for namespace in kubernetes.list("/api/v1/namespaces").await {
-        let path = format!(
-            "/api/v1/namespaces/{}",
-            text(&namespace["metadata"]["name"])
-        );
-        kubernetes
-            .patch(&path, &json!({"metadata": {"labels": null}}))
-            .await;
+/// The resource versions of the objects that an install of the chart has written. Each write to an
+/// object gives it a new version, so these show whether a test has touched the install.
+#[derive(Default)]
+pub struct Install(BTreeSet<String>);
+
+struct Object {
+    /// The path of its API group.
+    group: String,
+    plural: String,
+    metadata: Value,
+}
+
+impl Install {
+    /// Call it right after the install.
+    pub async fn record(kubernetes: &Kubernetes) -> Self {
+        let objects = eventually("all is listed", async || list(kubernetes).await).await;
+        let namespace = kubernetes.get("/api/v1/namespaces/berth").await;
+        let namespace = namespace.expect("Helm has made it");
+        let all = objects.iter().map(|object| &object.metadata);
+        Self(all.chain([&namespace["metadata"]]).map(version).collect())
+    }
+
+    fn has(&self, metadata: &Value) -> bool {
+        self.0.contains(&version(metadata))
+    }
+
+    fn is_intact(&self, objects: &[Object], namespaces: &[Value]) -> bool {
+        let all = objects.iter().map(|object| &object.metadata);
+        let all = all.chain(namespaces.iter().map(|namespace| &namespace["metadata"]));
+        let present = BTreeSet::from_iter(all.map(version));
+        self.0.is_subset(&present)
     }
 }
 
-/// Deletes what tests have made. Succeeds only if there was nothing.
-async fn sweep(kubernetes: &Kubernetes) -> Result<(), String> {
+/// Deletes what tests have made. If `install` is unchanged, it stays and is returned.
+pub async fn reset(kubernetes: &Kubernetes, install: Option<Install>) -> Option<Install> {
+    // A deleted definition goes a little later, and calls for its kind may fail meanwhile.
+    let objects = eventually("all is listed", async || list(kubernetes).await).await;
+    let namespaces = kubernetes.list("/api/v1/namespaces").await;
+    let install = install.filter(|install| install.is_intact(&objects, &namespaces));
+    let is_installed = |metadata: &Value| install.as_ref().is_some_and(|kept| kept.has(metadata));
+    let sweep = async |objects: Vec<Object>| {
+        let mut result = Ok(());
+        for object in objects {
+            if !is_installed(&object.metadata) && !outlives_uninstall(&object.metadata) {
+                delete(kubernetes, &object).await?;
+                result = Err(format!("{} had {}", object.plural, object.metadata["name"]));
+            }
+        }
+        result
+    };
+    if sweep(objects).await.is_err() {
+        let again = async || sweep(list(kubernetes).await?).await;
+        eventually("the API server is empty", again).await;
+    }
+    for metadata in namespaces.iter().map(|namespace| &namespace["metadata"]) {
+        if !is_installed(metadata) {
+            let path = format!("/api/v1/namespaces/{}", text(&metadata["name"]));
+            let patch = json!({"metadata": {"labels": null}});
+            kubernetes.patch(&path, &patch).await;
+        }
+    }
+    install
+}
+
+/// Lists all objects except namespaces and those that the API server has made by itself.
+async fn list(kubernetes: &Kubernetes) -> Result<Vec<Object>, String> {
     let get = async |path: &str| kubernetes.call(Method::GET, path, None).await;
     let mut groups = vec!["/api/v1".to_owned()];
     for group in items(&get("/apis").await?["groups"]) {
@@ -44,7 +97,7 @@ async fn sweep(kubernetes: &Kubernetes) -> Result<(), String> {
             text(&group["preferredVersion"]["groupVersion"])
         ));
     }
-    let mut result = Ok(());
+    let mut objects = Vec::new();
     for group in groups {
         for resource in items(&get(&group).await?["resources"]) {
             let plural = text(&resource["name"]);
@@ -55,33 +108,41 @@ async fn sweep(kubernetes: &Kubernetes) -> Result<(), String> {
                 continue;
             }
             for object in items(&get(&format!("{group}/{plural}")).await?["items"]) {
-                let metadata = &object["metadata"];
-                if !stays(metadata) {
-                    delete(kubernetes, &group, plural, metadata).await?;
-                    result = Err(format!("{plural} had {}", metadata["name"]));
+                if !is_built_in(&object["metadata"]) {
+                    objects.push(Object {
+                        group: group.clone(),
+                        plural: plural.to_owned(),
+                        metadata: object["metadata"].clone(),
+                    });
                 }
             }
         }
     }
-    result
+    Ok(objects)
 }
 
-fn stays(metadata: &Value) -> bool {
+fn is_built_in(metadata: &Value) -> bool {
     let writers = items(&metadata["managedFields"]);
-    let is_built_in = !writers.is_empty()
+    !writers.is_empty()
         && writers
             .iter()
-            .all(|value| value["manager"] == "kube-apiserver");
-    let is_kept = metadata["annotations"]["helm.sh/resource-policy"] == "keep";
-    is_built_in || (is_kept && metadata["namespace"].is_null())
+            .all(|value| value["manager"] == "kube-apiserver")
 }
 
-async fn delete(
-    kubernetes: &Kubernetes,
-    group: &str,
-    plural: &str,
-    metadata: &Value,
-) -> Result<(), String> {
+fn outlives_uninstall(metadata: &Value) -> bool {
+    metadata["annotations"]["helm.sh/resource-policy"] == "keep" && metadata["namespace"].is_null()
+}
+
+fn version(metadata: &Value) -> String {
+    text(&metadata["resourceVersion"]).to_owned()
+}
+
+async fn delete(kubernetes: &Kubernetes, object: &Object) -> Result<(), String> {
+    let Object {
+        group,
+        plural,
+        metadata,
+    } = object;
     let name = text(&metadata["name"]);
     let path = match metadata["namespace"].as_str() {
         Some(namespace) => format!("{group}/namespaces/{namespace}/{plural}/{name}"),

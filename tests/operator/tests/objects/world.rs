@@ -82,13 +82,8 @@ impl Api {
     }
 
     pub async fn start_with(release: &Path, values: &[&str]) -> Self {
-        let api = Self {
-            kubernetes: crate::shared::api_server(release).await,
-            folder: TempDir::new().expect("a folder"),
-        };
-        api.helm(values).expect("Kubernetes accepts the chart");
+        let api = crate::shared::api_server(release, values).await;
         history::begin(&api.kubernetes).await;
-        api.await_definitions().await;
         api
     }
 
