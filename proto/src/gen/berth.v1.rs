@@ -381,9 +381,7 @@ pub struct AllocateRequest {
     pub link: ::core::option::Option<::prost::alloc::boxed::Box<LinkOptions>>,
     /// Subnets and ranges from the network's configuration. Absent = it has none.
     #[prost(message, optional, boxed, tag = "210")]
-    pub definition: ::core::option::Option<
-        ::prost::alloc::boxed::Box<NetworkDefinition>,
-    >,
+    pub definition: ::core::option::Option<::prost::alloc::boxed::Box<NetworkDefinition>>,
     /// For a node without an agent that used host-local before. Absent = no leases are reported.
     #[prost(message, optional, tag = "300")]
     pub host_local: ::core::option::Option<HostLocalLeases>,
@@ -576,10 +574,8 @@ pub struct AllocateAllResponse {
 pub struct PodAnnotations {
     /// Those that begin with "berth.io/", and those of other programs that Berth reads.
     #[prost(map = "string, string", tag = "1")]
-    pub own: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub own:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -845,11 +841,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::AllocateResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Allocator/Allocate",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Allocator/Allocate",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The ADDs of several interfaces of one pod: all of them get addresses, or none does. A pod's first Allocate does the same if the
@@ -860,11 +856,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::AllocateAllResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Allocator/AllocateAll",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Allocator/AllocateAll",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// CNI DEL. It succeeds for an unknown attachment too. If nothing has exactly this key, it releases what the same container and
@@ -875,11 +871,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::ReleaseResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Allocator/Release",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Allocator/Release",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// CNI CHECK. It succeeds if all of the attachment's addresses are listed, and no listed one is another attachment's. Otherwise it
@@ -890,11 +886,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::CheckResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Allocator/Check",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Allocator/Check",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// CNI GC. Releases this node's attachments of this network that are not listed as valid.
@@ -904,11 +900,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::CollectResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Allocator/Collect",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Allocator/Collect",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// CNI STATUS. Says whether the node is registered and has a vSwitch with addresses left.
@@ -918,11 +914,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::StatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Allocator/Status",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Allocator/Status",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -990,120 +986,84 @@ pub mod allocator_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Allocator/Allocate" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .allocate(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Allocator/AllocateAll" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .allocate_all(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Allocator/Release" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .release(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Allocator/Check" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .check(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Allocator/Collect" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .collect(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Allocator/Status" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .status(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Allocator/Allocate" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .allocate(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Allocator/AllocateAll" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .allocate_all(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Allocator/Release" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .release(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Allocator/Check" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .check(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Allocator/Collect" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .collect(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Allocator/Status" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .status(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -1437,9 +1397,8 @@ pub mod network_client {
             request: impl tonic::IntoRequest<super::WatchNetworkRequest>,
         ) -> rpc::Reply<tonic::Streaming<super::NetworkUpdate>> {
             rpc::ready(&mut self.0).await?;
-            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
-                "/berth.v1.Network/Watch",
-            );
+            let path =
+                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Network/Watch");
             self.0
                 .server_streaming(
                     request.into_request(),
@@ -1455,9 +1414,7 @@ pub mod network_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Network: Send + Sync + 'static {
-        type WatchStream: tokio_stream::Stream<
-                Item = Result<super::NetworkUpdate, tonic::Status>,
-            >
+        type WatchStream: tokio_stream::Stream<Item = Result<super::NetworkUpdate, tonic::Status>>
             + Send
             + 'static;
         async fn watch(
@@ -1498,22 +1455,16 @@ pub mod network_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Network/Watch" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move { service.watch(request).await })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
+                "/berth.v1.Network/Watch" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.watch(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
                 _ => rpc::unimplemented(),
             }
         }
@@ -2224,11 +2175,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::OpenSessionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Sessions/Open",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Sessions/Open",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Keeps it alive. Answered only after the leader has asked a quorum, later than it received this, whether it still leads: the
@@ -2239,11 +2190,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::RenewSessionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Sessions/Renew",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Sessions/Renew",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Says what the agent gave to a sandbox by itself, while no leader answered. The sandbox has it, so what the servers had bound for the same
@@ -2254,11 +2205,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::ReportBindResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Sessions/ReportBind",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Sessions/ReportBind",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Says what the node does for egress claims, and returns what it should do: as soon as that differs, or after five seconds.
@@ -2268,11 +2219,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::NodeEgress> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Sessions/SyncEgress",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Sessions/SyncEgress",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -2332,82 +2283,58 @@ pub mod sessions_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Sessions/Open" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .open(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Sessions/Renew" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .renew(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Sessions/ReportBind" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .report_bind(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Sessions/SyncEgress" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .sync_egress(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Sessions/Open" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .open(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Sessions/Renew" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .renew(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Sessions/ReportBind" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .report_bind(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Sessions/SyncEgress" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .sync_egress(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -2419,7 +2346,10 @@ pub struct FactsReport {
     /// Grows with every message of one epoch.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    #[prost(oneof = "facts_report::Report", tags = "2, 3, 4, 5, 6, 7, 8, 9, 200, 201")]
+    #[prost(
+        oneof = "facts_report::Report",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 200, 201"
+    )]
     pub report: ::core::option::Option<facts_report::Report>,
 }
 /// Nested message and enum types in `FactsReport`.
@@ -2507,10 +2437,8 @@ pub struct NodeFact {
     #[prost(string, tag = "2")]
     pub uid: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "3")]
-    pub labels: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub labels:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     #[prost(bool, tag = "4")]
     pub gone: bool,
     /// It bears the taint node.kubernetes.io/out-of-service: its pods are gone by an administrator's word.
@@ -2537,6 +2465,9 @@ pub struct NodeFact {
     /// The machine's id, by its kubelet (status.nodeInfo.machineID); empty = the source does not say it.
     #[prost(string, tag = "830")]
     pub machine_id: ::prost::alloc::string::String,
+    /// The Node is being deleted, or the cluster autoscaler has tainted it for deletion. Load balancers should stop using it.
+    #[prost(bool, tag = "831")]
+    pub being_deleted: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2550,18 +2481,14 @@ pub struct PodFact {
     #[prost(string, tag = "4")]
     pub node: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "5")]
-    pub labels: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub labels:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// "berth.io/static-address": "never" | "delete" | "ttl=10m" makes a claim at the first ADD.
     /// "berth.io/other-zone": "new-address" lets its claim have another address where the pod is, if that is another zone.
     /// "berth.io/vswitch": the vSwitch's name.
     #[prost(map = "string, string", tag = "6")]
-    pub annotations: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub annotations:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// "StatefulSet/web"; empty for a bare pod.
     #[prost(string, tag = "7")]
     pub owner: ::prost::alloc::string::String,
@@ -2582,10 +2509,8 @@ pub struct PodFact {
     pub socket_opt_out: ::prost::alloc::string::String,
     /// By interface: the IPAMClaim that the pod's annotation k8s.v1.cni.cncf.io/networks names for it.
     #[prost(map = "string, string", tag = "220")]
-    pub ipam_claims: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub ipam_claims:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// Absent = the source does not report addresses.
     #[prost(message, optional, tag = "300")]
     pub addresses: ::core::option::Option<PodAddresses>,
@@ -2635,10 +2560,8 @@ pub struct NamespaceFact {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "2")]
-    pub labels: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub labels:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     #[prost(bool, tag = "3")]
     pub gone: bool,
 }
@@ -2675,22 +2598,16 @@ pub struct WorkloadFact {
     pub owner: ::prost::alloc::string::String,
     /// Pod annotations of Berth's that the workload has itself, and its pod template lacks.
     #[prost(map = "string, string", tag = "661")]
-    pub misplaced_annotations: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub misplaced_annotations:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// The labels of its pod template.
     #[prost(map = "string, string", tag = "662")]
-    pub pod_labels: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub pod_labels:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// The annotations of its pod template that Berth reads on pods.
     #[prost(map = "string, string", tag = "835")]
-    pub pod_annotations: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub pod_annotations:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// Set for one of Berth's own objects, such as "IPClaim/db-0", also when it is gone.
     #[prost(message, optional, tag = "620")]
     pub declared: ::core::option::Option<DeclaredFact>,
@@ -2770,10 +2687,8 @@ pub struct BesideFact {
     pub encryption: ::prost::alloc::string::String,
     /// The addresses that Calico has detected on a sample of the nodes, such as "198.51.100.10/24", each with its node's name.
     #[prost(map = "string, string", tag = "7")]
-    pub calico_addresses: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub calico_addresses:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
 }
 /// How far one of Berth's own objects is applied, and which pods it concerns.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -2959,6 +2874,24 @@ pub struct ServiceFact {
     /// externalTrafficPolicy is Local.
     #[prost(bool, tag = "9")]
     pub external_local: bool,
+    /// Always set, also for a Service of another type, unless the operator or a server is older than 0.9.0.
+    /// Without it the source ranges are unknown, so nodes do not open external_ips to callers outside the cluster.
+    #[prost(message, optional, tag = "10")]
+    pub load_balancer: ::core::option::Option<LoadBalancerFact>,
+}
+/// The settings of a Service's load balancer that nodes need in order to replace kube-proxy.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadBalancerFact {
+    /// The entries of the Service's external_ips that belong to the load balancer.
+    #[prost(string, repeated, tag = "1")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// spec.loadBalancerSourceRanges: the networks that may call `addresses`. Empty = all.
+    #[prost(string, repeated, tag = "2")]
+    pub source_ranges: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// spec.healthCheckNodePort; 0 = none.
+    #[prost(uint32, tag = "3")]
+    pub health_check_port: u32,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3137,9 +3070,8 @@ pub mod facts_client {
             request: impl tonic::IntoStreamingRequest<Message = super::FactsReport>,
         ) -> rpc::Reply<tonic::Streaming<super::FactsAck>> {
             rpc::ready(&mut self.0).await?;
-            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
-                "/berth.v1.Facts/Report",
-            );
+            let path =
+                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Facts/Report");
             self.0
                 .streaming(
                     request.into_streaming_request(),
@@ -3155,9 +3087,7 @@ pub mod facts_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Facts: Send + Sync + 'static {
-        type ReportStream: tokio_stream::Stream<
-                Item = Result<super::FactsAck, tonic::Status>,
-            >
+        type ReportStream: tokio_stream::Stream<Item = Result<super::FactsAck, tonic::Status>>
             + Send
             + 'static;
         async fn report(
@@ -3198,22 +3128,16 @@ pub mod facts_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Facts/Report" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move { service.report(request).await })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
+                "/berth.v1.Facts/Report" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.report(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .streaming(handler, request)
+                        .await)
+                }),
                 _ => rpc::unimplemented(),
             }
         }
@@ -3610,11 +3534,11 @@ pub mod network_policies_client {
         ) -> rpc::Reply<super::PolicyReportResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.NetworkPolicies/Report",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.NetworkPolicies/Report",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Whether the policies allow a connection, and why.
@@ -3624,11 +3548,11 @@ pub mod network_policies_client {
         ) -> rpc::Reply<super::TraceResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.NetworkPolicies/Trace",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.NetworkPolicies/Trace",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Recently denied connections, newest first. They live in the leader's memory.
@@ -3638,11 +3562,11 @@ pub mod network_policies_client {
         ) -> rpc::Reply<super::ListDenialsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.NetworkPolicies/ListDenials",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.NetworkPolicies/ListDenials",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -3652,9 +3576,7 @@ pub mod network_policies_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait NetworkPolicies: Send + Sync + 'static {
-        type WatchStream: tokio_stream::Stream<
-                Item = Result<super::PolicyUpdate, tonic::Status>,
-            >
+        type WatchStream: tokio_stream::Stream<Item = Result<super::PolicyUpdate, tonic::Status>>
             + Send
             + 'static;
         async fn watch(
@@ -3697,8 +3619,7 @@ pub mod network_policies_server {
     impl<T> tonic::server::NamedService for NetworkPoliciesServer<T> {
         const NAME: &'static str = "berth.v1.NetworkPolicies";
     }
-    impl<T: NetworkPolicies> Service<http::Request<tonic::body::Body>>
-    for NetworkPoliciesServer<T> {
+    impl<T: NetworkPolicies> Service<http::Request<tonic::body::Body>> for NetworkPoliciesServer<T> {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = rpc::HttpFuture;
@@ -3708,79 +3629,55 @@ pub mod network_policies_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.NetworkPolicies/Watch" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move { service.watch(request).await })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
-                "/berth.v1.NetworkPolicies/Report" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .report(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.NetworkPolicies/Trace" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .trace(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.NetworkPolicies/ListDenials" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_denials(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.NetworkPolicies/Watch" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.watch(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
+                "/berth.v1.NetworkPolicies/Report" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .report(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.NetworkPolicies/Trace" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .trace(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.NetworkPolicies/ListDenials" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_denials(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -3838,6 +3735,9 @@ pub struct ServiceNode {
     /// Its label topology.kubernetes.io/zone.
     #[prost(string, tag = "4")]
     pub zone: ::prost::alloc::string::String,
+    /// The Node is being deleted, so its health port tells load balancers to stop using it.
+    #[prost(bool, tag = "5")]
+    pub being_deleted: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3873,9 +3773,8 @@ pub mod services_client {
             request: impl tonic::IntoRequest<super::WatchServicesRequest>,
         ) -> rpc::Reply<tonic::Streaming<super::ServiceUpdate>> {
             rpc::ready(&mut self.0).await?;
-            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
-                "/berth.v1.Services/Watch",
-            );
+            let path =
+                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Services/Watch");
             self.0
                 .server_streaming(
                     request.into_request(),
@@ -3891,9 +3790,7 @@ pub mod services_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Services: Send + Sync + 'static {
-        type WatchStream: tokio_stream::Stream<
-                Item = Result<super::ServiceUpdate, tonic::Status>,
-            >
+        type WatchStream: tokio_stream::Stream<Item = Result<super::ServiceUpdate, tonic::Status>>
             + Send
             + 'static;
         async fn watch(
@@ -3934,22 +3831,16 @@ pub mod services_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Services/Watch" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move { service.watch(request).await })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
+                "/berth.v1.Services/Watch" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.watch(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
                 _ => rpc::unimplemented(),
             }
         }
@@ -4679,11 +4570,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::ListFlowsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Flows/ListFlows",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Flows/ListFlows",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Who may have been behind a node's address in a line of a log: the node, or a pod that it masqueraded.
@@ -4693,11 +4584,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::ListCallersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Flows/ListCallers",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Flows/ListCallers",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The leader's questions to an agent that records flows.
@@ -4706,9 +4597,8 @@ pub mod flows_client {
             request: impl tonic::IntoRequest<super::WatchFlowQueriesRequest>,
         ) -> rpc::Reply<tonic::Streaming<super::FlowQuery>> {
             rpc::ready(&mut self.0).await?;
-            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
-                "/berth.v1.Flows/Watch",
-            );
+            let path =
+                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Flows/Watch");
             self.0
                 .server_streaming(
                     request.into_request(),
@@ -4724,11 +4614,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::FlowAnswerResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Flows/Answer",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Flows/Answer",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The calling node's own flows with their names, which its agent writes as JSON lines.
@@ -4738,11 +4628,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::ExportFlowsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Flows/Export",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Flows/Export",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -4760,9 +4650,7 @@ pub mod flows_server {
             &self,
             request: tonic::Request<super::ListCallersRequest>,
         ) -> rpc::Reply<super::ListCallersResponse>;
-        type WatchStream: tokio_stream::Stream<
-                Item = Result<super::FlowQuery, tonic::Status>,
-            >
+        type WatchStream: tokio_stream::Stream<Item = Result<super::FlowQuery, tonic::Status>>
             + Send
             + 'static;
         async fn watch(
@@ -4811,98 +4699,68 @@ pub mod flows_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Flows/ListFlows" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_flows(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Flows/ListCallers" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_callers(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Flows/Watch" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move { service.watch(request).await })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
-                "/berth.v1.Flows/Answer" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .answer(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Flows/Export" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .export(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Flows/ListFlows" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_flows(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Flows/ListCallers" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_callers(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Flows/Watch" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.watch(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
+                "/berth.v1.Flows/Answer" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .answer(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Flows/Export" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .export(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -5224,10 +5082,8 @@ pub struct VSwitch {
     #[prost(message, repeated, tag = "143")]
     pub gateways_taken: ::prost::alloc::vec::Vec<GatewayTaken>,
     #[prost(map = "string, string", tag = "170")]
-    pub tags: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub tags:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// Their addresses are counted as excluded, but are not among `exclusions`.
     #[prost(message, repeated, tag = "171")]
     pub reservations: ::prost::alloc::vec::Vec<Reservation>,
@@ -5469,10 +5325,8 @@ pub struct SetNodePoolRequest {
     pub blocked_enis: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// What ENIs have to be tagged with: new ones get it, any other without it is left alone: tag those that are there first.
     #[prost(map = "string, string", tag = "11")]
-    pub eni_tags: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub eni_tags:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// A new node gets so many addresses once, bound ones included; more than max_idle may be.
     #[prost(uint32, tag = "12")]
     pub warm_up: u32,
@@ -5558,10 +5412,8 @@ pub struct NodePool {
     #[prost(uint64, tag = "14")]
     pub revision: u64,
     #[prost(map = "string, string", tag = "15")]
-    pub eni_tags: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub eni_tags:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     #[prost(uint32, tag = "16")]
     pub warm_up: u32,
     #[prost(uint64, tag = "17")]
@@ -6698,11 +6550,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/CreateVSwitch",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/CreateVSwitch",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn delete_v_switch(
@@ -6711,11 +6563,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/DeleteVSwitch",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/DeleteVSwitch",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn get_v_switch(
@@ -6724,11 +6576,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/GetVSwitch",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/GetVSwitch",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_v_switches(
@@ -6737,11 +6589,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListVSwitchesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListVSwitches",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListVSwitches",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Makes a BGP peer, or replaces a known one.
@@ -6751,11 +6603,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::BgpPeer> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/SetBgpPeer",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/SetBgpPeer",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn delete_bgp_peer(
@@ -6764,11 +6616,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/DeleteBgpPeer",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/DeleteBgpPeer",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_bgp_peers(
@@ -6777,11 +6629,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListBgpPeersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListBgpPeers",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListBgpPeers",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Registers a node, or changes a known one. It needs an administrator's or the operator's certificate.
@@ -6791,11 +6643,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Node> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/RegisterNode",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/RegisterNode",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn remove_node(
@@ -6804,11 +6656,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/RemoveNode",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/RemoveNode",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn get_node(
@@ -6817,11 +6669,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Node> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/GetNode",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/GetNode",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_nodes(
@@ -6830,11 +6682,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListNodesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListNodes",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListNodes",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Other CIDRs, exclusions or rest of a known vSwitch; refused while it would take an address from somebody.
@@ -6844,11 +6696,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/SetVSwitch",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/SetVSwitch",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Makes a pool of nodes whose pods take addresses of ENIs, or changes all of a known one. Its mode stays while it has nodes.
@@ -6858,11 +6710,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::NodePool> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/SetNodePool",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/SetNodePool",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn delete_node_pool(
@@ -6871,11 +6723,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/DeleteNodePool",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/DeleteNodePool",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn get_node_pool(
@@ -6884,11 +6736,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::NodePool> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/GetNodePool",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/GetNodePool",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_node_pools(
@@ -6897,11 +6749,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListNodePoolsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListNodePools",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListNodePools",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The ENIs that Berth has made, and the cloud calls that are under way for them.
@@ -6911,11 +6763,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListEnisResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListEnis",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListEnis",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_jobs(
@@ -6924,11 +6776,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListJobsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListJobs",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListJobs",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Records an ENI that CompareCloud lists as "orphan" or "unowned", or the "extra" addresses of a known one, as the cloud shows it now.
@@ -6938,11 +6790,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Eni> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/AdoptEni",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/AdoptEni",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Deletes a detached ENI that CompareCloud lists as "orphan" or "unowned". Refused while a pod or claim has one of its addresses.
@@ -6952,11 +6804,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/DeleteEni",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/DeleteEni",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What the leader asks of the cloud at the moment, and what it has asked since it began to lead.
@@ -6966,11 +6818,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::CloudStatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/CloudStatus",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/CloudStatus",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What the cloud has and the ledger has not, or the other way round, by the leader's last look, which it takes once a minute.
@@ -6980,11 +6832,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::CompareCloudResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/CompareCloud",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/CompareCloud",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Begins to delete all ENIs, and keeps pools from creating new ones. Refused while pods use ENIs. ListEnis shows what is left.
@@ -6994,11 +6846,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ReleaseCloudResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ReleaseCloud",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ReleaseCloud",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn create_claim(
@@ -7007,11 +6859,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/CreateClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/CreateClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Ends the claim; its address cools and goes back. Refused while a live holder has it, unless `override_holder`.
@@ -7021,11 +6873,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/DeleteClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/DeleteClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn get_claim(
@@ -7034,11 +6886,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/GetClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/GetClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_claims(
@@ -7047,11 +6899,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListClaimsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListClaims",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListClaims",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// An audited word that the sandbox which has a claim's addresses is gone: the claim stays, and its next pod gets them at once.
@@ -7061,11 +6913,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ReleaseClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ReleaseClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The sessions of the nodes' agents, and how long ago the leader heard of each.
@@ -7075,11 +6927,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListSessionsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListSessions",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListSessions",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_allocations(
@@ -7088,11 +6940,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListAllocationsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListAllocations",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListAllocations",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The word that a pod's sandboxes are gone: what they had is free. Refused where somebody says that they live, unless it is forced.
@@ -7102,11 +6954,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ReleaseAllocationsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ReleaseAllocations",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ReleaseAllocations",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What is known of one pod: its allocations, claim, facts, and why it waits if it does.
@@ -7116,11 +6968,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ExplainPodResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ExplainPod",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ExplainPod",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Event groups that match, oldest first, in pages.
@@ -7130,11 +6982,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListHistoryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListHistory",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListHistory",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Who holds, or held at a moment, this address.
@@ -7144,11 +6996,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::WhoHasResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/WhoHas",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/WhoHas",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Event groups from a revision on, then as they come.
@@ -7174,11 +7026,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ClusterStatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ClusterStatus",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ClusterStatus",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn transfer_leadership(
@@ -7187,11 +7039,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::TransferLeadershipResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/TransferLeadership",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/TransferLeadership",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Who takes part, linearizable: what ClusterStatus says is one replica's view.
@@ -7201,11 +7053,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListMembersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ListMembers",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ListMembers",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A learner that has caught up gets its vote; a member that it replaces leaves in the same step.
@@ -7215,11 +7067,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ChangeMemberResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/PromoteMember",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/PromoteMember",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A member leaves for good. A leader that is to leave hands over first, and the call is to be repeated at the next one.
@@ -7229,11 +7081,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ChangeMemberResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/RemoveMember",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/RemoveMember",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Raises the cluster version now, without the hold-off. Refused while a member cannot apply it, and below the one there is.
@@ -7243,11 +7095,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::SetClusterVersionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/SetClusterVersion",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/SetClusterVersion",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A digest of the whole ledger at the applied revision of the replica asked, for comparing replicas.
@@ -7257,11 +7109,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::LedgerDigestResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/LedgerDigest",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/LedgerDigest",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What a node of an instance type has room for, and why it may not join if it may not.
@@ -7271,11 +7123,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::CapacityResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/Capacity",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/Capacity",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What in an address plan does not go together, before anything is made of it.
@@ -7285,11 +7137,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ValidatePlanResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Admin/ValidatePlan",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Admin/ValidatePlan",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -7435,9 +7287,7 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::WhoHasRequest>,
         ) -> rpc::Reply<super::WhoHasResponse>;
-        type WatchHistoryStream: tokio_stream::Stream<
-                Item = Result<super::EventGroup, tonic::Status>,
-            >
+        type WatchHistoryStream: tokio_stream::Stream<Item = Result<super::EventGroup, tonic::Status>>
             + Send
             + 'static;
         async fn watch_history(
@@ -7514,841 +7364,575 @@ pub mod admin_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Admin/CreateVSwitch" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .create_v_switch(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/DeleteVSwitch" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_v_switch(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/GetVSwitch" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_v_switch(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListVSwitches" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_v_switches(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/SetBgpPeer" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_bgp_peer(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/DeleteBgpPeer" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_bgp_peer(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListBgpPeers" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_bgp_peers(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/RegisterNode" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .register_node(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/RemoveNode" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .remove_node(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/GetNode" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_node(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListNodes" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_nodes(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/SetVSwitch" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_v_switch(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/SetNodePool" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_node_pool(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/DeleteNodePool" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_node_pool(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/GetNodePool" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_node_pool(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListNodePools" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_node_pools(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListEnis" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_enis(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListJobs" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_jobs(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/AdoptEni" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .adopt_eni(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/DeleteEni" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_eni(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/CloudStatus" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .cloud_status(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/CompareCloud" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .compare_cloud(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ReleaseCloud" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .release_cloud(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/CreateClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .create_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/DeleteClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/GetClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListClaims" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_claims(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ReleaseClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .release_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListSessions" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_sessions(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListAllocations" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_allocations(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ReleaseAllocations" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .release_allocations(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ExplainPod" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .explain_pod(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListHistory" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_history(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/WhoHas" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .who_has(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/WatchHistory" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    service.watch_history(request).await
-                                })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
-                "/berth.v1.Admin/ClusterStatus" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .cluster_status(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/TransferLeadership" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .transfer_leadership(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ListMembers" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_members(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/PromoteMember" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .promote_member(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/RemoveMember" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .remove_member(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/SetClusterVersion" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_cluster_version(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/LedgerDigest" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .ledger_digest(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/Capacity" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .capacity(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Admin/ValidatePlan" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .validate_plan(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Admin/CreateVSwitch" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .create_v_switch(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/DeleteVSwitch" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_v_switch(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/GetVSwitch" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_v_switch(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListVSwitches" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_v_switches(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/SetBgpPeer" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_bgp_peer(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/DeleteBgpPeer" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_bgp_peer(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListBgpPeers" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_bgp_peers(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/RegisterNode" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .register_node(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/RemoveNode" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .remove_node(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/GetNode" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_node(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListNodes" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_nodes(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/SetVSwitch" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_v_switch(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/SetNodePool" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_node_pool(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/DeleteNodePool" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_node_pool(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/GetNodePool" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_node_pool(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListNodePools" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_node_pools(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListEnis" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_enis(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListJobs" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_jobs(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/AdoptEni" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .adopt_eni(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/DeleteEni" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_eni(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/CloudStatus" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .cloud_status(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/CompareCloud" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .compare_cloud(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ReleaseCloud" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .release_cloud(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/CreateClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .create_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/DeleteClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/GetClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListClaims" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_claims(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ReleaseClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .release_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListSessions" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_sessions(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListAllocations" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_allocations(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ReleaseAllocations" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .release_allocations(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ExplainPod" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .explain_pod(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListHistory" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_history(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/WhoHas" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .who_has(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/WatchHistory" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.watch_history(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
+                "/berth.v1.Admin/ClusterStatus" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .cluster_status(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/TransferLeadership" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .transfer_leadership(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ListMembers" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_members(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/PromoteMember" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .promote_member(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/RemoveMember" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .remove_member(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/SetClusterVersion" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_cluster_version(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/LedgerDigest" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .ledger_digest(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/Capacity" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .capacity(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Admin/ValidatePlan" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .validate_plan(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -8503,7 +8087,10 @@ pub struct RecoveryState {
     pub reason: ::prost::alloc::string::String,
     /// The last word came with this revision; 0 = it is open.
     #[prost(uint64, tag = "10")]
-    #[cfg_attr(feature = "json", serde(flatten, serialize_with = "crate::json::closed"))]
+    #[cfg_attr(
+        feature = "json",
+        serde(flatten, serialize_with = "crate::json::closed")
+    )]
     pub closed_revision: u64,
     /// Nodes that owe a report, also after the recovery has closed without them; at most 1,000 of them.
     #[prost(message, repeated, tag = "11")]
@@ -8672,11 +8259,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::GetRecoveryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Recovery/GetRecovery",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Recovery/GetRecovery",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A node's own word: everything that lives there. It may be repeated. A node that owes no report can only add sandboxes, until
@@ -8687,11 +8274,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::ConfirmNodeResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Recovery/NodeReport",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Recovery/NodeReport",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// An administrator's word: nothing lives on a node but what the ledger knows, or the nodes that it does not know are gone.
@@ -8701,11 +8288,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::ConfirmNodeResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Recovery/ConfirmNode",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Recovery/ConfirmNode",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Makes agents accept this cluster again after a mistaken restore. It begins a recovery. Needs cluster version 8.
@@ -8715,11 +8302,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::GetRecoveryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Recovery/Reinstate",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Recovery/Reinstate",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Lets a recovered cluster change all its ENIs, also on instances that have not reported. Never call it in a drill.
@@ -8729,11 +8316,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::GetRecoveryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Recovery/TakeOver",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Recovery/TakeOver",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A copy of the claims and settings, which the operator keeps in Kubernetes. The first message describes it; each other has one part.
@@ -8760,9 +8347,7 @@ pub mod recovery_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Recovery: Send + Sync + 'static {
-        type SaveSnapshotStream: tokio_stream::Stream<
-                Item = Result<super::SaveSnapshotResponse, tonic::Status>,
-            >
+        type SaveSnapshotStream: tokio_stream::Stream<Item = Result<super::SaveSnapshotResponse, tonic::Status>>
             + Send
             + 'static;
         async fn save_snapshot(
@@ -8789,9 +8374,7 @@ pub mod recovery_server {
             &self,
             request: tonic::Request<super::TakeOverRequest>,
         ) -> rpc::Reply<super::GetRecoveryResponse>;
-        type CopyLedgerStream: tokio_stream::Stream<
-                Item = Result<super::CopyLedgerResponse, tonic::Status>,
-            >
+        type CopyLedgerStream: tokio_stream::Stream<Item = Result<super::CopyLedgerResponse, tonic::Status>>
             + Send
             + 'static;
         async fn copy_ledger(
@@ -8832,135 +8415,91 @@ pub mod recovery_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Recovery/SaveSnapshot" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    service.save_snapshot(request).await
-                                })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
-                "/berth.v1.Recovery/GetRecovery" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_recovery(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Recovery/NodeReport" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .node_report(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Recovery/ConfirmNode" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .confirm_node(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Recovery/Reinstate" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .reinstate(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Recovery/TakeOver" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .take_over(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Recovery/CopyLedger" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move { service.copy_ledger(request).await })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
+                "/berth.v1.Recovery/SaveSnapshot" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.save_snapshot(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
+                "/berth.v1.Recovery/GetRecovery" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_recovery(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Recovery/NodeReport" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .node_report(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Recovery/ConfirmNode" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .confirm_node(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Recovery/Reinstate" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .reinstate(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Recovery/TakeOver" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .take_over(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Recovery/CopyLedger" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.copy_ledger(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
                 _ => rpc::unimplemented(),
             }
         }
@@ -8987,11 +8526,11 @@ pub mod disks_client {
         ) -> rpc::Reply<super::GetDiskResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Disks/GetDisk",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Disks/GetDisk",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -9039,25 +8578,19 @@ pub mod disks_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Disks/GetDisk" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_disk(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Disks/GetDisk" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_disk(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -9431,11 +8964,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::HashAtResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/HashAt",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/HashAt",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Reads the whole history of the replica that is asked: gap-free, each group hashed on to the one before, times that never go
@@ -9464,11 +8997,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::PlanRepairResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/PlanRepair",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/PlanRepair",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Mends one finding. Refused where it is not wrong, or not any more; a repeat that finds it mended is refused with that reason.
@@ -9478,11 +9011,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::RepairResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/Repair",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/Repair",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What keeps pods from their addresses now, and nodes from what Kubernetes says of them: for whoever looks at these objects. The leader alone knows it.
@@ -9492,11 +9025,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::ListTroublesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/ListTroubles",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/ListTroubles",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The extended resources that each Kubernetes node is to offer the scheduler now. Needs current facts of the cluster.
@@ -9506,11 +9039,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::ListNodeResourcesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/ListNodeResources",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/ListNodeResources",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What a new pod must request, and where it can run. Changes and reserves nothing.
@@ -9520,11 +9053,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::GetPodPlacementResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/GetPodPlacement",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/GetPodPlacement",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What berth-loadtest needs to know before it changes anything. A server that answers keeps all zones, nodes and clusters named
@@ -9535,11 +9068,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::GetLoadTestStatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/GetLoadTestStatus",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/GetLoadTestStatus",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The pods whose status still shows an address that has left them, and whose kubelets cannot correct it. Empty without current facts
@@ -9550,11 +9083,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::ListFormerHoldersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Checks/ListFormerHolders",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Checks/ListFormerHolders",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -9568,9 +9101,7 @@ pub mod checks_server {
             &self,
             request: tonic::Request<super::HashAtRequest>,
         ) -> rpc::Reply<super::HashAtResponse>;
-        type VerifyHistoryStream: tokio_stream::Stream<
-                Item = Result<super::VerifyHistoryResponse, tonic::Status>,
-            >
+        type VerifyHistoryStream: tokio_stream::Stream<Item = Result<super::VerifyHistoryResponse, tonic::Status>>
             + Send
             + 'static;
         async fn verify_history(
@@ -9639,176 +9170,120 @@ pub mod checks_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Checks/HashAt" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .hash_at(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Checks/VerifyHistory" => {
-                    Box::pin(async move {
-                        let handler = rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    service.verify_history(request).await
-                                })
-                            }),
-                        );
-                        Ok(
-                            limits
-                                .server(tonic_prost::ProstCodec::default())
-                                .server_streaming(handler, request)
-                                .await,
-                        )
-                    })
-                }
-                "/berth.v1.Checks/PlanRepair" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .plan_repair(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Checks/Repair" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .repair(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Checks/ListTroubles" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_troubles(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Checks/ListNodeResources" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_node_resources(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Checks/GetPodPlacement" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_pod_placement(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Checks/GetLoadTestStatus" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_load_test_status(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Checks/ListFormerHolders" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_former_holders(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Checks/HashAt" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .hash_at(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Checks/VerifyHistory" => Box::pin(async move {
+                    let handler = rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move { service.verify_history(request).await })
+                    }));
+                    Ok(limits
+                        .server(tonic_prost::ProstCodec::default())
+                        .server_streaming(handler, request)
+                        .await)
+                }),
+                "/berth.v1.Checks/PlanRepair" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .plan_repair(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Checks/Repair" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .repair(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Checks/ListTroubles" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_troubles(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Checks/ListNodeResources" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_node_resources(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Checks/GetPodPlacement" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_pod_placement(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Checks/GetLoadTestStatus" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_load_test_status(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Checks/ListFormerHolders" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_former_holders(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -10006,11 +9481,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::PodNetworking> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Policies/SetPodNetworking",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Policies/SetPodNetworking",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn delete_pod_networking(
@@ -10019,11 +9494,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Policies/DeletePodNetworking",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Policies/DeletePodNetworking",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn get_pod_networking(
@@ -10032,11 +9507,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::PodNetworking> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Policies/GetPodNetworking",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Policies/GetPodNetworking",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// All, in the order in which they apply.
@@ -10046,11 +9521,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::ListPodNetworkingsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Policies/ListPodNetworkings",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Policies/ListPodNetworkings",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Which one applies to a pod that the facts know, and why the others do not.
@@ -10060,11 +9535,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::MatchPodResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Policies/MatchPod",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Policies/MatchPod",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -10128,101 +9603,71 @@ pub mod policies_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Policies/SetPodNetworking" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_pod_networking(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Policies/DeletePodNetworking" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_pod_networking(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Policies/GetPodNetworking" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_pod_networking(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Policies/ListPodNetworkings" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_pod_networkings(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Policies/MatchPod" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .match_pod(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Policies/SetPodNetworking" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_pod_networking(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Policies/DeletePodNetworking" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_pod_networking(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Policies/GetPodNetworking" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_pod_networking(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Policies/ListPodNetworkings" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_pod_networkings(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Policies/MatchPod" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .match_pod(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -10405,11 +9850,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::ClaimTemplate> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/SetClaimTemplate",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/SetClaimTemplate",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Ends a template and its slots; refused while a pod has one.
@@ -10419,11 +9864,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/DeleteClaimTemplate",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/DeleteClaimTemplate",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn get_claim_template(
@@ -10432,11 +9877,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::ClaimTemplate> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/GetClaimTemplate",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/GetClaimTemplate",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_claim_templates(
@@ -10445,11 +9890,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::ListClaimTemplatesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/ListClaimTemplates",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/ListClaimTemplates",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A claim ends by another policy, or later.
@@ -10459,11 +9904,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/ExtendClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/ExtendClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A claim, with its addresses, is somebody else's from now on.
@@ -10473,11 +9918,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/TransferClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/TransferClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// A claim gets addresses of another vSwitch, so that its pod can run where that is.
@@ -10487,11 +9932,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/MoveClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/MoveClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Creates an egress claim, or changes its spec. DeleteClaim ends it. Needs cluster version 11.
@@ -10501,11 +9946,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Claims/SetEgressClaim",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Claims/SetEgressClaim",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -10581,158 +10026,110 @@ pub mod claims_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Claims/SetClaimTemplate" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_claim_template(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Claims/DeleteClaimTemplate" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_claim_template(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Claims/GetClaimTemplate" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_claim_template(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Claims/ListClaimTemplates" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_claim_templates(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Claims/ExtendClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .extend_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Claims/TransferClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .transfer_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Claims/MoveClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .move_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Claims/SetEgressClaim" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_egress_claim(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Claims/SetClaimTemplate" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_claim_template(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Claims/DeleteClaimTemplate" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_claim_template(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Claims/GetClaimTemplate" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_claim_template(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Claims/ListClaimTemplates" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_claim_templates(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Claims/ExtendClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .extend_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Claims/TransferClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .transfer_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Claims/MoveClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .move_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Claims/SetEgressClaim" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_egress_claim(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -10825,11 +10222,11 @@ pub mod identities_client {
         ) -> rpc::Reply<super::CallerIdentity> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Identities/RevokeIdentity",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Identities/RevokeIdentity",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Takes a revocation back.
@@ -10839,11 +10236,11 @@ pub mod identities_client {
         ) -> rpc::Reply<super::CallerIdentity> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Identities/RestoreIdentity",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Identities/RestoreIdentity",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The identities with a revocation, and the nodes with their certificates.
@@ -10853,11 +10250,11 @@ pub mod identities_client {
         ) -> rpc::Reply<super::ListIdentitiesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Identities/ListIdentities",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Identities/ListIdentities",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -10903,8 +10300,7 @@ pub mod identities_server {
     impl<T> tonic::server::NamedService for IdentitiesServer<T> {
         const NAME: &'static str = "berth.v1.Identities";
     }
-    impl<T: Identities> Service<http::Request<tonic::body::Body>>
-    for IdentitiesServer<T> {
+    impl<T: Identities> Service<http::Request<tonic::body::Body>> for IdentitiesServer<T> {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = rpc::HttpFuture;
@@ -10914,63 +10310,45 @@ pub mod identities_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Identities/RevokeIdentity" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .revoke_identity(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Identities/RestoreIdentity" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .restore_identity(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Identities/ListIdentities" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_identities(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Identities/RevokeIdentity" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .revoke_identity(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Identities/RestoreIdentity" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .restore_identity(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Identities/ListIdentities" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_identities(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }
@@ -11058,10 +10436,8 @@ pub struct Forecast {
     #[prost(string, tag = "4")]
     pub cidr: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "5")]
-    pub tags: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub tags:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     /// Addresses that are neither excluded nor in a reservation; rounded for IPv6.
     #[prost(double, tag = "6")]
     pub usable: f64,
@@ -11434,10 +10810,8 @@ pub struct ImportSubnetRequest {
     #[prost(message, optional, tag = "2")]
     pub settings: ::core::option::Option<CreateVSwitchRequest>,
     #[prost(map = "string, string", tag = "3")]
-    pub tags: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub tags:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     #[prost(string, tag = "4")]
     pub description: ::prost::alloc::string::String,
     /// See VSwitch. One of the settings.
@@ -11534,10 +10908,8 @@ pub struct SetTagsRequest {
     #[prost(string, tag = "2")]
     pub vswitch: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "3")]
-    pub set: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub set:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "4")]
     pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -11704,15 +11076,11 @@ pub struct ImportedNode {
     #[prost(string, tag = "4")]
     pub planned_mode: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "5")]
-    pub planned_security_groups: ::prost::alloc::vec::Vec<
-        ::prost::alloc::string::String,
-    >,
+    pub planned_security_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// What Kubernetes says: "NAMESPACE/NAME" by address. None of these addresses may become warm.
     #[prost(map = "string, string", tag = "6")]
-    pub pods: ::std::collections::HashMap<
-        ::prost::alloc::string::String,
-        ::prost::alloc::string::String,
-    >,
+    pub pods:
+        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
 }
 /// It becomes a claim.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -11822,11 +11190,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::AddressMap> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/GetAddressMap",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/GetAddressMap",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// How full each subnet or network range is and when it runs out, fullest first.
@@ -11836,11 +11204,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListForecastsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListForecasts",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListForecasts",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Who has the most addresses.
@@ -11850,11 +11218,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListConsumersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListConsumers",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListConsumers",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Searches what exists now. ListHistory's `words` search the past.
@@ -11864,11 +11232,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListMatchesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListMatches",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListMatches",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Why ListHistory or ListHoldings may have found nothing: a name that nothing has, an address outside all subnets, an impossible period.
@@ -11879,11 +11247,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListHintsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListHints",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListHints",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// What needs an administrator's attention.
@@ -11893,11 +11261,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListWarningsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListWarnings",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListWarnings",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Keeps one finding out of ListWarnings' `warnings` until a time, or changes that time. Needs cluster version 8.
@@ -11907,11 +11275,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::Acknowledgement> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/AcknowledgeFinding",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/AcknowledgeFinding",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Ends an acknowledgement early.
@@ -11921,11 +11289,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/UnacknowledgeFinding",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/UnacknowledgeFinding",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// WhoHas for every address of a range that is not free, lowest first.
@@ -11935,11 +11303,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListHoldersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListHolders",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListHolders",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Who held which address from when to when: every holding that overlaps a period, in pages.
@@ -11949,11 +11317,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListHoldingsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListHoldings",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListHoldings",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// The pods that this replica has refused an address while it led, newest first. Ask every member for all of them.
@@ -11963,11 +11331,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListRefusedPodsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListRefusedPods",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListRefusedPods",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Sets the description of a vSwitch or a claim. Needs cluster version 6.
@@ -11977,11 +11345,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::SetDescriptionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/SetDescription",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/SetDescription",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Creates or updates subnets, reservations and claims: all of them or, if one row is refused, none. It deletes nothing, and a repeat
@@ -11992,11 +11360,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ImportRowsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ImportRows",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ImportRows",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Keeps a range from pods, or changes the reservation of exactly this range. Refused while a pod or claim has one of its addresses.
@@ -12006,11 +11374,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/Reserve",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/Reserve",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Ends the reservation of exactly this range.
@@ -12020,11 +11388,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/Unreserve",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/Unreserve",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Sets and removes tags of a vSwitch. Its other tags stay.
@@ -12034,11 +11402,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/SetTags",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/SetTags",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Limits a vSwitch to namespaces, or lifts the limit. Running pods of other namespaces keep their addresses.
@@ -12048,11 +11416,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/SetNamespaces",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/SetNamespaces",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Stores the ranges of an imported network in its vSwitch, as its first ADD would. Needs cluster version 7.
@@ -12062,11 +11430,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/SetNetworkRanges",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/SetNetworkRanges",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Sets both limits of a namespace. One that is below its use takes nothing away.
@@ -12076,11 +11444,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::Quota> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/SetQuota",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/SetQuota",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn delete_quota(
@@ -12089,11 +11457,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/DeleteQuota",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/DeleteQuota",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn get_quota(
@@ -12102,11 +11470,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::Quota> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/GetQuota",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/GetQuota",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         pub async fn list_quotas(
@@ -12115,11 +11483,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListQuotasResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ListQuotas",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ListQuotas",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Records the addresses that a running pod has from another IPAM, whatever rules and quotas say. A repeat changes nothing.
@@ -12129,11 +11497,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::AdoptAllocationResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/AdoptAllocation",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/AdoptAllocation",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// Registers a node, and adopts the ENIs, pods and fixed addresses that Terway has left on it: all or none. A repeat only adds missing tags.
@@ -12144,11 +11512,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ImportEnisResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ImportEnis",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ImportEnis",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
         /// An agent says what it finds of Terway on its node. The leader keeps that in memory, for ImportEnis and ListTroubles.
@@ -12158,11 +11526,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::TerwayReportResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                        &mut self.0,
-                        "/berth.v1.Usage/ReportTerway",
-                        request.into_request().map(rpc::encode),
-                    )
-                    .await?,
+                    &mut self.0,
+                    "/berth.v1.Usage/ReportTerway",
+                    request.into_request().map(rpc::encode),
+                )
+                .await?,
             )
         }
     }
@@ -12306,481 +11674,331 @@ pub mod usage_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Usage/GetAddressMap" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_address_map(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListForecasts" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_forecasts(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListConsumers" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_consumers(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListMatches" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_matches(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListHints" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_hints(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListWarnings" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_warnings(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/AcknowledgeFinding" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .acknowledge_finding(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/UnacknowledgeFinding" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .unacknowledge_finding(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListHolders" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_holders(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListHoldings" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_holdings(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListRefusedPods" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_refused_pods(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/SetDescription" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_description(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ImportRows" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .import_rows(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/Reserve" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .reserve(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/Unreserve" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .unreserve(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/SetTags" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_tags(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/SetNamespaces" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_namespaces(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/SetNetworkRanges" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_network_ranges(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/SetQuota" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .set_quota(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/DeleteQuota" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .delete_quota(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/GetQuota" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .get_quota(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ListQuotas" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .list_quotas(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/AdoptAllocation" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .adopt_allocation(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ImportEnis" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .import_enis(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
-                "/berth.v1.Usage/ReportTerway" => {
-                    rpc::serve_unary(
-                        limits,
-                        request,
-                        rpc::Handler(
-                            Box::new(move |request| {
-                                let service = Arc::clone(&service);
-                                Box::pin(async move {
-                                    Ok(
-                                        service
-                                            .report_terway(rpc::decode_request(request)?)
-                                            .await?
-                                            .map(rpc::encode),
-                                    )
-                                })
-                            }),
-                        ),
-                    )
-                }
+                "/berth.v1.Usage/GetAddressMap" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_address_map(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListForecasts" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_forecasts(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListConsumers" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_consumers(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListMatches" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_matches(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListHints" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_hints(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListWarnings" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_warnings(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/AcknowledgeFinding" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .acknowledge_finding(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/UnacknowledgeFinding" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .unacknowledge_finding(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListHolders" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_holders(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListHoldings" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_holdings(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListRefusedPods" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_refused_pods(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/SetDescription" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_description(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ImportRows" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .import_rows(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/Reserve" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .reserve(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/Unreserve" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .unreserve(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/SetTags" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_tags(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/SetNamespaces" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_namespaces(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/SetNetworkRanges" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_network_ranges(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/SetQuota" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .set_quota(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/DeleteQuota" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .delete_quota(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/GetQuota" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .get_quota(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ListQuotas" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .list_quotas(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/AdoptAllocation" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .adopt_allocation(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ImportEnis" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .import_enis(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
+                "/berth.v1.Usage/ReportTerway" => rpc::serve_unary(
+                    limits,
+                    request,
+                    rpc::Handler(Box::new(move |request| {
+                        let service = Arc::clone(&service);
+                        Box::pin(async move {
+                            Ok(service
+                                .report_terway(rpc::decode_request(request)?)
+                                .await?
+                                .map(rpc::encode))
+                        })
+                    })),
+                ),
                 _ => rpc::unimplemented(),
             }
         }

@@ -149,6 +149,10 @@ pub struct Arguments {
     /// How the node forwards the packets of pods whose main plugin is berth-cni
     #[arg(long, env = "BERTH_AGENT_DATA_PATH", value_enum, ignore_case = true, default_value_t = DataPath::V1)]
     pub data_path: DataPath,
+    /// Whether the agent translates all calls to Kubernetes Services with nftables, as kube-proxy
+    /// does
+    #[arg(long, env = "BERTH_AGENT_REPLACE_KUBE_PROXY", value_enum, ignore_case = true, default_value_t = ReplaceKubeProxy::Auto)]
+    pub replace_kube_proxy: ReplaceKubeProxy,
     /// Set this if berth-cni is only the IPAM plugin, and another plugin creates the pods'
     /// interfaces. --data-path auto then means v1
     #[arg(long, env = "BERTH_AGENT_IPAM_ONLY")]
@@ -310,6 +314,20 @@ pub enum DataPath {
     /// Uses as much of v2 as is safe on this node. If the node cannot use all of v2, it reports the
     /// reason but still counts as healthy
     Auto,
+}
+
+/// The values of `--replace-kube-proxy`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ReplaceKubeProxy {
+    /// Replaces kube-proxy if the node has none, unless another plugin creates the pods' main
+    /// interfaces
+    Auto,
+    /// Replaces kube-proxy, even while it runs or its rules are still there
+    #[value(alias = "true", alias = "yes")]
+    On,
+    /// Never replaces kube-proxy, and removes the rules of an earlier run
+    #[value(alias = "false", alias = "no")]
+    Off,
 }
 
 /// The values of `--network-policy`, which selects whether NetworkPolicies are enforced.

@@ -51,8 +51,8 @@ const FEATURES: [Feature; 18] = [
     Feature(enis::reconcilers, NOTHING),
     Feature(clashes::reconcilers, NOTHING),
     Feature(firewall::reconcilers, berth_datapath::firewall::remove),
-    // The next two features need no removal function here. Their eBPF programs must not outlive the
-    // agent, so the clean-up removes them in its first stage.
+    // The next two features need no removal function here. Their eBPF programs and the Service
+    // table would soon be outdated without an agent, so the clean-up removes them in its first stage.
     Feature(fast_path::reconcilers, NOTHING),
     Feature(services::reconcilers, NOTHING),
     Feature(bgp::reconcilers, bgp::remove),
@@ -69,8 +69,7 @@ const FEATURES: [Feature; 18] = [
     // The clean-up restores the `rp_filter` settings itself, because their earlier values are saved
     // in the state folder.
     Feature(reverse_path::reconcilers, NOTHING),
-    // This feature's nftables table disappears when the agent's process exits.
-    Feature(nat_bypass::reconcilers, NOTHING),
+    Feature(nat_bypass::reconcilers, berth_datapath::nat_bypass::remove),
     Feature(health::reconcilers, NOTHING),
     Feature(peers::reconcilers, NOTHING),
 ];

@@ -89,6 +89,17 @@ impl Journal {
         Ok((journal, records))
     }
 
+    /// Opens a journal and atomically replaces its records, without reading the old ones.
+    pub fn create(path: &Path, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<Self> {
+        let mut journal = Self {
+            path: path.to_owned(),
+            file: OpenOptions::new().append(true).create(true).open(path)?,
+            length: 0,
+        };
+        journal.replace(records)?;
+        Ok(journal)
+    }
+
     /// Returns the size of the file in bytes.
     pub fn bytes(&self) -> u64 {
         self.length

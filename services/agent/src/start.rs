@@ -28,7 +28,6 @@ use crate::features::flows::{self, Flows};
 use crate::features::health::limits;
 use crate::features::policy::{self, Policy};
 use crate::features::services::Services;
-use crate::features::services::stream::ServiceHandler;
 use crate::features::{self, Parts, fast_path};
 use crate::fencing::Fencing;
 use crate::journal::{FileError, at};
@@ -355,9 +354,8 @@ fn spawn_streams(
         };
         tokio::spawn(policy::report::run(policy, session, count, mode));
     }
-    if services.is_on() {
-        let handler = ServiceHandler(parts);
-        tokio::spawn(watch::run(handler, connect()?, session, streams));
+    if services.may_translate() {
+        tokio::spawn(features::services::stream::follow(parts, connect()?));
     }
     if let Some(flows) = parts.flows {
         tokio::spawn(flows::queries::serve(flows, policy, connect()?, session));

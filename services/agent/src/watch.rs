@@ -43,6 +43,12 @@ pub trait Handler {
         node: String,
     ) -> Result<Streaming<Self::Update>, berth_client::Error>;
 
+    /// Returns false if the servers may never have this data, as in a cluster without Kubernetes.
+    /// Its absence is then not reported as a problem.
+    fn is_expected(&self) -> bool {
+        true
+    }
+
     /// Returns true if this update is the last one of a batch.
     fn is_synced(update: &Self::Update) -> bool;
 
@@ -84,7 +90,9 @@ pub async fn run<H: Handler>(
     streams: &Streams,
 ) {
     let status = streams.of(H::RESOURCE);
-    status.start();
+    if handler.is_expected() {
+        status.start();
+    }
     wait_for_session(session).await;
     let client = client
         .tracking(session.ledger.clone())

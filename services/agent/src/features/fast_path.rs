@@ -127,6 +127,9 @@ pub fn inspect(bpf_dir: &Path, limits: &str, lists_all: bool) -> Result<String, 
         // Service load balancing can be active even if forwarding has fallen back to kernel
         // routing. Show the reason, and go on to the Services.
         Err(reason) if berth_datapath::services::is_in_use(bpf_dir) => reason.to_string(),
+        Err(reason) if berth_datapath::services::NatTable::exists().unwrap_or(false) => {
+            reason.to_string()
+        }
         Err(_) if !limits.is_empty() => return Ok(limits.to_owned()),
         described => described?,
     };

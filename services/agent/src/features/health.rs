@@ -55,7 +55,7 @@ fn publish(parts: &Parts) {
 }
 
 fn check_age(parts: &Parts, resource: Resource) -> Option<Problem> {
-    let has_kube_proxy = parts.services.has_kube_proxy();
+    let has_kube_proxy = parts.services.falls_back_to_kube_proxy();
     let consequence = match resource {
         // Without an overlay, an outdated route stream is harmless, because it is used only for
         // probing other nodes.

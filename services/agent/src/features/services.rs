@@ -1,38 +1,79 @@
-//! Load-balances Kubernetes Services on a node that uses the eBPF data path (DataPath V2). Its eBPF
-//! programs replace a Service's address with a backend's address at the socket. This module keeps
-//! them supplied with the current Services and the node's pods.
+//! Load-balances Kubernetes Services. This module keeps two translators supplied with the current
+//! Services:
+//! - the eBPF programs of DataPath V2, which replace a Service's address at the socket, and
+//! - the Service table in nftables, which replaces kube-proxy.
 
+mod choice;
+mod health_ports;
 mod reconcilers;
+mod saved;
 pub mod stream;
+mod table;
 
 pub(super) use reconcilers::reconcilers;
 
-use berth_datapath::{Host, Problem, Settings, services};
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use berth_datapath::services::{Changes, Frontend, NatScope, NatTable, SharedCatalog};
+use berth_datapath::{Error, Host, Problem, Settings, services};
 use berth_proto::v1::ServiceUpdate;
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::Arguments;
+use crate::arguments::ReplaceKubeProxy;
 use crate::clock::boot_time_ms;
 use crate::kernel::links::Links;
+use crate::mutex::Mutex;
 use crate::watch::{Batch, Streams};
+use health_ports::SharedHealth;
+use saved::Saved;
 
 pub struct Services {
     streams: &'static Streams,
+    catalog: &'static SharedCatalog,
     /// The eBPF programs and maps that load-balance Services. `None` if that is off.
     kernel: Option<services::Services>,
     /// The reason why Service load balancing is off, if it was requested but could not be started.
     fallback: Option<Problem>,
     started_at_ms: u64,
     udp_is_stranded: watch::Sender<()>,
+    mode: ReplaceKubeProxy,
+    /// True if Berth is the node's only pod network. Otherwise another plugin may be replacing
+    /// kube-proxy, so its absence is not reported.
+    is_responsible: bool,
+    /// True if the Helm chart has started this agent, which shows that it runs in Kubernetes.
+    is_from_chart: bool,
+    proxies: Mutex<Proxies>,
+    /// Whether the node should have the Service table. `None` until that has been decided.
+    wants_table: watch::Sender<Option<bool>>,
+    /// True once the Service table's reconciler has had its first round, in which it takes over the
+    /// table of an earlier agent process.
+    has_resumed: watch::Sender<bool>,
+    /// The frontends that have changed since the Service table was last written.
+    unwritten: Mutex<BTreeSet<Frontend>>,
+    /// Signals that the Service table or the health ports may be out of date.
+    changed: watch::Sender<()>,
+    /// The Services on disk. This lock is held while the catalog changes, so that the file has the
+    /// updates in the same order.
+    saved: Mutex<Saved>,
+    health: SharedHealth,
+}
+
+/// Describes what translates the calls that the eBPF programs leave alone.
+#[derive(Clone, Copy)]
+struct Proxies {
+    has_kube_proxy: bool,
+    has_table: bool,
 }
 
 impl Services {
     /// Attaches the eBPF programs for Services.
     ///
-    /// Their maps may still hold outdated Services from an earlier run. Until the servers send a
-    /// snapshot, those entries are used only for clients that cannot fall back to kube-proxy.
+    /// The eBPF maps may still hold outdated Services. Until the servers send a snapshot, those
+    /// entries are used only for clients that cannot fall back to kube-proxy or the table.
     pub fn open(
         host: &'static Host,
         settings: &Settings,
@@ -45,35 +86,135 @@ impl Services {
         } else {
             services::Cgroup::At(&arguments.cgroup)
         };
-        let open = |bpf_dir| services::Services::open(host, bpf_dir, cgroup, node);
+        let catalog = &*Box::leak(Box::new(SharedCatalog::new(node)));
+        let open = |bpf_dir| services::Services::open(host, bpf_dir, cgroup, catalog);
         let opened = settings.bpf_dir.as_deref().map(open).transpose();
+        let is_main_plugin = !arguments.ipam_only && !arguments.secondary_only;
+        let mode = match arguments.replace_kube_proxy {
+            ReplaceKubeProxy::Auto if !is_main_plugin => ReplaceKubeProxy::Off,
+            mode => mode,
+        };
         Self {
             streams,
+            catalog,
             fallback: opened.as_ref().err().cloned(),
             kernel: opened.ok().flatten(),
             started_at_ms: boot_time_ms(),
             udp_is_stranded: watch::Sender::default(),
+            mode,
+            is_responsible: is_main_plugin && settings.beside_cidrs.is_empty(),
+            is_from_chart: settings.api_service_ip.is_some(),
+            proxies: Mutex::new(Proxies {
+                has_kube_proxy: services::has_kube_proxy(host).unwrap_or(true),
+                has_table: NatTable::exists().unwrap_or(false),
+            }),
+            wants_table: watch::Sender::default(),
+            has_resumed: watch::Sender::default(),
+            unwritten: Mutex::default(),
+            changed: watch::Sender::default(),
+            saved: Mutex::new(Saved::new(&arguments.state_dir)),
+            health: SharedHealth::default(),
         }
     }
 
-    pub fn is_on(&self) -> bool {
-        self.kernel.is_some()
+    /// Returns true if this node may need the servers' stream of Services.
+    pub fn may_translate(&self) -> bool {
+        self.kernel.is_some() || self.mode != ReplaceKubeProxy::Off
+    }
+
+    /// Returns true if kube-proxy takes over when this node's Service data is outdated.
+    pub fn falls_back_to_kube_proxy(&self) -> bool {
+        let proxies = self.proxies();
+        proxies.has_kube_proxy && !proxies.has_table
+    }
+
+    /// Returns true if the node has the Service table.
+    pub fn replaces_kube_proxy(&self) -> bool {
+        self.proxies().has_table
+    }
+
+    fn is_in_kubernetes(&self) -> bool {
+        self.is_from_chart || self.catalog.lock().has_snapshot
+    }
+
+    fn proxies(&self) -> Proxies {
+        *self.proxies.lock()
+    }
+
+    /// Changes the record of the node's proxies, and tells the eBPF programs whether there is one.
+    fn change_proxies(&self, change: impl FnOnce(&mut Proxies)) -> Result<(), Error> {
+        let proxies = &mut *self.proxies.lock();
+        change(proxies);
+        let has_proxy = proxies.has_kube_proxy || proxies.has_table;
+        self.kernel
+            .as_ref()
+            .map_or(Ok(()), |kernel| kernel.set_has_proxy(has_proxy))
+    }
+
+    /// Applies a batch of updates from the servers. This call blocks.
+    fn receive(&self, updates: impl Iterator<Item = ServiceUpdate>) -> Changes {
+        let saved = &mut *self.saved.lock();
+        let mut record = Vec::new();
+        let mut is_snapshot = false;
+        let may_save = *self.wants_table.borrow() != Some(false);
+        let changes = self.apply(updates.inspect(|update| {
+            is_snapshot |= update.begins_snapshot;
+            if may_save && !is_snapshot {
+                saved::add_to_record(&mut record, update);
+            }
+        }));
+        if is_snapshot {
+            saved.request_snapshot();
+        }
+        saved.append(&record);
+        changes
+    }
+
+    /// Applies the Services that are saved on disk, unless the servers have already sent theirs.
+    fn restore(&self) {
+        let saved = self.saved.lock();
+        if !self.catalog.lock().has_snapshot
+            && let Some(updates) = saved.load()
+        {
+            info!("using the saved Services until the servers send current ones");
+            self.apply(updates);
+        }
+    }
+
+    /// Applies updates to the catalog and the eBPF maps, and schedules a write of the Service table.
+    fn apply(&self, updates: impl Iterator<Item = ServiceUpdate>) -> Changes {
+        let changes = self.catalog.lock().apply(updates);
+        let has_news = changes.is_snapshot || changes.nodes || !changes.frontends.is_empty();
+        if has_news && *self.wants_table.borrow() != Some(false) {
+            self.unwritten.lock().extend(&changes.frontends);
+            self.changed.send_replace(());
+        }
+        if let Some(kernel) = &self.kernel {
+            kernel.apply(&changes);
+        }
+        changes
+    }
+
+    fn write_table(&self, table: &mut NatTable, scope: NatScope) -> Result<(), Error> {
+        let changed = std::mem::take(&mut *self.unwritten.lock());
+        table.write(self.catalog, changed, scope)
+    }
+
+    /// Deletes the data that only the Service table needs.
+    fn forget_table(&self) {
+        self.saved.lock().remove();
+        self.unwritten.lock().clear();
+        if self.kernel.is_none() {
+            self.catalog.lock().clear();
+        }
     }
 
     fn translate_until(&self, at_ms: u64) {
         if let Some(kernel) = &self.kernel
             && let Err(reason) = kernel.translate_until(at_ms)
         {
-            warn!(%reason, "cannot renew the translation of Services, so kube-proxy takes over; retrying");
+            warn!(%reason, "cannot renew the translation of Services, so kube-proxy or the Service table takes over; retrying");
         }
-    }
-
-    /// Returns true if kube-proxy is available to take over when this node's Service data is
-    /// outdated.
-    pub fn has_kube_proxy(&self) -> bool {
-        self.kernel
-            .as_ref()
-            .is_some_and(|kernel| kernel.has_kube_proxy())
     }
 }
 
@@ -106,15 +247,18 @@ async fn apply(
     links: &Links,
     updates: Batch<ServiceUpdate>,
 ) -> Result<(), JoinError> {
-    let Some(kernel) = services.kernel.as_ref() else {
-        return Ok(());
-    };
-    let follow_up = spawn_blocking(move || kernel.apply(updates.decode())).await?;
-    if follow_up.set_pods {
+    let changes = spawn_blocking(|| services.receive(updates.decode())).await?;
+    if changes.is_snapshot || changes.opt_outs {
         update_pods(services, links).await;
     }
-    if follow_up.disconnect_udp {
+    if changes.is_snapshot || changes.strands_udp {
         services.udp_is_stranded.send_replace(());
     }
     Ok(())
+}
+
+/// Removes the Service table and the saved Services from a node on which no agent runs.
+pub fn remove(state_dir: &Path) -> Result<(), Error> {
+    Saved::new(state_dir).remove();
+    NatTable::remove()
 }

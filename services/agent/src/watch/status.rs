@@ -105,6 +105,11 @@ impl Status {
         self.0.lock().started_at_ms = Some(boot_time_ms());
     }
 
+    /// Records that the node no longer follows this stream.
+    pub fn stop(&self) {
+        *self.0.lock() = State::default();
+    }
+
     pub(super) fn open(&self) {
         self.0.lock().is_open = true;
     }

@@ -328,6 +328,12 @@ reasons! {
         DataPathPaused(Node: Warning) alert "",
             "some or all packets take the ordinary path, to obey a rule, route or other setting of the node",
             "acknowledge it if that setting is wanted";
+        ServicesNotTranslated(Node: Error) alert "BerthNetworkBroken",
+            "some calls to Services fail on the node, because neither kube-proxy nor Berth translates them",
+            "run kube-proxy, or set the Helm value `network.replaceKubeProxy=on`; if it is on, do what the message says";
+        HealthPortUnavailable(Node: Warning) alert "",
+            "the agent replaces kube-proxy, but cannot listen on a port that load balancers check",
+            "stop the program that has the port; `ss -ltnp` on the node names it";
         FlowsNotRecorded(Node: Warning) alert "",
             "the agent cannot count connections in the kernel, or cannot write them to its disk",
             "free space on the node's disk, or do what the message says";

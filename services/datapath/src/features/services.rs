@@ -1,5 +1,8 @@
-//! Load-balances Kubernetes Services at the socket level: the eBPF programs in `bpf/services.c`
-//! replace a Service's address with a backend's. All methods block.
+//! Load-balances Kubernetes Services. All methods block.
+//!
+//! [`Services`] manages the eBPF programs in `bpf/services.c`, which replace a Service's address
+//! with a backend's at the socket. The calls that they leave alone go to the node's *proxy*. That
+//! is kube-proxy, or the nftables table with which [`NatTable`] replaces it.
 
 mod backends;
 mod catalog;
@@ -8,11 +11,13 @@ mod cluster_ips;
 mod describe;
 mod diversions;
 mod expiry;
+mod frontend;
 mod hooks;
 mod kube_proxy;
 mod layout;
 mod maps;
 mod namespaces;
+mod nat_table;
 mod packed;
 mod plain_pods;
 mod plan;
@@ -20,10 +25,15 @@ mod resets;
 mod table;
 mod verdict;
 
+pub use catalog::{Catalog, Changes, SharedCatalog};
 pub use cgroup::Cgroup;
 pub use describe::{describe, is_in_use};
 pub use diversions::Diversions;
-pub use kube_proxy::has_kube_proxy;
+pub use frontend::{Frontend, HealthCheck};
+pub use kube_proxy::{
+    has_kube_proxy, has_kube_proxy_synced, is_kube_proxy_listening, is_kube_proxy_running,
+};
+pub use nat_table::{NatScope, NatTable};
 pub use resets::Resets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,27 +45,24 @@ use std::time::Instant;
 
 use aya::programs::links::FdLink;
 use berth_conventions::reason::Reason;
-use berth_proto::v1::ServiceUpdate;
 
 use crate::kernel::conntrack::TCP;
 use crate::kernel::tcp_sockets::{self, LISTEN, Port};
 use crate::kernel::{bpf, sockets};
 use crate::model::error::{During, Error};
-use crate::{Attachment, Host, Problem};
-use catalog::Catalog;
+use crate::{Attachment, Host, Problem, Transport};
 use cluster_ips::ClusterIps;
 use layout::{Expiry, UDP_CONNECTIONS};
 use maps::Maps;
 use namespaces::Namespaces;
 use plain_pods::PlainPods;
-use plan::Frontend;
 use table::Table;
 
 /// The subdirectory of `--bpf-dir` in which the Service programs and maps are pinned.
 const FOLDER: &str = "services";
 
 /// Manages eBPF Service translation for the calling thread's network namespace and its pods. When
-/// this value is dropped, new connections fall back to kube-proxy, if the node runs it.
+/// this value is dropped, new connections fall back to the node's proxy, if it has one.
 #[derive(Debug)]
 pub struct Services {
     folder: PathBuf,
@@ -81,18 +88,10 @@ pub struct Freshness {
     pub is_current: bool,
 }
 
-/// The steps that the caller must take after applying Service updates.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct FollowUp {
-    /// If true, the caller must call [`Services::set_pods`].
-    pub set_pods: bool,
-    /// If true, the caller must call [`Services::disconnect_udp`].
-    pub disconnect_udp: bool,
-}
-
 #[derive(Debug)]
 struct State {
-    catalog: Catalog,
+    /// The Services. If both are needed, lock this state first, and then the catalog.
+    catalog: &'static SharedCatalog,
     maps: Maps,
     cluster_ips: ClusterIps,
     namespaces: Namespaces,
@@ -123,11 +122,11 @@ impl Services {
         host: &'static Host,
         bpf_dir: &Path,
         cgroup: Cgroup<'_>,
-        node: &str,
+        catalog: &'static SharedCatalog,
     ) -> Result<Self, Problem> {
         let folder = bpf_dir.join(FOLDER);
         let open = || {
-            let opened = Self::attach(host, &folder, cgroup, node);
+            let opened = Self::attach(host, &folder, cgroup, catalog);
             if opened.is_err() && bpf::is_on_bpf_file_system(&folder) {
                 drop(fs::remove_dir_all(&folder));
             }
@@ -152,13 +151,13 @@ impl Services {
         host: &'static Host,
         folder: &Path,
         cgroup: Cgroup<'_>,
-        node: &str,
+        catalog: &'static SharedCatalog,
     ) -> Result<Self, Error> {
-        let found = has_kube_proxy(host);
-        let has_kube_proxy = found.unwrap_or_else(|_| Expiry::load(folder).has_kube_proxy != 0);
+        let found = has_kube_proxy(host).and_then(|found| Ok(found || NatTable::exists()?));
+        let has_proxy = found.unwrap_or_else(|_| Expiry::load(folder).has_kube_proxy != 0);
         let cgroup = cgroup.resolve()?;
-        let link = hooks::attach(folder, &cgroup, has_kube_proxy)?;
-        let state = State::open(folder, node)?;
+        let link = hooks::attach(folder, &cgroup, has_proxy)?;
+        let state = State::open(folder, catalog)?;
         tracing::info!(cgroup = %cgroup.display(), "attached the programs for Services");
         Ok(Self {
             folder: folder.to_owned(),
@@ -175,7 +174,7 @@ impl Services {
     /// kube-proxy. These are addresses that are local to the node, or that another program's
     /// netfilter rules match.
     pub fn find_diversions(&self, diversions: &mut Diversions) -> Result<(), Error> {
-        if !self.has_kube_proxy() {
+        if !self.has_proxy() {
             return Ok(());
         }
         diversions.update(self.host, &self.folder)
@@ -188,22 +187,17 @@ impl Services {
         self.plain_pods.check(notified)
     }
 
-    /// Applies a batch of Service updates. The last update in the batch must be marked `synced`,
-    /// and the first call must include a full snapshot.
-    pub fn apply(&self, updates: impl IntoIterator<Item = ServiceUpdate>) -> FollowUp {
+    /// Writes the catalog's changes to the eBPF maps.
+    pub fn apply(&self, changes: &Changes) {
         let state = &mut *self.state();
-        let mut changes = state.catalog.apply(updates);
+        let mut frontends = changes.frontends.clone();
         if changes.is_snapshot {
-            changes.frontends.extend(state.table.0.keys());
+            frontends.extend(state.table.0.keys());
         }
-        state.backends_changed |= changes.is_snapshot || !changes.frontends.is_empty();
-        state.write_frontends(changes.frontends);
+        state.backends_changed |= changes.is_snapshot || !frontends.is_empty();
+        state.write_frontends(frontends);
         if changes.nodes || changes.is_snapshot {
             state.write_node_addresses();
-        }
-        FollowUp {
-            set_pods: changes.is_snapshot || changes.opt_outs,
-            disconnect_udp: changes.is_snapshot || changes.strands_udp,
         }
     }
 
@@ -230,8 +224,8 @@ impl Services {
         let state = &mut *self.state();
         let pods = Vec::from_iter(pods);
         state.note_departures(&pods);
-        let catalog = &state.catalog;
-        let has_kube_proxy = self.has_kube_proxy();
+        let catalog = state.catalog.lock();
+        let has_proxy = self.has_proxy();
         if !catalog.has_snapshot && state.table.0.is_empty() {
             return Ok(());
         }
@@ -241,7 +235,7 @@ impl Services {
                 Some(uids) => uids.contains(&pod.request.pod_uid),
                 None => freshness.is_current,
             };
-            let has_fallback = has_kube_proxy && namespaces::reaches_kube_proxy(pod);
+            let has_fallback = has_proxy && namespaces::reaches_kube_proxy(pod);
             // Until the first snapshot arrives, we do not know which pods have opted out. An
             // earlier agent process may have excluded a pod for that reason. So until then, only
             // pods that were added since this agent started may be enabled.
@@ -256,7 +250,7 @@ impl Services {
             pod.request.owner.is_primary() && !catalog.opt_outs.contains(&pod.request.pod)
         });
         let listed = state.namespaces.set(&mut state.maps, served, may_join);
-        let watched = state.namespaces.veth_pods().filter(|_| has_kube_proxy);
+        let watched = state.namespaces.veth_pods().filter(|_| has_proxy);
         listed.and(self.plain_pods.set(watched.collect()))
     }
 
@@ -264,7 +258,7 @@ impl Services {
     /// there were. Service updates can continue while this runs.
     pub fn disconnect_udp(&self) -> Result<usize, Error> {
         self.disconnect_udp_if(|frontend, backend| {
-            !self.state().catalog.is_serving(frontend, backend)
+            !self.state().catalog.lock().is_serving(frontend, backend)
         })
     }
 
@@ -305,7 +299,7 @@ impl Services {
     /// Returns the problems that currently keep eBPF from handling Service traffic as configured.
     pub fn problems(&self) -> Vec<Problem> {
         let state = self.state();
-        let udp_error = state.udp_error.iter().filter(|_| !self.has_kube_proxy());
+        let udp_error = state.udp_error.iter().filter(|_| !self.has_proxy());
         let udp = udp_error.map(|reason| {
             format!("UDP Services on this node are left to kube-proxy, because the kernel cannot disconnect sockets ({reason}); run \
                 `modprobe udp_diag` or use a kernel with CONFIG_INET_DIAG_DESTROY, and restart the agent")
@@ -315,7 +309,7 @@ impl Services {
                 so the agent {reason}")
         });
         let tcp = (!self.can_reset_tcp).then(|| {
-            let effect = if self.has_kube_proxy() {
+            let effect = if self.has_proxy() {
                 "Services on this node are left to kube-proxy"
             } else {
                 "TCP connections to a Service's deleted backend are not reset"
@@ -336,10 +330,10 @@ impl Services {
 }
 
 impl State {
-    fn open(folder: &Path, node: &str) -> Result<Self, Error> {
+    fn open(folder: &Path, catalog: &'static SharedCatalog) -> Result<Self, Error> {
         let maps = Maps::open(folder)?;
         Ok(Self {
-            catalog: Catalog::new(node.to_owned()),
+            catalog,
             cluster_ips: ClusterIps::open(folder)?,
             namespaces: Namespaces::new(folder)?,
             table: maps.read_table(),
@@ -366,11 +360,14 @@ impl State {
     }
 
     fn write_frontends(&mut self, frontends: BTreeSet<Frontend>) {
+        let catalog = self.catalog.lock();
         let wanted = |frontend: Frontend| {
-            let is_possible = !frontend.is_udp || self.udp_error.is_none();
-            self.catalog.target(frontend).filter(|_| is_possible)
+            let is_possible = !frontend.is_udp() || self.udp_error.is_none();
+            catalog.target(frontend).filter(|_| is_possible)
         };
         let mut frontends = Vec::from_iter(frontends);
+        // The socket hooks do not support SCTP.
+        frontends.retain(|frontend| frontend.transport != Transport::Sctp);
         // Process removals first, because they free space in the maps.
         frontends.sort_by_cached_key(|frontend| wanted(*frontend).is_some());
         for frontend in frontends {
@@ -388,7 +385,7 @@ impl State {
     }
 
     fn write_node_addresses(&mut self) {
-        let wanted = self.catalog.node_addresses();
+        let wanted = self.catalog.lock().node_addresses();
         if let Err(error) = self
             .maps
             .set_node_addresses(&mut self.node_addresses, &wanted)

@@ -3,6 +3,8 @@
 
 pub mod activity;
 mod entries;
+pub mod services;
+pub mod untranslated;
 
 pub use entries::{Conntrack, Phase, Tuple};
 

@@ -4,6 +4,7 @@
 //! It does not run the `nft` tool, because `nft` can crash on rules that a newer version of it has
 //! written on the host. The numeric constants come from `linux/netfilter/nf_tables.h`.
 
+mod expression;
 mod field;
 mod foreign;
 mod listing;
@@ -23,6 +24,7 @@ pub use managed::ManagedTable;
 pub use rule::{Rule, Step};
 pub use set::{Element, Key, RECENT_FOR_MS, RECENT_MAX, Set, SetKind, link_key};
 pub use transaction::Transaction;
+pub use update::Fill;
 
 use std::io;
 use std::net::IpAddr;

@@ -114,7 +114,7 @@ pub struct HostPort {
 }
 
 /// A transport protocol. The values are the IP protocol numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Transport {
     Tcp = 6,
     Udp = 17,

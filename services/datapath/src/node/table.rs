@@ -8,8 +8,9 @@ use ipnet::IpNet;
 
 use super::Node;
 use super::connections::{delete_foreign_nat_entries, delete_outdated_nat_entries};
-use crate::features::fast_path::reused;
+use crate::features::fast_path::{reused, samples};
 use crate::features::nat_bypass::Scope;
+use crate::features::services::NatScope;
 use crate::host::bridged::Bridges;
 use crate::kernel::Link;
 use crate::kernel::nftables::{Chain, Table};
@@ -103,6 +104,7 @@ impl Node {
         }
         if self.has_fast_path() && !requests.is_empty() {
             wanted.chains.push(netfilter::fast_flows());
+            wanted.chains.push(samples::chain());
             let veths = netfilter::veth_names(requests.iter().copied());
             let uplinks = self.links.values().flat_map(|links| &links.uplink);
             let bridges = Bridges::among(uplinks);
@@ -187,6 +189,14 @@ impl Node {
             }
         }
         scope
+    }
+
+    /// Returns the networks that the table for Services treats specially.
+    pub fn service_scope(&self) -> NatScope {
+        NatScope {
+            service_cidrs: self.cluster.services.iter().map(IpNet::trunc).collect(),
+            other_pods: self.settings.beside_cidrs.clone(),
+        }
     }
 
     /// Returns the address ranges of the pods that have a route back to this node's pods. Traffic

@@ -12,7 +12,9 @@ use super::{Metadata, Name, Object, Quantities};
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The taints that the cluster autoscaler and Karpenter set on a node that they are about to
 /// remove. They use these taints instead of cordoning the node.
-const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
+const REMOVAL_TAINTS: [&str; 2] = [AUTOSCALER_TAINT, "karpenter.sh/disrupted"];
+/// The only taint for which kube-proxy tells load balancers to stop using a node.
+const AUTOSCALER_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// The fields that Berth uses from a `v1` Node.
 #[derive(Clone, Debug, Deserialize)]
@@ -88,6 +90,9 @@ impl Object for Node {
         let cordoned = self.spec.unschedulable
             || self.metadata.deletion_timestamp.is_some()
             || self.spec.taints.iter().any(is_removal);
+        let is_autoscalers = |taint: &Taint| taint.key == AUTOSCALER_TAINT;
+        let being_deleted = self.metadata.deletion_timestamp.is_some()
+            || self.spec.taints.iter().any(is_autoscalers);
         let mut taints = self.spec.taints.iter();
         let ready = self
             .status
@@ -104,6 +109,7 @@ impl Object for Node {
             labels: self.metadata.labels,
             gone: false,
             cordoned,
+            being_deleted,
             ready: ready.is_some_and(|condition| condition.status == "True"),
             reports_not_ready: ready.is_some_and(|condition| condition.status == "False"),
             boot_id: self.status.node_info.boot_id,

@@ -1,10 +1,10 @@
-//! Converts Services into reports for Berth's eBPF data path (DataPath V2).
+//! Converts Services into reports for the nodes that translate them.
 //!
 //! A Service that kube-proxy would skip is reported as deleted, not just ignored. Its type may have
 //! changed, so the servers may still have an earlier report of it.
 
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{NamedServicePort, ServiceFact};
+use berth_proto::v1::{LoadBalancerFact, NamedServicePort, ServiceFact};
 use serde::Deserialize;
 
 use super::{Metadata, Name, Object, protocol};
@@ -39,6 +39,8 @@ struct Spec {
     session_affinity_config: AffinityConfig,
     internal_traffic_policy: String,
     external_traffic_policy: String,
+    load_balancer_source_ranges: Vec<String>,
+    health_check_node_port: u32,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -105,13 +107,18 @@ impl Object for Service {
         let balancers = { self.status.load_balancer.ingress.into_iter() }
             .filter(|ingress| !ingress.ip.is_empty() && ingress.ip_mode != "Proxy")
             .map(|ingress| ingress.ip);
+        let load_balancer = LoadBalancerFact {
+            addresses: balancers.collect(),
+            source_ranges: spec.load_balancer_source_ranges,
+            health_check_port: spec.health_check_node_port,
+        };
         let timeout = spec.session_affinity_config.client_ip.timeout_seconds;
         Report::Service(ServiceFact {
             namespace: metadata.namespace,
             name: metadata.name,
             gone: false,
             cluster_ips: spec.cluster_ips,
-            external_ips: spec.external_ips.into_iter().chain(balancers).collect(),
+            external_ips: [spec.external_ips, load_balancer.addresses.clone()].concat(),
             ports: spec.ports.into_iter().map(Port::fact).collect(),
             affinity_seconds: match spec.session_affinity.as_str() {
                 "ClientIP" => timeout.unwrap_or(AFFINITY_SECONDS),
@@ -119,6 +126,7 @@ impl Object for Service {
             },
             internal_local: spec.internal_traffic_policy == "Local",
             external_local: spec.external_traffic_policy == "Local",
+            load_balancer: Some(load_balancer),
         })
     }
 

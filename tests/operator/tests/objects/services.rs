@@ -14,6 +14,7 @@ metadata: {name: db}
 spec:
   type: LoadBalancer
   externalIPs: [192.0.2.1]
+  loadBalancerSourceRanges: [203.0.113.0/24]
   sessionAffinity: ClientIP
   internalTrafficPolicy: Local
   ports: [{name: dns, port: 53, protocol: UDP, nodePort: 30053}]
@@ -60,6 +61,11 @@ fn expected_service(cluster_ip: String) -> ServiceFact {
         }],
         affinity_seconds: 10_800,
         internal_local: true,
+        load_balancer: Some(berth_proto::v1::LoadBalancerFact {
+            addresses: vec!["192.0.2.2".into()],
+            source_ranges: vec!["203.0.113.0/24".into()],
+            health_check_port: 0,
+        }),
         ..ServiceFact::default()
     }
 }

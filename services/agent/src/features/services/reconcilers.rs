@@ -4,21 +4,33 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use berth_datapath::Topic;
-use berth_datapath::services::{self, Diversions, Resets, Services};
+use berth_datapath::services::{Diversions, Resets, Services};
 use tokio::time::sleep;
 use tracing::info;
 
+use super::{health_ports, table};
 use crate::features::Parts;
 use crate::features::health::limits;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use crate::watch::CURRENT_FOR_MS;
 
-/// How often to check for kube-proxy, and for traffic that must be left to it.
+/// How often to check for traffic that the eBPF programs must leave alone.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check for TCP connections to deleted backends, which are then reset.
 const RESET_EVERY: Duration = Duration::from_millis(200);
 
 pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let mut all = vec![
+        table::choose(parts),
+        table::write(parts),
+        health_ports::reconciler(&parts.services.health),
+    ];
+    all.extend(socket_reconcilers(parts));
+    all
+}
+
+/// Creates the reconcilers of the eBPF programs.
+fn socket_reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let Some(kernel) = &parts.services.kernel else {
         return Vec::from_iter(parts.services.fallback.is_some().then(|| fallback(parts)));
     };
@@ -36,7 +48,7 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
         );
     vec![
         upkeep(parts, kernel),
-        find_kube_proxy(kernel),
+        log_expiry(parts, kernel),
         node_rules.every(CHECK_INTERVAL),
         pod_rules.every(CHECK_INTERVAL).on_host(Topic::Namespaces),
         disconnect_udp(parts, kernel),
@@ -46,12 +58,16 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
 
 /// Creates the reconciler that reports why Service load balancing could not be started.
 fn fallback(parts: &'static Parts) -> Reconciler {
-    Reconciler::new("look for kube-proxy", |round| {
-        let is_taken_over = parts.is_auto && services::has_kube_proxy(parts.host).unwrap_or(false);
-        let problems = Vec::from_iter(parts.services.fallback.clone());
-        round.problems = limits::as_notes_if(is_taken_over, problems);
-        Ok(())
-    })
+    Reconciler::new(
+        "report why Services are not translated at the socket",
+        |round| {
+            let proxies = parts.services.proxies();
+            let is_taken_over = parts.is_auto && (proxies.has_kube_proxy || proxies.has_table);
+            let problems = Vec::from_iter(parts.services.fallback.clone());
+            round.problems = limits::as_notes_if(is_taken_over, problems);
+            Ok(())
+        },
+    )
 }
 
 /// Creates the reconciler that removes deleted pods from the eBPF maps, and retries entries that
@@ -73,21 +89,25 @@ fn upkeep(parts: &'static Parts, kernel: &'static Services) -> Reconciler {
             // released. A failure is ignored, because the next round tries again.
             drop(kernel.disconnect_udp_from(|backend| parts.cluster.is_unused(backend)));
         }
-        let is_taken_over = parts.is_auto && kernel.has_kube_proxy();
+        let is_taken_over = parts.is_auto && kernel.has_proxy();
         round.problems = limits::as_notes_if(is_taken_over, kernel.problems());
         listed
     })
 }
 
-/// Creates the reconciler that tells the eBPF programs whether kube-proxy can take over. It also
-/// logs each switch between kube-proxy and DataPath V2.
-fn find_kube_proxy(kernel: &'static Services) -> Reconciler {
+/// Creates the reconciler that logs when the eBPF programs stop or resume translating Services.
+fn log_expiry(parts: &'static Parts, kernel: &'static Services) -> Reconciler {
     let mut had_expired = false;
     let reconciler = Reconciler::new("decide whether kube-proxy should take over", move |_| {
-        let has_expired = kernel.find_kube_proxy()?;
+        let has_expired = kernel.has_expired();
+        let proxy = if parts.services.replaces_kube_proxy() {
+            "the Service table"
+        } else {
+            "kube-proxy"
+        };
         if has_expired && !had_expired {
             info!(
-                "this node's Services are outdated; kube-proxy handles them until they are current again"
+                "this node's Services are outdated; {proxy} handles them until they are current again"
             );
         } else if had_expired && !has_expired {
             info!("DataPath V2 handles Services again");

@@ -5,17 +5,44 @@ use std::time::Duration;
 use berth_client::{Client, Error, fail_open_limit};
 use berth_proto::v1::{ServiceUpdate, WatchServicesRequest};
 use tokio::task::JoinError;
+use tokio::time::timeout;
 use tonic::Streaming;
 
+use crate::arguments::ReplaceKubeProxy;
 use crate::features::Parts;
-use crate::watch::{Batch, CURRENT_FOR_MS, Handler, Resource};
+use crate::watch::{self, Batch, CURRENT_FOR_MS, Handler, Resource};
 
 /// How long the eBPF programs keep handling Services after the last message from the servers. The
 /// servers send a message every second. The kernel's copy of this deadline is rounded down to whole
 /// seconds.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub struct ServiceHandler(pub &'static Parts);
+/// The longest time that the stream waits for the agent to take over an existing Service table.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
+
+struct ServiceHandler(&'static Parts);
+
+/// Follows the stream of Services whenever the eBPF programs or the Service table need it. So a
+/// node with kube-proxy and without DataPath V2 receives no Services.
+pub async fn follow(parts: &'static Parts, client: Client) {
+    let services = parts.services;
+    if services.proxies().has_table {
+        // Let the agent compare the table with the saved Services first. The servers' snapshot may
+        // differ from both, and the whole table would then be replaced.
+        let mut has_resumed = services.has_resumed.subscribe();
+        drop(timeout(RESUME_TIMEOUT, has_resumed.wait_for(|is_done| *is_done)).await);
+    }
+    let is_needed =
+        |wants_table: &Option<bool>| services.kernel.is_some() || *wants_table == Some(true);
+    let mut wants_table = services.wants_table.subscribe();
+    while wants_table.wait_for(is_needed).await.is_ok() {
+        tokio::select! {
+            () = watch::run(ServiceHandler(parts), client.clone(), parts.session, parts.streams) => {}
+            _ = wants_table.wait_for(|wanted| !is_needed(wanted)) => {}
+        }
+        parts.streams.services.stop();
+    }
+}
 
 impl Handler for ServiceHandler {
     type Update = ServiceUpdate;
@@ -23,6 +50,14 @@ impl Handler for ServiceHandler {
 
     async fn open(&self, client: &Client, node: String) -> Result<Streaming<ServiceUpdate>, Error> {
         client.watch_services(WatchServicesRequest { node }).await
+    }
+
+    fn is_expected(&self) -> bool {
+        let services = self.0.services;
+        services.kernel.is_some()
+            || services.mode == ReplaceKubeProxy::On
+            || services.is_from_chart
+            || services.proxies().has_table
     }
 
     fn is_synced(update: &ServiceUpdate) -> bool {

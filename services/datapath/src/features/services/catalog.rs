@@ -5,14 +5,17 @@
 //! When the servers restart, they send a full snapshot again. Values that have not changed are not
 //! reallocated, so this does not fragment the heap.
 
+mod snapshot;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use berth_proto::v1::{EndpointSliceFact, ServiceFact, ServiceNode, ServiceUpdate};
 
-use super::packed::Packed;
-use super::plan::{Frontend, Kind, Target, Topology, parse_address, plan};
+use super::frontend::{Frontend, HealthCheck, Kind, Target};
+use super::packed::PackedTarget;
+use super::plan::{Topology, health_check, parse_address, plan};
 use crate::Encoded;
 
 /// The full name of a Kubernetes object as `NAMESPACE/NAME`, for example "shop/web".
@@ -24,9 +27,9 @@ type Name = Arc<str>;
 pub struct Catalog {
     topology: Topology,
     services: BTreeMap<Name, Encoded<ServiceFact>>,
-    /// The Services with `externalTrafficPolicy: Local`. Their frontends depend on the nodes'
-    /// addresses.
-    external_local: BTreeSet<Name>,
+    /// The Services whose frontends depend on the nodes' addresses. These have source ranges, or
+    /// `externalTrafficPolicy: Local`.
+    node_dependent: BTreeSet<Name>,
     /// The EndpointSlices, keyed by the name of their Service and then by their own name.
     slices: BTreeMap<(Name, Name), Encoded<EndpointSliceFact>>,
     service_of_slice: BTreeMap<Name, Name>,
@@ -41,14 +44,10 @@ pub struct Catalog {
     /// release that does not send the UIDs.
     pub scheduled: Option<BTreeSet<String>>,
     pub has_snapshot: bool,
-}
-
-#[derive(Debug, PartialEq)]
-struct PackedTarget {
-    backends: Packed,
-    serving: Packed,
-    affinity_seconds: u32,
-    keeps_source: bool,
+    /// The health checks of the Services that have a health-check port.
+    pub health_checks: BTreeMap<Name, HealthCheck>,
+    /// True if this node is being deleted.
+    pub is_node_being_deleted: bool,
 }
 
 /// The Services and EndpointSlices that the node knew before a new snapshot began, and that have
@@ -70,6 +69,21 @@ pub struct Changes {
     pub opt_outs: bool,
     /// True if a UDP socket may now be connected to a backend that is no longer serving.
     pub strands_udp: bool,
+}
+
+/// The node's one [`Catalog`], which the eBPF maps and the nftables table share.
+#[derive(Debug)]
+pub struct SharedCatalog(Mutex<Catalog>);
+
+impl SharedCatalog {
+    pub fn new(node: &str) -> Self {
+        Self(Mutex::new(Catalog::new(node.to_owned())))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, Catalog> {
+        // It is safe to ignore a poisoned lock, because the next snapshot replaces all contents.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Catalog {
@@ -144,6 +158,27 @@ impl Catalog {
         (*first == frontend).then(|| (&**service, target.unpack()))
     }
 
+    /// Returns the kind and the backends of `frontend` for the nftables table.
+    pub fn nat_target(&self, frontend: Frontend) -> Option<(Kind, Target)> {
+        let claims = self
+            .claims
+            .range((frontend, Kind::ClusterIp, Name::default())..);
+        let mut claims = claims.take_while(|((claimed, ..), _)| *claimed == frontend);
+        let ((_, kind, _), target) =
+            claims.find(|((_, kind, _), _)| *kind != Kind::NodePortOfOneNode)?;
+        Some((*kind, target.unpack()))
+    }
+
+    /// Returns all frontends. One that several Services use is returned once for each of them.
+    pub fn frontends(&self) -> impl Iterator<Item = Frontend> {
+        self.claims.keys().map(|(frontend, ..)| *frontend)
+    }
+
+    /// Forgets all Services, and frees their memory.
+    pub fn clear(&mut self) {
+        *self = Self::new(std::mem::take(&mut self.topology.node));
+    }
+
     /// Returns true if `backend` is still serving `frontend`, so that a UDP socket may stay
     /// connected to it.
     pub fn is_serving(&self, frontend: Frontend, backend: SocketAddr) -> bool {
@@ -177,6 +212,7 @@ impl Catalog {
     fn begin_snapshot(&mut self) -> Unlisted {
         self.topology.addresses.clear();
         self.topology.zone.clear();
+        self.is_node_being_deleted = false;
         self.opt_outs.clear();
         self.scheduled = None;
         self.has_snapshot = true;
@@ -187,10 +223,12 @@ impl Catalog {
     }
 
     fn set_service(&mut self, name: Name, fact: Option<&ServiceFact>) -> Name {
-        if fact.is_some_and(|fact| fact.external_local) {
-            self.external_local.insert(name.clone())
+        let balancer = fact.and_then(|fact| fact.load_balancer.as_ref());
+        let has_ranges = balancer.is_some_and(|balancer| !balancer.source_ranges.is_empty());
+        if has_ranges || fact.is_some_and(|fact| fact.external_local) {
+            self.node_dependent.insert(name.clone())
         } else {
-            self.external_local.remove(&name)
+            self.node_dependent.remove(&name)
         };
         store(&mut self.services, name.clone(), fact.map(Encoded::new));
         name
@@ -201,6 +239,12 @@ impl Catalog {
     fn set_slice(&mut self, name: Name, fact: Option<&EndpointSliceFact>) -> Vec<Name> {
         let service = fact.map(|fact| full_name(&fact.namespace, &fact.service));
         let former = self.service_of_slice.get(&name).cloned();
+        // Keep the last endpoints of the API server. A cluster's only API server removes its
+        // endpoint when it stops, and the operator needs that endpoint to learn that it is back.
+        let is_emptied = fact.is_some_and(|fact| fact.endpoints.is_empty());
+        if is_emptied && former == service && service.as_deref() == Some("default/kubernetes") {
+            return Vec::new();
+        }
         if let Some(left) = former.clone().filter(|_| former != service) {
             self.slices.remove(&(left, name.clone()));
         }
@@ -221,6 +265,9 @@ impl Catalog {
         let topology = &mut self.topology;
         let former_zone = topology.zone.clone();
         for node in nodes {
+            if node.name == topology.node {
+                self.is_node_being_deleted = node.gone || node.being_deleted;
+            }
             if node.gone {
                 topology.addresses.remove(&node.name);
                 continue;
@@ -232,7 +279,7 @@ impl Catalog {
             topology.addresses.insert(node.name, addresses.collect());
         }
         if topology.zone == former_zone {
-            self.external_local.iter().cloned().collect()
+            self.node_dependent.iter().cloned().collect()
         } else {
             self.services.keys().cloned().collect()
         }
@@ -241,9 +288,13 @@ impl Catalog {
     fn replan_service(&mut self, name: Name, changes: &mut Changes) {
         let slices = self.slices_of(&name);
         let slices = Vec::from_iter(&slices);
-        let service = self.services.get(&name);
+        let service = self.services.get(&name).map(Encoded::decode);
+        let check = service
+            .as_ref()
+            .and_then(|service| health_check(service, &slices, &self.topology.node));
+        store(&mut self.health_checks, name.clone(), check);
         let planned = service
-            .map(|service| plan(&service.decode(), &slices, &self.topology))
+            .map(|service| plan(&service, &slices, &self.topology))
             .unwrap_or_default();
         for &(frontend, kind) in self.claims_of_service.get(&name).into_iter().flatten() {
             let claim = (frontend, kind, name.clone());
@@ -253,7 +304,7 @@ impl Catalog {
             changes.strands_udp |= self
                 .claims
                 .get(&claim)
-                .is_some_and(|former| !former.serving.backends().all(still_serves));
+                .is_some_and(|former| !former.serving().all(still_serves));
             if next.is_none() {
                 self.claims.remove(&claim);
                 changes.frontends.insert(frontend);
@@ -265,26 +316,6 @@ impl Catalog {
             let claim = (frontend, kind, name.clone());
             store(&mut self.claims, claim, Some(PackedTarget::new(&target)));
             changes.frontends.insert(frontend);
-        }
-    }
-}
-
-impl PackedTarget {
-    fn new(target: &Target) -> Self {
-        Self {
-            backends: Packed::new(&target.backends),
-            serving: Packed::new(&target.serving),
-            affinity_seconds: target.affinity_seconds,
-            keeps_source: target.keeps_source,
-        }
-    }
-
-    fn unpack(&self) -> Target {
-        Target {
-            backends: self.backends.backends().collect(),
-            serving: self.serving.backends().collect(),
-            affinity_seconds: self.affinity_seconds,
-            keeps_source: self.keeps_source,
         }
     }
 }

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
+use super::frontend::{Frontend, Target};
 use super::layout::{CLUSTER_IPS, Endpoint};
-use super::plan::{Frontend, Target};
 use crate::Error;
 use crate::kernel::bpf::Map;
 
@@ -36,7 +36,7 @@ impl ClusterIps {
         let key = Endpoint::of_frontend(frontend);
         match (
             self.contains(frontend),
-            !frontend.is_udp && target.is_some_and(is_plain),
+            !frontend.is_udp() && target.is_some_and(is_plain),
         ) {
             (false, true) => self.0.insert(&key, &1),
             (true, false) => self.0.remove(&key),

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::FOLDER;
 use super::cluster_ips::ClusterIps;
+use super::frontend::Frontend;
 use super::layout::{Cookie, DIVERTED, Destination, Expiry, NO_FALLBACK, PLAIN_PODS};
 use super::maps::Maps;
-use super::plan::Frontend;
 use super::table::{Entries, Header};
+use super::{FOLDER, NatTable};
 use crate::Error;
 use crate::kernel::bpf;
 
@@ -21,6 +21,14 @@ pub fn is_in_use(bpf_dir: &Path) -> bool {
 /// use the translation. If `lists_all` is false, the report only counts these instead of listing
 /// them. This works without a running agent.
 pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
+    let text = describe_maps(bpf_dir, lists_all)?;
+    let Some(table) = NatTable::describe() else {
+        return Ok(text);
+    };
+    Ok(table + &text.replace("left to kube-proxy", "left to the Service table"))
+}
+
+fn describe_maps(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     if !is_in_use(bpf_dir) {
         return Ok("Services: all are left to kube-proxy on this node.\n".into());
     }

@@ -1,5 +1,5 @@
 //! Manages the deadline at which the eBPF programs stop translating Services and leave them to
-//! kube-proxy. The agent keeps extending the deadline while its data is current.
+//! the node's proxy. The agent keeps extending the deadline while its data is current.
 
 use std::path::Path;
 use std::sync::{MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use crate::Error;
 
 impl Services {
     /// Sets the time, in milliseconds since boot, until which Services are translated. The deadline
-    /// applies only if the node runs kube-proxy. This call does not wait for other Service updates.
+    /// applies only if the node has a proxy. This call does not wait for other Service updates.
     pub fn translate_until(&self, at_ms: u64) -> Result<(), Error> {
         let mut expiry = self.expiry();
         if self.can_reset_tcp {
@@ -21,18 +21,21 @@ impl Services {
         EXPIRY.write(&self.folder, *expiry)
     }
 
-    /// Detects whether the node runs kube-proxy, and writes the result to the eBPF map. Returns
-    /// true if the deadline for translating Services has passed.
-    pub fn find_kube_proxy(&self) -> Result<bool, Error> {
-        let has_kube_proxy = super::has_kube_proxy(self.host)?;
+    /// Tells the eBPF programs whether the node has a proxy. If it has none, they translate all
+    /// calls that they can.
+    pub fn set_has_proxy(&self, has_proxy: bool) -> Result<(), Error> {
         let mut expiry = self.expiry();
-        expiry.has_kube_proxy = has_kube_proxy.into();
-        EXPIRY.write(&self.folder, *expiry)?;
-        Ok(expiry.has_passed())
+        expiry.has_kube_proxy = has_proxy.into();
+        EXPIRY.write(&self.folder, *expiry)
     }
 
-    /// Returns true if the last check found kube-proxy on this node.
-    pub fn has_kube_proxy(&self) -> bool {
+    /// Returns true if the deadline for translating Services has passed.
+    pub fn has_expired(&self) -> bool {
+        self.expiry().has_passed()
+    }
+
+    /// Returns true if kube-proxy or Berth's nftables table translates Services on this node.
+    pub fn has_proxy(&self) -> bool {
         self.expiry().has_kube_proxy != 0
     }
 

@@ -43,9 +43,9 @@ const LRU_MAPS: [&str; 4] = ["affinities", "udp_flows", "udp_replies", "udp_conn
 ///
 /// It is smaller on a node with kube-proxy, where only the pods that cannot reach kube-proxy use
 /// these maps. The result includes 128 extra entries per CPU, which the kernel may keep in reserve.
-fn lru_entries(has_kube_proxy: bool) -> u32 {
+fn lru_entries(has_proxy: bool) -> u32 {
     let processors = aya::util::nr_cpus().unwrap_or(256) as u32;
-    let usable = if has_kube_proxy { 4_096 } else { 32_768 };
+    let usable = if has_proxy { 4_096 } else { 32_768 };
     usable + 128 * processors
 }
 
@@ -54,15 +54,15 @@ fn lru_entries(has_kube_proxy: bool) -> u32 {
 ///
 /// Translation is not interrupted. Each new program is attached before the old one is detached, and
 /// both use the same maps.
-pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLink, Error> {
+pub fn attach(folder: &Path, cgroup: &Path, has_proxy: bool) -> Result<FdLink, Error> {
     let cgroup = open_cgroup(cgroup)?;
-    let mut object = load(folder, has_kube_proxy)?;
+    let mut object = load(folder, has_proxy)?;
     Backends::take_over(folder)?;
     // Start with an expired deadline, because the map entries from an earlier agent process may be
     // out of date.
     let expired = Expiry {
         at_seconds: 0,
-        has_kube_proxy: has_kube_proxy.into(),
+        has_kube_proxy: has_proxy.into(),
     };
     EXPIRY.write(folder, expired)?;
     let mut attach = |name| {
@@ -91,11 +91,11 @@ pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLi
 /// Loads the Service programs. It first tries the variant that uses the eBPF helper
 /// `bpf_set_retval`, and falls back to the variant without it. The kernel version would not show
 /// whether the helper exists, because vendors backport helpers.
-fn load(folder: &Path, has_kube_proxy: bool) -> Result<Object, Error> {
+fn load(folder: &Path, has_proxy: bool) -> Result<Object, Error> {
     let now = clock_gettime(ClockId::Boottime);
     let load_id = (now.tv_sec * 1_000 + now.tv_nsec / 1_000_000) as u32;
     let bytes = aya::include_bytes_aligned!("../../../bpf/services.o");
-    let sizes = LRU_MAPS.map(|name| (name, lru_entries(has_kube_proxy)));
+    let sizes = LRU_MAPS.map(|name| (name, lru_entries(has_proxy)));
     let mut reason = String::new();
     for has_set_retval in [1, 0] {
         let constants = [("load_id", load_id), ("has_set_retval", has_set_retval)];

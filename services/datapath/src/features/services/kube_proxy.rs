@@ -1,12 +1,12 @@
 //! Detects kube-proxy in any of its modes, by its rules and interfaces in the kernel or by its
 //! metrics port.
 
-use std::io;
+use std::{fs, io};
 
 use crate::Host;
 use crate::host::rules::model::{Step, Table};
 use crate::host::rules::{Depth, FAMILIES, RuleReader};
-use crate::kernel::nftables::{Nftables, TableId};
+use crate::kernel::nftables::{Family, Nftables, TableId};
 use crate::kernel::tcp_sockets::{self, LISTEN, Port};
 use crate::model::error::{During, Error};
 
@@ -17,31 +17,90 @@ const IPTABLES_CHAIN: &str = "KUBE-SERVICES";
 ///
 /// The health port would not work for this, because replacements for kube-proxy listen on it too.
 const METRICS_PORT: u16 = 10249;
+const HEALTH_PORT: u16 = 10256;
 const STEP: &str = "look for kube-proxy's rules";
 
 /// Returns true if kube-proxy is running on this node, or has left its rules in the kernel. This
 /// call blocks.
 pub fn has_kube_proxy(host: &Host) -> Result<bool, Error> {
-    let tables = Nftables::open()?.foreign_tables().during(STEP)?;
-    Ok(tables.iter().any(|table| table.name == NFTABLES_TABLE)
-        || host.ipvs_link()?.is_some()
-        || !tcp_sockets::list(LISTEN, Port::Local(METRICS_PORT)).is_empty()
-        || is_in_iptables(host).during(STEP)?)
-}
-
-fn is_in_iptables(host: &Host) -> io::Result<bool> {
+    if has_table_or_link(host)? || is_kube_proxy_listening() {
+        return Ok(true);
+    }
     for family in FAMILIES {
-        let mut reader = host.rules(family, Depth::Chains)?;
-        let nat = TableId::new(family, "nat");
-        if has_jump(&mut reader, &Table::Nftables(nat.clone()))? {
-            return Ok(true);
-        }
-        reader.readable_legacy_chains("nat")?;
-        if has_jump(&mut reader, &Table::Legacy(nat))? {
+        if find_iptables_nat(host, family).during(STEP)?.is_some() {
             return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Returns true if kube-proxy has written its rules for Services. In mode `iptables`, it creates
+/// empty chains first, and may need many seconds to fill them. This call blocks.
+pub fn has_kube_proxy_synced(host: &Host) -> Result<bool, Error> {
+    if has_table_or_link(host)? {
+        return Ok(true);
+    }
+    let mut has_rules = false;
+    for family in FAMILIES {
+        if let Some((mut reader, nat)) = find_iptables_nat(host, family).during(STEP)? {
+            if reader
+                .chain(&nat, IPTABLES_CHAIN)
+                .during(STEP)?
+                .rules
+                .is_empty()
+            {
+                return Ok(false);
+            }
+            has_rules = true;
+        }
+    }
+    Ok(has_rules)
+}
+
+/// Returns true if a program listens on kube-proxy's metrics port.
+pub fn is_kube_proxy_listening() -> bool {
+    has_listener(METRICS_PORT)
+}
+
+/// Returns true if there is any sign of a running kube-proxy. The caller must not listen on
+/// kube-proxy's health port itself.
+pub fn is_kube_proxy_running() -> bool {
+    is_kube_proxy_listening() || has_listener(HEALTH_PORT) || has_process()
+}
+
+fn has_listener(port: u16) -> bool {
+    !tcp_sockets::list(LISTEN, Port::Local(port)).is_empty()
+}
+
+/// Returns true if a process named kube-proxy runs in this thread's network namespace. This finds a
+/// kube-proxy that is configured with other ports.
+fn has_process() -> bool {
+    let own = fs::read_link("/proc/thread-self/ns/net").ok();
+    let mut processes = fs::read_dir("/proc").into_iter().flatten().flatten();
+    processes.any(|process| {
+        fs::read(process.path().join("comm")).is_ok_and(|name| name == b"kube-proxy\n")
+            && fs::read_link(process.path().join("ns/net")).ok() == own
+    })
+}
+
+/// Returns true if the node has what kube-proxy creates in its modes `nftables` or `ipvs`.
+fn has_table_or_link(host: &Host) -> Result<bool, Error> {
+    let tables = Nftables::open()?.foreign_tables().during(STEP)?;
+    Ok(tables.iter().any(|table| table.name == NFTABLES_TABLE) || host.ipvs_link()?.is_some())
+}
+
+/// Returns the `nat` table of one IP family, with a reader for it, if that table jumps to
+/// kube-proxy's chain.
+fn find_iptables_nat(host: &Host, family: Family) -> io::Result<Option<(RuleReader<'_>, Table)>> {
+    let mut reader = host.rules(family, Depth::Chains)?;
+    let nat = TableId::new(family, "nat");
+    let table = Table::Nftables(nat.clone());
+    if has_jump(&mut reader, &table)? {
+        return Ok(Some((reader, table)));
+    }
+    reader.readable_legacy_chains("nat")?;
+    let table = Table::Legacy(nat);
+    Ok(has_jump(&mut reader, &table)?.then_some((reader, table)))
 }
 
 fn has_jump(reader: &mut RuleReader, nat: &Table) -> io::Result<bool> {

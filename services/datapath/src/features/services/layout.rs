@@ -6,8 +6,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 
-use super::plan::Frontend;
+use super::frontend::Frontend;
 use super::table::Header;
+use crate::Transport;
 use crate::kernel::bpf::{self, Layout, Pinned, c_structs, mapped};
 
 pub const NAMESPACES: Pinned<Cookie, Name> = Pinned::new("namespaces");
@@ -29,8 +30,6 @@ pub const EXPIRY: Pinned<u32, Expiry> = Pinned::new("expiry");
 /// The number of backend slots in one entry of the map `backend_pages`. Slots share an entry
 /// because the kernel's overhead per entry is larger than a slot.
 pub const PAGE_SLOTS: usize = 7;
-const TCP: u8 = 6;
-const UDP: u8 = 17;
 
 /// The kernel's unique ID for a socket or a network namespace.
 pub type Cookie = u64;
@@ -125,7 +124,7 @@ impl Endpoint {
         Self {
             address: mapped(frontend.address),
             port: frontend.port,
-            protocol: if frontend.is_udp { UDP } else { TCP },
+            protocol: frontend.transport as u8,
             is_node_port: frontend.address.is_unspecified().into(),
         }
     }
@@ -143,7 +142,11 @@ impl Endpoint {
         Frontend {
             address: self.address.to_canonical(),
             port: self.port,
-            is_udp: self.protocol == UDP,
+            transport: if self.protocol == Transport::Udp as u8 {
+                Transport::Udp
+            } else {
+                Transport::Tcp
+            },
         }
     }
 

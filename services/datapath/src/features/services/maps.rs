@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
 use super::backends::Backends;
+use super::frontend::Frontend;
 use super::layout::{self, Cookie, Endpoint, FrontendValue, Member, Name, SlotKey};
-use super::plan::Frontend;
 use super::table::{Table, Write};
 use crate::Error;
 use crate::kernel::bpf::{self, Map};

@@ -3,9 +3,68 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use ipnet::IpNet;
+
+use super::frontend::{Outside, Target};
+
+/// A [`Target`] in compact form.
+#[derive(Debug, PartialEq)]
+pub struct PackedTarget {
+    backends: Packed,
+    serving: Packed,
+    affinity_seconds: u32,
+    keeps_source: bool,
+    has_endpoints: bool,
+    /// `None` if all of these fields have their default values, as they do for most frontends.
+    rare: Option<Box<RareFields>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct RareFields {
+    own_addresses: Vec<IpAddr>,
+    outside: Outside,
+    source_ranges: Vec<IpNet>,
+}
+
+impl PackedTarget {
+    pub fn new(target: &Target) -> Self {
+        let rare = RareFields {
+            own_addresses: target.own_addresses.clone(),
+            outside: target.outside.clone(),
+            source_ranges: target.source_ranges.clone(),
+        };
+        Self {
+            backends: Packed::new(&target.backends),
+            serving: Packed::new(&target.serving),
+            affinity_seconds: target.affinity_seconds,
+            keeps_source: target.keeps_source,
+            has_endpoints: target.has_endpoints,
+            rare: (rare != RareFields::default()).then(|| Box::new(rare)),
+        }
+    }
+
+    pub fn serving(&self) -> impl Iterator<Item = SocketAddr> {
+        self.serving.backends()
+    }
+
+    pub fn unpack(&self) -> Target {
+        let rare = self.rare.as_deref().cloned().unwrap_or_default();
+        Target {
+            backends: self.backends.backends().collect(),
+            serving: self.serving().collect(),
+            affinity_seconds: self.affinity_seconds,
+            keeps_source: self.keeps_source,
+            has_endpoints: self.has_endpoints,
+            own_addresses: rare.own_addresses,
+            outside: rare.outside,
+            source_ranges: rare.source_ranges,
+        }
+    }
+}
+
 /// A list of backends, encoded as bytes. Each backend is stored as its address length, its address
 /// and its port. An empty slot is a single zero byte.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Packed(Box<[u8]>);
 
 impl Packed {

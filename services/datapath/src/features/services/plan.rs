@@ -1,45 +1,17 @@
 //! Computes a Service's frontends and their backends from its Kubernetes data. It selects the same
-//! backends as kube-proxy does for a client inside the cluster. This module does no I/O.
+//! backends as kube-proxy does. Both the eBPF programs and the nftables table use the result. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use berth_proto::v1::{
-    EndpointSliceFact, IpProtocol, NamedServicePort, ServiceEndpoint, ServiceFact,
+    EndpointSliceFact, IpProtocol, LoadBalancerFact, NamedServicePort, ServiceEndpoint, ServiceFact,
 };
+use ipnet::IpNet;
 
-/// An address, port and protocol at which clients can reach a Service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Frontend {
-    /// The address that clients connect to. An unspecified address (`0.0.0.0` or `::`) stands for a
-    /// NodePort on every node address of that IP family.
-    pub address: IpAddr,
-    pub port: u16,
-    pub is_udp: bool,
-}
-
-/// The kind of a Service frontend. If several Services use the same frontend, the kind listed first
-/// wins, so no Service can take over another's cluster IP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    ClusterIp,
-    NodePort,
-    External,
-}
-
-/// The backends of a Service frontend, and its load-balancing options.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Target {
-    /// The backends that receive new connections, in sorted order.
-    pub backends: Vec<SocketAddr>,
-    /// The backends to which a UDP socket may stay connected, in sorted order. It is empty for TCP.
-    pub serving: Vec<SocketAddr>,
-    pub affinity_seconds: u32,
-    /// True if the frontend is a cluster IP whose endpoints are all in the pod network. For any
-    /// other frontend, kube-proxy may masquerade or filter connections.
-    pub keeps_source: bool,
-}
+use super::frontend::{Frontend, HealthCheck, Kind, Outside, Target};
+use crate::Transport;
 
 /// This node's name and zone, and the addresses of all nodes in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,18 +27,6 @@ pub type Plan = BTreeMap<(Frontend, Kind), Target>;
 /// An endpoint that could serve one Service port, with the address and port to connect to.
 type Candidate<'a> = (SocketAddr, &'a ServiceEndpoint);
 
-impl fmt::Display for Frontend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let protocol = if self.is_udp { "UDP" } else { "TCP" };
-        let family = if self.address.is_ipv6() { 6 } else { 4 };
-        if self.address.is_unspecified() {
-            write!(f, "{protocol} node port {} (IPv{family})", self.port)
-        } else {
-            write!(f, "{protocol} {}", SocketAddr::new(self.address, self.port))
-        }
-    }
-}
-
 /// Parses an IP address. Returns `None` if it is invalid or unspecified, because a socket cannot
 /// connect to it.
 pub fn parse_address(text: &str) -> Option<IpAddr> {
@@ -74,22 +34,55 @@ pub fn parse_address(text: &str) -> Option<IpAddr> {
     (!address.is_unspecified()).then_some(address)
 }
 
+/// Parses a source range. Kubernetes accepts spaces around it, and zeros in front of its numbers.
+fn parse_range(text: &str) -> Option<IpNet> {
+    text.trim().parse().ok().map(|range: IpNet| range.trunc())
+}
+
 fn parse_port(number: u32) -> Option<u16> {
     u16::try_from(number).ok().filter(|port| *port != 0)
 }
 
-/// Computes the frontends of a Service and their backends. SCTP ports are left to kube-proxy,
-/// because the eBPF socket hooks do not support SCTP.
+fn parse_transport(protocol: IpProtocol) -> Option<Transport> {
+    match protocol {
+        IpProtocol::Tcp => Some(Transport::Tcp),
+        IpProtocol::Udp => Some(Transport::Udp),
+        IpProtocol::Sctp => Some(Transport::Sctp),
+        _ => None,
+    }
+}
+
+/// Computes the Service's health check on `node`. Returns `None` if it has no health-check port.
+pub fn health_check(
+    service: &ServiceFact,
+    slices: &[&EndpointSliceFact],
+    node: &str,
+) -> Option<HealthCheck> {
+    let port = parse_port(service.load_balancer.as_ref()?.health_check_port)?;
+    let endpoints = slices.iter().flat_map(|slice| &slice.endpoints);
+    let local = endpoints.filter(|endpoint| endpoint.ready && endpoint.node == node);
+    let addresses =
+        BTreeSet::from_iter(local.filter_map(|endpoint| parse_address(&endpoint.address)));
+    // Count each IP family separately, because a dual-stack pod is listed in both.
+    let ipv6_count = addresses.iter().filter(|address| address.is_ipv6()).count();
+    Some(HealthCheck {
+        port,
+        local_endpoints: ipv6_count.max(addresses.len() - ipv6_count),
+    })
+}
+
+/// Computes the frontends of a Service and their backends.
 pub fn plan(service: &ServiceFact, slices: &[&EndpointSliceFact], topology: &Topology) -> Plan {
     let cluster_ips = service.cluster_ips.iter();
     let mut plan = Plan::new();
     for cluster_ip in cluster_ips.filter_map(|text| parse_address(text)) {
         for port in &service.ports {
-            if matches!(port.protocol(), IpProtocol::Tcp | IpProtocol::Udp) {
+            if let Some(transport) = parse_transport(port.protocol()) {
                 let planner = PortPlanner {
                     candidates: candidates(slices, port, cluster_ip.is_ipv6()),
                     service,
                     port,
+                    transport,
                     cluster_ip,
                     topology,
                 };
@@ -132,6 +125,7 @@ fn candidates<'a>(
 struct PortPlanner<'a> {
     service: &'a ServiceFact,
     port: &'a NamedServicePort,
+    transport: Transport,
     cluster_ip: IpAddr,
     candidates: Vec<Candidate<'a>>,
     topology: &'a Topology,
@@ -141,48 +135,77 @@ impl PortPlanner<'_> {
     fn add_to(&self, plan: &mut Plan) {
         let service = self.service;
         let port = self.port;
-        let is_udp = port.protocol() == IpProtocol::Udp;
         let mut add = |address: IpAddr, number: u32, kind: Kind, target: &Target| {
             let is_same_family = address.is_ipv6() == self.cluster_ip.is_ipv6();
             if let Some(port) = parse_port(number).filter(|_| is_same_family) {
                 let frontend = Frontend {
                     address,
                     port,
-                    is_udp,
+                    transport: self.transport,
                 };
-                let keeps_source = kind == Kind::ClusterIp && self.has_only_pods();
-                plan.insert(
-                    (frontend, kind),
-                    Target {
-                        keeps_source,
-                        ..target.clone()
-                    },
-                );
+                let mut target = target.clone();
+                target.keeps_source = kind == Kind::ClusterIp && self.has_only_pods();
+                plan.insert((frontend, kind), target);
             }
         };
-        let nearest = self.target(&self.candidates, self.nearest_backends());
-        let local = service.internal_local.then(|| {
-            let own = self.candidates.iter().copied();
-            self.target_among(&Vec::from_iter(
-                own.filter(|(_, endpoint)| endpoint.node == self.topology.node),
-            ))
-        });
-        let internal = local.as_ref().unwrap_or(&nearest);
+        let mut nearest = self.target(&self.candidates, self.nearest_backends());
+        let own = self.candidates.iter().copied();
+        let own = own.filter(|(_, endpoint)| endpoint.node == self.topology.node);
+        let local = Target {
+            has_endpoints: nearest.has_endpoints,
+            ..self.target_among(&Vec::from_iter(own))
+        };
+        let internal = if service.internal_local {
+            &local
+        } else {
+            &nearest
+        };
         add(self.cluster_ip, port.port, Kind::ClusterIp, internal);
         // For a client inside the cluster, external IPs and NodePorts lead to endpoints on any
         // node, regardless of `externalTrafficPolicy`.
+        if service.external_local {
+            nearest.outside = Outside::LocalBackends(local.backends);
+        }
         let external = service.external_ips.iter();
         for address in external.filter_map(|text| parse_address(text)) {
-            add(address, port.port, Kind::External, &nearest);
+            let mut target = nearest.clone();
+            match &service.load_balancer {
+                Some(balancer) => target.source_ranges = self.source_ranges(balancer, address),
+                None => target.outside = Outside::NotTranslated,
+            }
+            add(address, port.port, Kind::External, &target);
         }
         for any in [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()] {
             add(any, port.node_port, Kind::NodePort, &nearest);
         }
         for (addresses, target) in self.local_node_ports() {
             for address in addresses {
-                add(*address, port.node_port, Kind::NodePort, &target);
+                add(*address, port.node_port, Kind::NodePortOfOneNode, &target);
             }
         }
+    }
+
+    /// Returns the networks that may call `address`, one of the Service's external addresses. As
+    /// with kube-proxy, everybody may if no range has the address's IP family.
+    fn source_ranges(&self, balancer: &LoadBalancerFact, address: IpAddr) -> Vec<IpNet> {
+        let mut addresses = balancer.addresses.iter();
+        if !addresses.any(|text| parse_address(text) == Some(address)) {
+            return Vec::new();
+        }
+        let ranges = balancer
+            .source_ranges
+            .iter()
+            .filter_map(|text| parse_range(text));
+        let mut ranges =
+            Vec::from_iter(ranges.filter(|range| range.addr().is_ipv6() == address.is_ipv6()));
+        // If the load balancer's address is assigned to this node, the node's own calls have it as
+        // their source. So allow that source wherever the node is allowed.
+        let own = self.topology.addresses.get(&self.topology.node);
+        let is_allowed = |own: &IpAddr| ranges.iter().any(|range| range.contains(own));
+        if own.into_iter().flatten().any(is_allowed) {
+            ranges.push(address.into());
+        }
+        ranges
     }
 
     /// Returns true if all endpoints are in the pod network. An endpoint outside the cluster has no
@@ -242,14 +265,19 @@ impl PortPlanner<'_> {
     }
 
     fn target(&self, candidates: &[Candidate<'_>], backends: Vec<SocketAddr>) -> Target {
-        let is_udp = self.port.protocol() == IpProtocol::Udp;
+        let is_udp = self.transport == Transport::Udp;
+        let own = select(candidates, |endpoint| {
+            endpoint.node.is_empty() || endpoint.node == self.topology.node
+        });
         Target {
+            has_endpoints: !backends.is_empty(),
             backends,
             serving: select(candidates, |endpoint| {
                 is_udp && (endpoint.ready || endpoint.serving)
             }),
             affinity_seconds: self.service.affinity_seconds,
-            keeps_source: false,
+            own_addresses: own.iter().map(SocketAddr::ip).collect(),
+            ..Target::default()
         }
     }
 }

@@ -92,7 +92,7 @@ impl Services {
             let backend = connection.backend.to_backend().ip();
             let endpoints = listed
                 .entry(frontend)
-                .or_insert_with(|| self.state().catalog.endpoints(frontend));
+                .or_insert_with(|| self.state().catalog.lock().endpoints(frontend));
             let evidence = Evidence {
                 is_unlisted: endpoints
                     .as_ref()

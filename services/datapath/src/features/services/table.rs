@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use super::frontend::{Frontend, Target};
 use super::packed::Packed;
-use super::plan::{Frontend, Target};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
@@ -133,7 +133,8 @@ impl Entries {
             backends: backends.len() as u32,
             affinity_seconds: target.affinity_seconds,
         });
-        let is_sticky = frontend.is_udp || header.iter().any(|header| header.affinity_seconds > 0);
+        let is_sticky =
+            frontend.is_udp() || header.iter().any(|header| header.affinity_seconds > 0);
         let members = BTreeSet::from_iter(backends.iter().copied().filter(|_| is_sticky));
         let joining = members.difference(&self.members);
         let mut writes = Vec::from_iter(joining.map(|backend| Write::Member(*backend, true)));

@@ -93,7 +93,7 @@ impl Tuple {
     }
 
     /// Decodes the tuple for one direction of a conntrack entry.
-    fn decode(entry: &[u8], direction: u16) -> Option<Self> {
+    pub(super) fn decode(entry: &[u8], direction: u16) -> Option<Self> {
         let [source, destination] = ends(entry, direction)?;
         let ports = find(entry, &[direction, PORTS])?;
         let port = |kind| Some(u16::from_be_bytes(*find(ports, &[kind])?.first_chunk()?));

@@ -3,7 +3,8 @@
 
 use ipnet::IpNet;
 
-use super::rule::{Expression, Step};
+use super::Step;
+use super::expression::Expression;
 use crate::kernel::netlink::Attributes;
 use crate::kernel::octets;
 
@@ -44,6 +45,8 @@ pub enum Field {
     OriginalDestination {
         is_ipv6: bool,
     },
+    /// The connection's destination port before NAT.
+    OriginalDestinationPort,
     /// The destination address of the connection's replies, which is its source address after NAT.
     ReplyDestination {
         is_ipv6: bool,
@@ -78,6 +81,11 @@ pub enum Field {
     /// The type of the destination address, such as local, unicast or broadcast.
     DestinationType,
     SourceType,
+    /// A random one of `count` consecutive numbers, of which the lowest is `first`.
+    Random {
+        first: u32,
+        count: u32,
+    },
 }
 
 impl Field {
@@ -181,6 +189,7 @@ impl Field {
                 let key = if is_ipv6 { 22 } else { 20 };
                 ("ct", start().number(2, key).bytes(3, &[0]))
             }
+            Self::OriginalDestinationPort => ("ct", start().number(2, 12).bytes(3, &[0])),
             Self::ReplyDestination { is_ipv6 } => {
                 let key = if is_ipv6 { 22 } else { 20 };
                 ("ct", start().number(2, key).bytes(3, &[1]))
@@ -204,6 +213,10 @@ impl Field {
             Self::RouteOutputName => fib(2, 2),
             Self::DestinationType => fib(3, 2),
             Self::SourceType => fib(3, 1),
+            Self::Random { first, count } => {
+                let random = start().number(2, count).number(3, 1);
+                ("numgen", random.number(4, first))
+            }
         }
     }
 }

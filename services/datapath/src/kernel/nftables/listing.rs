@@ -1,15 +1,16 @@
 //! Reads nftables tables, rules and set elements from the kernel. Rules are decoded only as far as
 //! Berth needs.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use netlink_packet_core::NLM_F_DUMP;
 
-use super::rule::data;
+use super::expression::data;
 use super::transaction::SUBSYSTEM;
-use super::{Nftables, Set, SetKind, Table, TableId, Transaction};
+use super::{Element, Nftables, Set, SetKind, Table, TableId, Transaction};
 use crate::kernel::from_octets;
 use crate::kernel::netlink::{
     Attributes, attributes, find, find_text, netfilter_body, netfilter_message,
@@ -47,6 +48,13 @@ pub struct CountedElement {
     pub key: Vec<u8>,
     pub packets: u64,
     pub expires_in: Duration,
+}
+
+/// An element of a map whose values are data, as the kernel listed it.
+#[derive(Debug)]
+pub struct ListedEntry<'a> {
+    pub key: &'a [u8],
+    pub data: &'a [u8],
 }
 
 impl Nftables {
@@ -201,6 +209,28 @@ impl Nftables {
                 ),
             })
         })
+    }
+
+    /// Deletes the elements of `map` that match the given predicate.
+    pub fn delete_entries(
+        &mut self,
+        table: &TableId,
+        map: &str,
+        should_delete: impl Fn(&ListedEntry) -> bool,
+    ) -> io::Result<()> {
+        let mut changes = Transaction::default();
+        for part in self.locate(table)? {
+            let unwanted = self.list_elements(&part, map, |element| {
+                let entry = ListedEntry {
+                    key: find(element, &[1, 1])?,
+                    data: find(element, &[2, 1])?,
+                };
+                should_delete(&entry).then(|| Element::from(entry.key.to_vec()))
+            })?;
+            // The kernel may list an element twice, and would refuse the second deletion.
+            changes.delete_elements(&part, map, &BTreeSet::from_iter(unwanted));
+        }
+        self.commit(changes)
     }
 
     /// Deletes the rules of `chain` that match the given predicate.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use tracing::warn;
 
-use super::{Nftables, Table, TableId, Transaction, update};
+use super::{Fill, Nftables, Table, TableId, Transaction, update};
 use crate::model::error::{During, Error};
 
 /// Manages one nftables table. The table is in the network namespace of the thread that first uses
@@ -15,7 +15,6 @@ pub struct ManagedTable {
     /// the objects that were deleted.
     socket: Option<Nftables>,
     written: Option<Table>,
-    is_owned: bool,
     workarounds: Workarounds,
 }
 
@@ -30,15 +29,6 @@ struct Workarounds {
 }
 
 impl ManagedTable {
-    /// Creates a table that is owned by its socket. Other programs cannot change it, and the kernel
-    /// deletes it when this value is dropped or the process exits.
-    pub fn owned() -> Self {
-        Self {
-            is_owned: true,
-            ..Self::default()
-        }
-    }
-
     /// Returns the table as it was last written to the kernel.
     ///
     /// Returns `None` if we do not know what the kernel has. That happens before the first write,
@@ -68,22 +58,48 @@ impl ManagedTable {
             None => wanted.chains.is_empty() && !socket.has_table(&wanted.id).unwrap_or(false),
         };
         if !is_done {
-            self.replace(&wanted)?;
+            return self.replace(wanted, &|_, _| {});
         }
+        self.written = Some(wanted);
+        Ok(())
+    }
+
+    /// Writes the differences to `wanted` and the element changes of `fill`, in one transaction.
+    /// Returns false if that is not possible. The caller must then [replace](Self::replace) the
+    /// table.
+    pub fn update(&mut self, wanted: Table, fill: Fill) -> bool {
+        let changes = self.written.take().and_then(|known| {
+            let old = kernel_tables(&known, self.workarounds);
+            update::diff_tables_and_fill(&old, &kernel_tables(&wanted, self.workarounds), fill)
+        });
+        let commit = |changes| {
+            self.socket()
+                .is_ok_and(|socket| socket.commit(changes).is_ok())
+        };
+        let is_done = changes.is_some_and(commit);
+        self.written = is_done.then_some(wanted);
+        is_done
+    }
+
+    /// Replaces the whole table with `wanted` and the elements that `fill` adds, in one
+    /// transaction.
+    pub fn replace(&mut self, wanted: Table, fill: Fill) -> Result<(), Error> {
+        self.written = None;
+        self.commit_with_workarounds(&wanted, fill)?;
         self.written = Some(wanted);
         Ok(())
     }
 
     /// Replaces the whole table, with any workarounds that the kernel needs. If there is none for a
     /// missing feature, the error names that feature.
-    fn replace(&mut self, wanted: &Table) -> Result<(), Error> {
-        let mut written = self.commit_whole(wanted);
+    fn commit_with_workarounds(&mut self, wanted: &Table, fill: Fill) -> Result<(), Error> {
+        let mut written = self.commit_whole(wanted, fill);
         if written.is_err()
             && !self.workarounds.is_split
             && self.socket()?.lacks_inet_fib_for(wanted)
         {
             self.workarounds.is_split = true;
-            written = self.commit_whole(wanted);
+            written = self.commit_whole(wanted, fill);
         }
         if written.is_err() && self.lacks_reject_for(wanted)? {
             warn!(
@@ -91,7 +107,7 @@ impl ManagedTable {
                  `modprobe -a nft_reject_inet nft_reject_ipv4 nft_reject_ipv6` on the node, and restart berth-agent"
             );
             self.workarounds.lacks_reject = true;
-            written = self.commit_whole(wanted);
+            written = self.commit_whole(wanted, fill);
         }
         let Err(error) = written else {
             return Ok(());
@@ -106,16 +122,13 @@ impl ManagedTable {
         Ok(parts.iter().any(|part| socket.lacks_reject_for(part)))
     }
 
-    fn commit_whole(&mut self, wanted: &Table) -> Result<(), Error> {
+    fn commit_whole(&mut self, wanted: &Table, fill: Fill) -> Result<(), Error> {
         let step = format!("write the nftables table {}", wanted.id);
         let parts = kernel_tables(wanted, self.workarounds);
         let mut changes = Transaction::default();
         for part in parts.iter() {
-            if self.is_owned {
-                changes.replace_owned_table(part);
-            } else {
-                changes.replace_table(part);
-            }
+            changes.replace_table(part);
+            fill(&mut changes, &part.id);
         }
         // The kernel may have the table in its other form, whole or split. Delete that form in the
         // same transaction, so that no packet sees both or neither.

@@ -7,7 +7,10 @@ use super::{Step, Table};
 
 impl Step {
     pub(super) fn is_reject(&self) -> bool {
-        matches!(self, Self::Reset | Self::Prohibit { .. })
+        matches!(
+            self,
+            Self::Reset | Self::Prohibit { .. } | Self::Refuse { .. }
+        )
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-use super::rule::{data, jump};
+use super::expression::{data, goto, jump};
 use crate::kernel::netlink::Attributes;
 use crate::kernel::octets;
 
@@ -25,11 +25,14 @@ pub const RECENT_FOR_MS: u64 = 10_000;
 
 /// The data types of a key's fields. Each is a pair of the type number that `nft` needs to list the
 /// set, and the field's padded length in bytes.
+const FAMILY: (u32, u32) = (2, 1);
 const IPV4: (u32, u32) = (7, 4);
 const IPV6: (u32, u32) = (8, 16);
 const MAC: (u32, u32) = (9, 8);
 const PROTOCOL: (u32, u32) = (12, 4);
 const PORT: (u32, u32) = (13, 4);
+/// The type `mark`, which `nft` lists as a 32-bit number in host byte order.
+const NUMBER: (u32, u32) = (19, 4);
 const LINK: (u32, u32) = (41, 16);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +64,8 @@ pub enum Key {
     },
     /// A port, or any other 2-byte number. It is not padded, because it is the key's only field.
     Port,
+    /// An IP family. It is not padded, because it is the key's only field.
+    Family,
     Link,
     LinkAndAddress {
         is_ipv6: bool,
@@ -79,6 +84,19 @@ pub enum Key {
     FlowAndLink {
         is_ipv6: bool,
     },
+    /// Source address and destination address.
+    AddressPair {
+        is_ipv6: bool,
+    },
+    /// Destination address if `has_address` is true, protocol, destination port and, if `has_slot`
+    /// is true, a 32-bit number.
+    Frontend {
+        is_ipv6: bool,
+        has_address: bool,
+        has_slot: bool,
+    },
+    /// Two 32-bit numbers.
+    NumberPair,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +116,20 @@ pub enum SetKind {
         timeout_ms: u64,
         size: u32,
     },
+    /// A verdict map that may be too large to list. Its owner writes the elements with a
+    /// [`super::Fill`], as it does for the next two kinds.
+    LargeVerdicts,
+    /// A set that may be too large to list.
+    Large,
+    /// A map that may be too large to list, and whose values are addresses with ports.
+    Destinations {
+        is_ipv6: bool,
+    },
+    /// Like `Destinations`, but nftables rules add the elements, each with its own timeout.
+    RecentDestinations {
+        is_ipv6: bool,
+        size: u32,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -105,7 +137,15 @@ pub struct Element {
     key: Vec<u8>,
     /// True if this element ends a range. Its key is then the first value after the range.
     ends_range: bool,
-    chain: Option<Box<str>>,
+    value: Option<Box<Value>>,
+}
+
+/// The value of an element in a map.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Value {
+    Jump(Box<str>),
+    Goto(Box<str>),
+    Data(Vec<u8>),
 }
 
 pub fn link_key(name: &str) -> Vec<u8> {
@@ -119,7 +159,7 @@ impl From<Vec<u8>> for Element {
         Self {
             key,
             ends_range: false,
-            chain: None,
+            value: None,
         }
     }
 }
@@ -133,8 +173,22 @@ impl Element {
     }
 
     pub fn jump(key: Vec<u8>, chain: &str) -> Self {
+        Self::with_value(key, Value::Jump(chain.into()))
+    }
+
+    /// Creates an element that jumps to `chain`, and does not return to the current chain.
+    pub fn goto(key: Vec<u8>, chain: &str) -> Self {
+        Self::with_value(key, Value::Goto(chain.into()))
+    }
+
+    /// Creates an element of a map whose values are data, such as addresses.
+    pub fn with_data(key: Vec<u8>, data: Vec<u8>) -> Self {
+        Self::with_value(key, Value::Data(data))
+    }
+
+    fn with_value(key: Vec<u8>, value: Value) -> Self {
         Self {
-            chain: Some(chain.into()),
+            value: Some(Box::new(value)),
             ..key.into()
         }
     }
@@ -151,8 +205,13 @@ impl Element {
 
     pub(super) fn encode(&self, timeout_ms: Option<u64>) -> Attributes {
         let mut element = self.encode_key();
-        if let Some(chain) = &self.chain {
-            element = element.nested(2, jump(chain));
+        if let Some(value) = self.value.as_deref() {
+            let encoded = match value {
+                Value::Jump(chain) => jump(chain),
+                Value::Goto(chain) => goto(chain),
+                Value::Data(bytes) => data(bytes),
+            };
+            element = element.nested(2, encoded);
         }
         match timeout_ms {
             Some(timeout_ms) => element.bytes(4, &timeout_ms.to_be_bytes()),
@@ -170,6 +229,7 @@ impl Key {
             Self::AddressAndPort { is_ipv6 } => vec![address(is_ipv6), PORT],
             Self::Connection { is_ipv6 } => vec![address(is_ipv6), address(is_ipv6), PORT, PORT],
             Self::Port => vec![(PORT.0, 2)],
+            Self::Family => vec![FAMILY],
             Self::Link => vec![LINK],
             Self::LinkAndAddress { is_ipv6 } => vec![LINK, address(is_ipv6)],
             Self::FlowAndLink { is_ipv6 } => {
@@ -184,7 +244,28 @@ impl Key {
                 let always = [address(is_ipv6), address(is_ipv6), PROTOCOL];
                 always.into_iter().chain(has_port.then_some(PORT)).collect()
             }
+            Self::AddressPair { is_ipv6 } => vec![address(is_ipv6); 2],
+            Self::Frontend {
+                is_ipv6,
+                has_address,
+                has_slot,
+            } => {
+                let parts = has_address.then_some(address(is_ipv6)).into_iter();
+                let parts = parts.chain([PROTOCOL, PORT]);
+                parts.chain(has_slot.then_some(NUMBER)).collect()
+            }
+            Self::NumberPair => vec![NUMBER; 2],
         }
+    }
+
+    /// Returns the number by which `nft` knows the type, which combines those of the fields.
+    fn type_number(self) -> u32 {
+        let parts = self.parts().into_iter();
+        parts.fold(0, |all, (number, _)| all << 6 | number)
+    }
+
+    fn bytes(self) -> u32 {
+        self.parts().iter().map(|(_, bytes)| bytes).sum()
     }
 }
 
@@ -231,24 +312,26 @@ impl Set {
 
     /// Encodes the set's definition, without its elements.
     pub(super) fn encode(&self) -> Attributes {
-        let parts = self.key.parts();
-        let key_type = parts.iter().fold(0, |all, (number, _)| all << 6 | number);
         let mut set = Attributes::new()
             .text(2, &self.name)
-            .number(4, key_type)
-            .number(5, parts.iter().map(|(_, bytes)| bytes).sum());
+            .number(4, self.key.type_number())
+            .number(5, self.key.bytes());
         if self.key == Key::Link {
             // Add user data that tells `nft` that the key is in host byte order. Without it, `nft`
             // lists the interface names as empty.
             set = set.bytes(13, &[&[0, 4][..], &1u32.to_ne_bytes()].concat());
         }
         match self.kind {
-            SetKind::Plain => set,
+            SetKind::Plain | SetKind::Large => set,
             SetKind::Expiring => set.number(3, TIMEOUTS),
             SetKind::Ranges => set.number(3, INTERVALS),
-            SetKind::Jumps => set.number(3, MAP).number(6, VERDICT_TYPE),
+            SetKind::Jumps | SetKind::LargeVerdicts => set.number(3, MAP).number(6, VERDICT_TYPE),
             SetKind::Recent => recent(set, RECENT_FOR_MS, RECENT_MAX),
             SetKind::RecentFor { timeout_ms, size } => recent(set, timeout_ms, size),
+            SetKind::Destinations { is_ipv6 } => destinations(set, is_ipv6).number(3, MAP),
+            SetKind::RecentDestinations { is_ipv6, size } => destinations(set, is_ipv6)
+                .number(3, MAP | TIMEOUTS | FILLED_BY_RULES)
+                .nested(9, Attributes::new().number(1, size)),
         }
     }
 }
@@ -261,6 +344,11 @@ fn successor(mut address: Vec<u8>) -> Option<Vec<u8>> {
     address[at] += 1;
     address[at + 1..].fill(0);
     Some(address)
+}
+
+fn destinations(set: Attributes, is_ipv6: bool) -> Attributes {
+    let value = Key::AddressAndPort { is_ipv6 };
+    set.number(6, value.type_number()).number(7, value.bytes())
 }
 
 fn recent(set: Attributes, timeout_ms: u64, size: u32) -> Attributes {

@@ -18,8 +18,6 @@ const NEW_SET: u16 = 9;
 const DELETE_SET: u16 = 11;
 const NEW_ELEMENTS: u16 = 12;
 const DELETE_ELEMENTS: u16 = 14;
-/// The table flag `NFT_TABLE_F_OWNER`, which ties a table to the socket that created it.
-const OWNED: u32 = 2;
 /// The maximum number of set elements in one message. They must all fit into a single netlink
 /// attribute.
 const ELEMENTS_PER_MESSAGE: usize = 500;
@@ -36,12 +34,13 @@ impl Transaction {
     /// validates the batch and then discards it.
     pub fn encode(self, commits: bool) -> Vec<u8> {
         let marker = |kind| netfilter_message(kind, 0, 0, SUBSYSTEM, &[]);
-        let end = if commits {
-            marker(BATCH_END)
-        } else {
-            Vec::new()
-        };
-        [marker(BATCH_BEGIN), self.0, end].concat()
+        // Add the markers in place. A copy would double the memory of a batch with many megabytes.
+        let mut batch = self.0;
+        batch.splice(..0, marker(BATCH_BEGIN));
+        if commits {
+            batch.extend(marker(BATCH_END));
+        }
+        batch
     }
 
     /// Appends one message to the batch. Every message starts with the table's name as attribute 1.
@@ -67,22 +66,12 @@ impl Transaction {
     /// Deletes the table and creates it again with the given contents. A table without chains is
     /// only deleted.
     pub fn replace_table(&mut self, table: &Table) {
-        self.replace_table_with(table, Attributes::new());
-    }
-
-    /// Replaces the table with one that is owned by the socket that sends this transaction. The
-    /// kernel deletes it when that socket is closed. This needs Linux 5.12.
-    pub(super) fn replace_owned_table(&mut self, table: &Table) {
-        self.replace_table_with(table, Attributes::new().number(2, OWNED));
-    }
-
-    fn replace_table_with(&mut self, table: &Table, flags: Attributes) {
         let id = &table.id;
         self.delete_table(id);
         if table.chains.is_empty() {
             return;
         }
-        self.push(NEW_TABLE, NLM_F_CREATE, id, flags);
+        self.push(NEW_TABLE, NLM_F_CREATE, id, Attributes::new());
         // Add all chains first, because set elements and rules may jump to any of them.
         for chain in &table.chains {
             self.add_chain(id, chain);

@@ -4,19 +4,32 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Chain, Set, Table, Transaction};
+use super::{Chain, Set, Table, TableId, Transaction};
+
+/// A function that adds changes of set elements to a transaction, for the table with the given ID.
+/// It lets the owner of very large sets write them without keeping a copy in the [`Table`].
+pub type Fill<'a> = &'a dyn Fn(&mut Transaction, &TableId);
 
 /// Returns the changes that turn each table of `old` into the table at the same position in `new`.
 /// Returns `None` if that cannot be done incrementally, so that the tables must be replaced.
 pub fn diff_tables(old: &[Table], new: &[Table]) -> Option<Transaction> {
+    diff_tables_and_fill(old, new, &|_, _| {})
+}
+
+/// Like [`diff_tables`], but also includes the changes that `fill` makes to each table's elements.
+pub(super) fn diff_tables_and_fill(
+    old: &[Table],
+    new: &[Table],
+    fill: Fill,
+) -> Option<Transaction> {
     let mut changes = Transaction::default();
     for (old, new) in old.iter().zip(new) {
-        add_differences(&mut changes, old, new)?;
+        add_differences(&mut changes, old, new, fill)?;
     }
     Some(changes)
 }
 
-fn add_differences(changes: &mut Transaction, old: &Table, new: &Table) -> Option<()> {
+fn add_differences(changes: &mut Transaction, old: &Table, new: &Table, fill: Fill) -> Option<()> {
     if old.chains.is_empty() || new.chains.is_empty() {
         return None;
     }
@@ -53,6 +66,7 @@ fn add_differences(changes: &mut Transaction, old: &Table, new: &Table) -> Optio
     to_fill
         .into_iter()
         .for_each(|chain| changes.add_rules(id, chain));
+    fill(changes, id);
     // Delete obsolete rules first, then sets, and then chains, because the kernel refuses to delete
     // anything that is still referenced.
     old_chains

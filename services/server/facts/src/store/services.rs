@@ -301,6 +301,7 @@ impl Change {
                     gone: false,
                     addresses: fact.addresses.clone(),
                     zone: fact.labels.get(ZONE_LABEL).cloned().unwrap_or_default(),
+                    being_deleted: fact.being_deleted,
                 };
                 let key = Key::Node(node.name.clone());
                 (key, fact.gone, entry(|update| update.nodes.push(node)))

@@ -92,7 +92,11 @@ fn frontend(text: &str, is_udp: bool) -> Frontend {
     Frontend {
         address: at.ip(),
         port: at.port(),
-        is_udp,
+        transport: if is_udp {
+            crate::Transport::Udp
+        } else {
+            crate::Transport::Tcp
+        },
     }
 }
 

@@ -14,7 +14,11 @@ fn entries_keep_their_bytes() {
         let dialed = Frontend {
             address: parse(address),
             port: 30_080,
-            is_udp,
+            transport: if is_udp {
+                Transport::Udp
+            } else {
+                Transport::Tcp
+            },
         };
         let written = Header {
             service: "shop/web".into(),

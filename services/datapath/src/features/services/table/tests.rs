@@ -5,7 +5,7 @@ use super::{Entries, Frontend, Table, Target, Write};
 const FRONTEND: Frontend = Frontend {
     address: IpAddr::V4(Ipv4Addr::new(172, 16, 0, 1)),
     port: 53,
-    is_udp: true,
+    transport: crate::Transport::Udp,
 };
 /// Every subset of four backends.
 const SUBSETS: std::ops::Range<u8> = 0..16;

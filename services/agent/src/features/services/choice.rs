@@ -1,0 +1,113 @@
+//! Decides whether the agent replaces kube-proxy, and reports a node on which nothing translates
+//! Services. This module does no I/O.
+
+use berth_conventions::reason::Reason;
+use berth_datapath::Problem;
+
+use crate::arguments::ReplaceKubeProxy;
+
+/// How long the Service table stays after kube-proxy's rules have appeared. kube-proxy writes each
+/// IP family separately, and in mode `ipvs` each Service.
+const HANDOVER_MS: u64 = 5_000;
+/// How long a node may lack kube-proxy before that is reported. After a reboot, kube-proxy may
+/// start later than the agent.
+const ABSENT_REPORTED_AFTER_MS: u64 = 10_000;
+/// How long kube-proxy may be stopped before its rules are reported as outdated.
+const STOPPED_REPORTED_AFTER_MS: u64 = 60_000;
+
+/// The state of kube-proxy on this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KubeProxy {
+    Absent,
+    /// It runs, but has not written its rules yet.
+    Starting,
+    Present,
+    /// Its rules are in the kernel, but it does not run.
+    Stopped,
+}
+
+/// Tracks the state of kube-proxy, and how long it has had that state.
+#[derive(Debug, Default)]
+pub struct Observed {
+    state: Option<KubeProxy>,
+    since_ms: u64,
+    for_ms: u64,
+}
+
+impl Observed {
+    pub fn record(&mut self, state: KubeProxy, now_ms: u64) {
+        if self.state.replace(state) != Some(state) {
+            self.since_ms = now_ms;
+        }
+        self.for_ms = now_ms - self.since_ms;
+    }
+
+    /// Returns true if the node should have the Service table. If it has the table already, it
+    /// keeps it until kube-proxy has taken over, so that no call fails in between.
+    pub fn wants_table(&self, mode: ReplaceKubeProxy, has_table: bool) -> bool {
+        match (mode, self.state) {
+            (ReplaceKubeProxy::Off, _) => false,
+            (ReplaceKubeProxy::On, _) | (_, Some(KubeProxy::Absent)) => true,
+            (_, None | Some(KubeProxy::Starting)) => has_table,
+            (_, Some(KubeProxy::Present | KubeProxy::Stopped)) => {
+                has_table && self.for_ms < HANDOVER_MS
+            }
+        }
+    }
+
+    /// Returns the problem of a node that has no Service table, if kube-proxy does not work either.
+    pub fn problem(&self) -> Option<Problem> {
+        let message = match self.state? {
+            KubeProxy::Absent if self.for_ms >= ABSENT_REPORTED_AFTER_MS => {
+                "this node has no kube-proxy, and Berth is told not to replace it, so node ports, load balancers and other calls to \
+                 Services fail; run kube-proxy, or set the Helm value network.replaceKubeProxy=auto (the agent's --replace-kube-proxy)"
+            }
+            KubeProxy::Stopped if self.for_ms >= STOPPED_REPORTED_AFTER_MS => {
+                "kube-proxy has stopped on this node and left its rules, so calls to Services miss new Services and endpoints; start \
+                 kube-proxy, or set the Helm value network.replaceKubeProxy=on and run `kube-proxy --cleanup` on the node"
+            }
+            _ => return None,
+        };
+        Some(Problem::new(Reason::ServicesNotTranslated, message.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KubeProxy::{Absent, Present, Starting, Stopped};
+    use super::*;
+
+    fn observed(state: KubeProxy, for_ms: u64) -> Observed {
+        let mut observed = Observed::default();
+        observed.record(state, 100_000);
+        observed.record(state, 100_000 + for_ms);
+        observed
+    }
+
+    /// Promise: with `auto`, a node with kube-proxy never gets the table, and a node that has the
+    /// table keeps it until kube-proxy's rules have been there for a while.
+    #[test]
+    fn auto_leaves_no_gap() {
+        let wants = |state, for_ms, has_table| {
+            observed(state, for_ms).wants_table(ReplaceKubeProxy::Auto, has_table)
+        };
+        assert!(wants(Absent, 0, false));
+        assert!(
+            [Starting, Present, Stopped]
+                .into_iter()
+                .all(|state| !wants(state, 0, false))
+        );
+        assert!(wants(Starting, 600_000, true) && wants(Present, 4_000, true));
+        assert!(!wants(Present, 5_000, true));
+    }
+
+    /// Promise: a kube-proxy that is missing or has left its rules behind is reported, but a restart
+    /// of kube-proxy is not.
+    #[test]
+    fn only_a_lasting_gap_is_reported() {
+        let is_reported = |state, for_ms| observed(state, for_ms).problem().is_some();
+        assert!(is_reported(Absent, 10_000) && is_reported(Stopped, 60_000));
+        assert!(!is_reported(Absent, 5_000) && !is_reported(Stopped, 30_000));
+        assert!(!is_reported(Present, 600_000));
+    }
+}

@@ -1,0 +1,114 @@
+//! Saves the node's Services on disk while the agent replaces kube-proxy. After a reboot, the node
+//! can then translate them before it reaches the servers.
+//!
+//! The file is a journal with a snapshot, followed by the updates since then.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use berth_datapath::services::SharedCatalog;
+use berth_proto::v1::ServiceUpdate;
+use prost::Message;
+use tracing::warn;
+
+use crate::journal::{self, Journal};
+
+/// The name of the file in the state folder.
+const FILE: &str = "services";
+/// The journal is replaced by a new snapshot once it is larger than twice the last snapshot plus
+/// this many bytes.
+const SLACK_BYTES: u64 = 1 << 20;
+/// The size at which a record of a snapshot is ended.
+const RECORD_BYTES: usize = 1 << 16;
+
+pub struct Saved {
+    path: PathBuf,
+    /// `None` until a snapshot has been written, and after an error.
+    journal: Option<Journal>,
+    snapshot_bytes: u64,
+    has_warned: bool,
+}
+
+/// Appends the parts of `update` that must be saved to `record`. Protobuf decodes concatenated
+/// messages as one message, so a record can hold a whole batch.
+pub fn add_to_record(record: &mut Vec<u8>, update: &ServiceUpdate) {
+    let lasting = ServiceUpdate {
+        synced: false,
+        age_ms: None,
+        scheduled: None,
+        ..update.clone()
+    };
+    record.extend(lasting.encode_to_vec());
+}
+
+impl Saved {
+    pub fn new(state_dir: &Path) -> Self {
+        Self {
+            path: state_dir.join(FILE),
+            journal: None,
+            snapshot_bytes: 0,
+            has_warned: false,
+        }
+    }
+
+    /// Returns the saved updates, or `None` if there are none.
+    pub fn load(&self) -> Option<impl Iterator<Item = ServiceUpdate> + use<>> {
+        let bytes = fs::read(&self.path).ok()?;
+        let records = journal::read(&bytes).records;
+        let decode = |record: Vec<u8>| ServiceUpdate::decode(&record[..]).ok();
+        (!records.is_empty()).then(|| records.into_iter().map_while(decode))
+    }
+
+    /// Appends a batch of updates, unless a snapshot is due anyway. This does not wait for the disk.
+    pub fn append(&mut self, record: &[u8]) {
+        let Some(journal) = self.journal.as_mut().filter(|_| !record.is_empty()) else {
+            return;
+        };
+        let is_appended = journal.append_unsynced(record).is_ok();
+        if !is_appended || journal.bytes() > 2 * self.snapshot_bytes + SLACK_BYTES {
+            self.request_snapshot();
+        }
+    }
+
+    /// Makes the next call of `save_if_due` write a snapshot.
+    pub fn request_snapshot(&mut self) {
+        self.journal = None;
+    }
+
+    /// Replaces the file with a snapshot of the catalog, unless it is up to date.
+    pub fn save_if_due(&mut self, catalog: &SharedCatalog) {
+        if self.journal.is_some() {
+            return;
+        }
+        let outcome = self.save(catalog);
+        if let Err(reason) = &outcome
+            && !self.has_warned
+        {
+            warn!(%reason, file = %self.path.display(), "cannot save the Services, so after a reboot this node has outdated ones or none \
+                until it reaches the servers; check the disk that holds --state-dir");
+        }
+        self.has_warned = outcome.is_err();
+    }
+
+    fn save(&mut self, catalog: &SharedCatalog) -> io::Result<()> {
+        // Encode everything before writing, so that the catalog is not locked during disk I/O.
+        let mut records = Vec::<Vec<u8>>::new();
+        for update in catalog.lock().snapshot() {
+            match records.last_mut() {
+                Some(last) if last.len() < RECORD_BYTES => last.extend(update.encode_to_vec()),
+                _ => records.push(update.encode_to_vec()),
+            }
+        }
+        let journal = Journal::create(&self.path, records)?;
+        self.snapshot_bytes = journal.bytes();
+        self.journal = Some(journal);
+        Ok(())
+    }
+
+    /// Deletes the file. An error is ignored, because the file usually does not exist.
+    pub fn remove(&mut self) {
+        self.journal = None;
+        drop(fs::remove_file(&self.path));
+    }
+}

@@ -1,0 +1,116 @@
+//! Decides what the Service table contains for one frontend. This module does no I/O.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use super::action::{Action, FIRST_LOCAL_SLOT, Mode, Pick};
+use super::maps::{self, AddressSet, Class, Map};
+use crate::features::services::frontend::{Frontend, Kind, Outside, Target};
+use crate::features::services::packed::Packed;
+use crate::kernel::nftables::Element;
+
+/// The contents of the Service table for one frontend.
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
+pub struct Entry {
+    /// The verdict maps that list the frontend, each with the chain to which it leads.
+    pub actions: Box<[(Map, Action)]>,
+    /// The addresses that the frontend needs in the shared sets.
+    pub addresses: Box<[(AddressSet, IpAddr)]>,
+    backends: Packed,
+    /// The backends for callers outside the cluster, if those get their own.
+    local_backends: Packed,
+}
+
+impl Entry {
+    pub fn new(frontend: Frontend, kind: Kind, target: &Target) -> Self {
+        let choose = |backends: &[SocketAddr], mode| match backends.len() {
+            0 if target.has_endpoints => Action::Drop,
+            0 => Action::Refuse,
+            count => Action::Pick(Pick {
+                class: Class::of(frontend),
+                count: count as u32,
+                mode,
+                has_affinity: target.affinity_seconds > 0,
+            }),
+        };
+        let is_local = matches!(target.outside, Outside::LocalBackends(_));
+        let mode = if kind == Kind::ClusterIp || is_local {
+            Mode::PodsKeepSource
+        } else {
+            Mode::Masquerade
+        };
+        let mut actions = vec![(Map::All, choose(&target.backends, mode))];
+        let mut local_backends = Packed::default();
+        match &target.outside {
+            Outside::SameBackends => {}
+            Outside::LocalBackends(backends) => {
+                actions.push((Map::Outside, choose(backends, Mode::Local)));
+                local_backends = Packed::new(backends);
+            }
+            Outside::NotTranslated => actions.push((Map::Outside, Action::Skip)),
+        }
+        let ranges = &target.source_ranges;
+        if !ranges.is_empty() && ranges.iter().all(|range| range.prefix_len() > 0) {
+            actions.push((Map::Guarded, Action::Guard(ranges[..].into())));
+        }
+        if target.affinity_seconds > 0 {
+            let remember = Action::Remember {
+                is_ipv6: frontend.address.is_ipv6(),
+                seconds: target.affinity_seconds,
+            };
+            actions.push((Map::Sticky, remember));
+        }
+        let cluster_ip =
+            (kind == Kind::ClusterIp).then_some((AddressSet::ClusterIps, frontend.address));
+        let hairpins = target
+            .own_addresses
+            .iter()
+            .map(|address| (AddressSet::Hairpins, *address));
+        Self {
+            actions: actions[..].into(),
+            addresses: hairpins.chain(cluster_ip).collect(),
+            backends: Packed::new(&target.backends),
+            local_backends,
+        }
+    }
+
+    pub fn is_in(&self, map: Map) -> bool {
+        self.actions.iter().any(|(listed, _)| *listed == map)
+    }
+
+    /// Returns true if some caller's new connections may go to `backend`.
+    pub fn has_backend(&self, backend: SocketAddr) -> bool {
+        self.slots().any(|(_, listed)| listed == backend)
+    }
+
+    /// Returns true if `next` lacks one of this entry's backends.
+    pub fn loses_backend_in(&self, next: &Self) -> bool {
+        let kept = BTreeSet::from_iter(next.slots().map(|(_, backend)| backend));
+        self.slots().any(|(_, backend)| !kept.contains(&backend))
+    }
+
+    /// Returns the frontend's elements in `map`.
+    pub fn elements(&self, frontend: Frontend, map: Map) -> Vec<Element> {
+        if map == Map::Backends {
+            let element = |(slot, backend)| {
+                Element::with_data(maps::slot_key(frontend, slot), maps::backend_value(backend))
+            };
+            return self.slots().map(element).collect();
+        }
+        let listed = self.actions.iter().filter(|(listed, _)| *listed == map);
+        // Only the check of source ranges returns, because the call must still be translated.
+        let element = if map == Map::Guarded {
+            Element::jump
+        } else {
+            Element::goto
+        };
+        listed
+            .map(|(_, action)| element(maps::frontend_key(frontend), &action.chain_name()))
+            .collect()
+    }
+
+    fn slots(&self) -> impl Iterator<Item = (u32, SocketAddr)> {
+        let local = (FIRST_LOCAL_SLOT..).zip(self.local_backends.backends());
+        (0..).zip(self.backends.backends()).chain(local)
+    }
+}

@@ -1,0 +1,184 @@
+//! Builds the chains of the Service table that do not depend on any Service. This module does no
+//! I/O.
+//!
+//! The NAT priorities and the masquerading mark are kube-proxy's, because Berth's other tables
+//! expect them.
+
+use ipnet::IpNet;
+
+use super::action::{MASQUERADE_UNLESS_POD, REFUSE};
+use super::maps::{AddressSet, Class, Map};
+use crate::Transport;
+use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
+use crate::pods::netfilter::{DNAT, LOCAL, NEW, POD_LINKS, SIDE_LINKS, TERWAY_LINKS};
+use crate::pods::service_source::KUBE_PROXY_MARK;
+
+const DNAT_PRIORITY: i32 = -100;
+const SNAT_PRIORITY: i32 = 100;
+/// The chain for calls from this node and its pods.
+const FROM_INSIDE: &str = "from_inside";
+/// The chain for new connections whose destination some NAT rule has translated.
+const TRANSLATED: &str = "translated";
+/// The chain for new connections to a Service CIDR that no NAT rule has translated.
+const UNKNOWN_SERVICE: &str = "unknown_service";
+
+/// The networks that the Service table treats specially.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NatScope {
+    pub(crate) service_cidrs: Vec<IpNet>,
+    /// The pod ranges of another CNI plugin. Its pods cannot be recognised by their interfaces.
+    pub(crate) other_pods: Vec<IpNet>,
+}
+
+pub fn chains(scope: &NatScope) -> Vec<Chain> {
+    let from_inside = || Step::Goto(FROM_INSIDE.into());
+    let guards = || dispatch(Map::Guarded, Class::with_addresses());
+    let arriving = [
+        guards(),
+        if_from_pod(scope, &from_inside()),
+        lookups(&[Map::Outside, Map::All]),
+    ];
+    let own = [guards(), vec![[from_inside()].into()]];
+    let mut masquerade_unless_pod = if_from_pod(scope, &Step::Return);
+    masquerade_unless_pod.push([Step::AddMark(KUBE_PROXY_MARK)].into());
+    // Remove the mark, or a tunnel's outer packet would inherit it and be masqueraded too.
+    let masquerade = Rule::from([
+        Field::Mark.has_any(KUBE_PROXY_MARK),
+        Step::RemoveMark(KUBE_PROXY_MARK),
+        Step::MasqueradeRandomly,
+    ]);
+    vec![
+        Chain::nat(
+            "arriving",
+            Hook::Prerouting,
+            DNAT_PRIORITY,
+            arriving.concat(),
+        ),
+        Chain::nat("own", Hook::Output, DNAT_PRIORITY, own.concat()),
+        Chain::nat("source", Hook::Postrouting, SNAT_PRIORITY, vec![masquerade]),
+        Chain::filter(
+            "arriving_after_nat",
+            Hook::Prerouting,
+            DNAT_PRIORITY + 1,
+            after_nat(scope),
+        ),
+        Chain::filter(
+            "own_after_nat",
+            Hook::Output,
+            DNAT_PRIORITY + 1,
+            after_nat(scope),
+        ),
+        Chain::regular(FROM_INSIDE, lookups(&[Map::All])),
+        Chain::regular(MASQUERADE_UNLESS_POD, masquerade_unless_pod),
+        Chain::regular(TRANSLATED, translated()),
+        Chain::regular(UNKNOWN_SERVICE, unknown_service()),
+        Chain::regular(REFUSE, refuse()),
+    ]
+}
+
+/// Builds the rules that apply `verdict` to the packets of this node's pods.
+fn if_from_pod(scope: &NatScope, verdict: &Step) -> Vec<Rule> {
+    let links = [POD_LINKS, SIDE_LINKS, TERWAY_LINKS];
+    let by_link =
+        links.map(|links| Rule::from([Field::InputName.is_named(links), verdict.clone()]));
+    let by_source = scope.other_pods.iter().map(|range| {
+        let family = Step::family(range.addr().is_ipv6());
+        Rule::from([family, Step::source(range.trunc()), verdict.clone()])
+    });
+    by_link.into_iter().chain(by_source).collect()
+}
+
+/// Builds the rules that look the destination up in `maps`: first with its address, and then as a
+/// node port if the address belongs to this node.
+fn lookups(maps: &[Map]) -> Vec<Rule> {
+    let all = |classes| maps.iter().flat_map(move |map| dispatch(*map, classes));
+    // Node ports do not work on loopback addresses, because a backend could not reply to them.
+    let loopbacks = ["127.0.0.0/8", "::1/128"]
+        .into_iter()
+        .flat_map(str::parse::<IpNet>);
+    let loopbacks = loopbacks.map(|to| {
+        Rule::from([
+            Step::family(to.addr().is_ipv6()),
+            Step::destination(to),
+            Step::Accept,
+        ])
+    });
+    all(Class::with_addresses())
+        .chain([[!is_local(), Step::Accept].into()])
+        .chain(loopbacks)
+        .chain(all(Class::node_ports()))
+        .collect()
+}
+
+fn dispatch(map: Map, classes: [Class; 2]) -> Vec<Rule> {
+    let rule = |class: Class| {
+        Rule::from([
+            Step::family(class.is_ipv6),
+            Step::DispatchBy(class.fields(), map.name(class)),
+        ])
+    };
+    classes.map(rule).into()
+}
+
+fn is_local() -> Step {
+    Field::DestinationType.is(&LOCAL.to_ne_bytes())
+}
+
+/// Builds the rules that see a new connection after all NAT chains, including other programs'.
+fn after_nat(scope: &NatScope) -> Vec<Rule> {
+    let mut rules = vec![
+        Rule::from([!Field::ConnectionState.has_any(NEW), Step::Accept]),
+        Rule::from([
+            Field::ConnectionStatus.has_any(DNAT),
+            Step::Goto(TRANSLATED.into()),
+        ]),
+    ];
+    // Exclude local addresses. NodeLocal DNSCache and IPVS assign cluster IPs to the node.
+    rules.extend(scope.service_cidrs.iter().map(|cidr| {
+        Rule::from([
+            Step::family(cidr.addr().is_ipv6()),
+            Step::destination(*cidr),
+            !is_local(),
+            Step::Goto(UNKNOWN_SERVICE.into()),
+        ])
+    }));
+    rules
+}
+
+/// Builds the rules that masquerade a pod's call to itself, and that record session affinities.
+/// Without masquerading, the pod would drop a packet that has its own address as the source.
+fn translated() -> Vec<Rule> {
+    let hairpins = [false, true].map(|is_ipv6| {
+        let pair = vec![Field::Source { is_ipv6 }, Field::Destination { is_ipv6 }];
+        Rule::from([
+            Step::family(is_ipv6),
+            Step::lookup(pair, &AddressSet::Hairpins.name(is_ipv6)),
+            Step::AddMark(KUBE_PROXY_MARK),
+        ])
+    });
+    let affinities = Class::all().map(|class| {
+        let remember = Step::DispatchBy(class.original_fields(), Map::Sticky.name(class));
+        Rule::from([Step::family(class.is_ipv6), remember])
+    });
+    hairpins.into_iter().chain(affinities).collect()
+}
+
+/// Builds the rules that refuse a wrong port of a known Service, and drop all other calls. A dropped
+/// packet leaves no conntrack entry, so its retransmission reaches a Service that has just been
+/// created.
+fn unknown_service() -> Vec<Rule> {
+    let known = [false, true].map(|is_ipv6| {
+        let is_known = Field::Destination { is_ipv6 }.is_in(&AddressSet::ClusterIps.name(is_ipv6));
+        Rule::from([Step::family(is_ipv6), is_known, Step::Goto(REFUSE.into())])
+    });
+    known.into_iter().chain([[Step::Drop].into()]).collect()
+}
+
+/// Builds the rules that refuse a call. TCP gets a reset, because the kernel limits the rate of ICMP
+/// errors.
+fn refuse() -> Vec<Rule> {
+    let tcp = Rule::from([Field::Protocol.is(&[Transport::Tcp as u8]), Step::Reset]);
+    let others =
+        [false, true].map(|is_ipv6| Rule::from([Step::family(is_ipv6), Step::Refuse { is_ipv6 }]));
+    std::iter::once(tcp).chain(others).collect()
+}
