@@ -5,6 +5,8 @@
 //! the connection. So Berth adds an earlier chain that translates the destination address to
 //! itself.
 
+mod lease;
+mod missed;
 mod proof;
 mod table;
 
@@ -13,12 +15,12 @@ use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use tracing::info;
+use tracing::{info, warn};
 
-use crate::host::rules::model::Table;
-use crate::host::rules::{Depth, FAMILIES};
+use crate::host::rules::model::{BaseChain, Table};
+use crate::host::rules::{Depth, FAMILIES, RuleReader};
 use crate::kernel::nftables::{Family, ManagedTable};
-use crate::{Host, Pace, PodRanges};
+use crate::{Error, Host, Pace, PodRanges};
 use proof::{Classes, Proof};
 
 /// The priority of Berth's NAT chains, which run just before those of iptables. Chains with a lower
@@ -50,33 +52,39 @@ pub struct Scope {
     pub nodes: BTreeSet<IpAddr>,
 }
 
-/// Maintains the nftables table `inet berth-nat-shortcut`. The kernel deletes the table when this
-/// process exits, because only a running agent can notice new NAT rules that must not be skipped.
-#[derive(Debug)]
+/// Maintains the nftables table `inet berth-nat-shortcut`. The table works only while
+/// [`Self::reconcile`] is called at least every two seconds.
+#[derive(Debug, Default)]
 pub struct NatBypass {
     table: ManagedTable,
-    /// The traffic for which the NAT rules were last checked, or `None` if the rules have changed
-    /// since then.
-    proven: Option<Classes>,
-    /// The results of checking the NAT rules, for IPv4 and for IPv6. `None` means that no
-    /// connection of that family skips the NAT chains.
-    proofs: [Option<Proof>; 2],
+    /// The result of the last check of the NAT rules, or `None` before the first check.
+    checked: Option<Checked>,
+    /// True if the NAT rules have changed since the last check.
+    has_rule_change: bool,
+    /// The result of an earlier check, which may have let flows skip a newer rule. It is kept until
+    /// those flows have been restarted.
+    superseded: Option<Checked>,
+    /// True if a failure to restart flows has been logged.
+    has_warned: bool,
     pace: Pace,
     /// The last logged reason why some connections cannot skip the NAT chains. It is stored so that
     /// the same reason is not logged again.
     obstacle: Option<String>,
 }
 
-impl Default for NatBypass {
-    fn default() -> Self {
-        Self {
-            table: ManagedTable::owned(),
-            proven: None,
-            proofs: [None, None],
-            pace: Pace::default(),
-            obstacle: None,
-        }
-    }
+/// The result of checking the NAT rules of both IP families.
+#[derive(Debug, PartialEq, Eq)]
+struct Checked {
+    /// The traffic for which the rules were checked.
+    classes: Classes,
+    /// The results for IPv4 and for IPv6. `None` means that no connection of that family skips the
+    /// NAT chains.
+    proofs: [Option<Proof>; 2],
+}
+
+/// Deletes the table that lets connections skip other programs' NAT chains, if it exists.
+pub fn remove() -> Result<(), Error> {
+    ManagedTable::remove([table::id()])
 }
 
 impl Scope {
@@ -101,20 +109,28 @@ impl NatBypass {
     /// Marks the last check of the NAT rules as outdated. Call this when the host's monitor reports
     /// a change for [`crate::Topic::Nat`].
     pub fn note_change(&mut self) {
-        self.proven = None;
+        self.has_rule_change = true;
     }
 
     /// Updates the nftables table that lets connections skip other programs' NAT chains. If a check
-    /// of those chains is due, it runs first. This call blocks.
+    /// of those chains is due, it runs first. An empty `scope` deletes the table. This call blocks.
     ///
     /// A failure only makes new connections slower, so it is logged instead of returned.
     pub fn reconcile(&mut self, host: &Host, scope: &Scope) {
         let classes = Classes::from_scope(scope);
-        let is_outdated = self.proven.as_ref() != Some(&classes);
-        if self.pace.is_due() || is_outdated && self.pace.has_waited_enough() {
-            let obstacle = self.prove(host, &classes);
-            self.proven = Some(classes);
-            let obstacle = self.write(scope).or(obstacle);
+        let has_new_classes = self
+            .checked
+            .as_ref()
+            .is_none_or(|last| last.classes != classes);
+        let is_outdated = self.has_rule_change || has_new_classes;
+        // Ignore errors in this renewal and in the write below. If they persist, they are logged
+        // after the next check of the rules.
+        let _ = self.renew_lease();
+        // An empty scope never waits, because its check reads no rules.
+        let may_check = self.pace.has_waited_enough() || classes.is_empty();
+        if self.pace.is_due() || is_outdated && may_check {
+            let obstacle = self.prove(host, classes);
+            let obstacle = self.apply(host, scope).err().or(obstacle);
             if let Some(reason) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
                 info!(
                     reason,
@@ -123,19 +139,18 @@ impl NatBypass {
             }
             self.obstacle = obstacle;
         } else if !is_outdated {
-            // Ignore a write error here. If it persists, it is logged after the next check of the
-            // rules.
-            self.write(scope);
+            let _ = self.write(scope);
         }
     }
 
     /// Checks the NAT rules of both IP families, and stores the results. Returns the most
     /// significant reason why some connections cannot skip the chains, if there is one.
-    fn prove(&mut self, host: &Host, classes: &Classes) -> Option<String> {
+    fn prove(&mut self, host: &Host, classes: Classes) -> Option<String> {
         host.unwatch_nat();
+        self.has_rule_change = false;
         let results = self
             .pace
-            .run(|| FAMILIES.map(|family| prove(host, family, classes)));
+            .run(|| FAMILIES.map(|family| prove(host, family, &classes)));
         let mut obstacle = None;
         let proofs = results.map(|result| match result {
             Ok(proof) => proof,
@@ -147,23 +162,86 @@ impl NatBypass {
         if proofs.iter().all(Option::is_none) {
             host.unwatch_nat();
         }
-        if proofs != self.proofs {
+        let obstacle = obstacle.or_else(|| proofs.iter().flatten().find_map(Proof::obstacle));
+        let checked = Checked { classes, proofs };
+        if self.checked.as_ref() != Some(&checked) {
+            let earlier = self
+                .checked
+                .take()
+                .or_else(|| missed::read_leftover(self.table.socket().ok()?, &checked.classes));
+            let earlier = earlier.filter(|earlier| earlier.proofs.iter().any(Option::is_some));
+            self.superseded = self.superseded.take().or(earlier);
+            self.checked = Some(checked);
             // Make the next write recreate the table. The kernel rejects some updates of an
             // existing interval set, but always accepts a new set.
             self.table.forget();
         }
-        self.proofs = proofs;
-        obstacle.or_else(|| self.proofs.iter().flatten().find_map(Proof::obstacle))
+        obstacle
     }
 
-    /// Writes the bypass table to the kernel. Returns an error message if that fails.
-    fn write(&mut self, scope: &Scope) -> Option<String> {
-        let error = self.table.write(table::build(scope, &self.proofs)).err()?;
-        // Delete the outdated table by closing the socket that owns it. If the table stayed, it
-        // might let connections skip a new NAT rule.
-        self.table = ManagedTable::owned();
-        Some(format!("{error}; the table needs Linux 5.12"))
+    /// Puts the result of the last check into effect, also for flows that have already started.
+    fn apply(&mut self, host: &Host, scope: &Scope) -> Result<(), String> {
+        self.write(scope).map_err(|error| error.to_string())?;
+        // Renew the lease first, because a recreated table has none.
+        let renewed = self.renew_lease();
+        if let Some(earlier) = &self.superseded {
+            match missed::restart_flows(host, earlier) {
+                Ok(()) => self.superseded = None,
+                Err(reason) if !self.has_warned => {
+                    self.has_warned = true;
+                    warn!(%reason, "cannot restart the flows that may have skipped a new NAT rule; retrying. To make them \
+                        follow the rule now, run `conntrack -D -d ADDRESS` with the address that the rule matches");
+                }
+                Err(_) => {}
+            }
+            // Restarting the flows may have used up much of the lease.
+            let _ = self.renew_lease();
+        }
+        renewed.map_err(|error| format!("the table's lease cannot be renewed: {error}"))
     }
+
+    /// Writes the bypass table. After a failure the lease is not renewed, so an outdated table
+    /// stops working within seconds.
+    fn write(&mut self, scope: &Scope) -> Result<(), Error> {
+        match &self.checked {
+            Some(checked) => self.table.write(table::build(scope, &checked.proofs)),
+            None => Ok(()),
+        }
+    }
+
+    /// Keeps the table working for a few more seconds. Does nothing if there is no table.
+    fn renew_lease(&mut self) -> io::Result<()> {
+        let has_table = self
+            .table
+            .written()
+            .is_some_and(|table| !table.chains.is_empty());
+        let Some(checked) = self.checked.as_ref().filter(|_| has_table) else {
+            return Ok(());
+        };
+        let mut sent = Ok(());
+        for (proof, is_ipv6) in checked.proofs.iter().zip([false, true]) {
+            if proof.is_some() {
+                sent = sent.and(lease::send_renewal(is_ipv6));
+            }
+        }
+        let socket = self.table.socket().map_err(io::Error::other)?;
+        let renewed = socket.element_keys(&table::id(), lease::SET);
+        if renewed.is_ok_and(|families| families.len() >= checked.proofs.iter().flatten().count()) {
+            return Ok(());
+        }
+        // If another program has flushed the table, the next write restores it.
+        self.table.verify();
+        sent?;
+        Err(io::Error::other(
+            "a rule drops UDP on the interface lo, or exempts it from conntrack",
+        ))
+    }
+}
+
+fn base_chains(reader: &mut RuleReader) -> io::Result<Vec<BaseChain>> {
+    let mut bases = reader.nftables_chains()?;
+    bases.extend(reader.legacy_chains(&["nat"])?);
+    Ok(bases)
 }
 
 /// Checks which connections of one IP family can safely skip the NAT chains. Returns `None` if the
@@ -173,8 +251,7 @@ fn prove(host: &Host, family: Family, classes: &Classes) -> io::Result<Option<Pr
         return Ok(None);
     }
     let mut reader = host.rules(family, Depth::WatchedNat)?;
-    let mut bases = reader.nftables_chains()?;
-    bases.extend(reader.legacy_chains(&["nat"])?);
+    let bases = base_chains(&mut reader)?;
     let mut longest = 0;
     let mut rules = |table: &Table, name: &str| {
         let chain = reader.chain(table, name)?;

@@ -130,7 +130,7 @@ fn a_connection_to_the_outside_becomes_fast() {
     life::exchange(&young);
 }
 
-fn bound(pod: &Running, family: usize, port: u16) -> UdpSocket {
+pub fn bound(pod: &Running, family: usize, port: u16) -> UdpSocket {
     let mut socket = None;
     // A process that another thread is just starting may still hold the last socket.
     until("the port is free", || {

@@ -1,13 +1,14 @@
 //! Connections to pods beside a long list of another program's NAT rules.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::node::{Node, Running};
-use berth_cni_tests::paths::overlay::Underlay;
-use berth_cni_tests::paths::packets::{PORT, talk};
+use berth_cni_tests::paths::overlay::{Underlay, sysctl};
+use berth_cni_tests::paths::packets::{PORT, connect, receive, round_trip, talk};
 use berth_cni_tests::virtual_machine::with_vxlan;
+use berth_testkit::shell::run;
 
 use crate::overlay::two_pods;
 
@@ -43,37 +44,116 @@ fn redirect(node: &Node, from: IpAddr, to: IpAddr) {
     ));
 }
 
-fn skips_only_what_no_rule_concerns(mut world: World) {
-    let [pod, far] = two_pods(&world);
-    world.nodes.iter().for_each(add_list);
+/// A UDP flow from one pod to an address of another.
+struct Stream {
+    client: UdpSocket,
+    dialed: IpAddr,
+}
+
+impl Stream {
+    /// Starts the flow, and waits until it reaches `to`.
+    fn start(from: &Running, to: &Running, family: usize) -> Self {
+        let client = from.inside(|| UdpSocket::bind((from.addresses[family], 0)));
+        let stream = Self {
+            client: client.expect("a free port"),
+            dialed: to.addresses[family],
+        };
+        stream.wait_until_it_reaches(to);
+        stream
+    }
+
+    fn wait_until_it_reaches(&self, pod: &Running) {
+        let address = pod.addresses[usize::from(self.dialed.is_ipv6())];
+        let server = crate::fast_path::bound(pod, usize::from(address.is_ipv6()), PORT);
+        server.set_nonblocking(true).expect("an option");
+        until(
+            &format!("the stream to {} reaches {address}", self.dialed),
+            || {
+                self.client
+                    .send_to(&[7], (self.dialed, PORT))
+                    .expect("sent");
+                receive(&server, &mut [0]).is_ok()
+            },
+        );
+    }
+}
+
+/// Checks the shortcut while the agents run. Returns a pod of the first node and two of the second, which no rule concerns.
+fn skips_only_what_no_rule_concerns(world: &World) -> [Running; 3] {
+    let [pod, far] = two_pods(world);
+    for node in &world.nodes {
+        add_list(node);
+        sysctl(&node.namespace, "netfilter/nf_conntrack_udp_timeout=900");
+    }
     until("calls skip both lists", || {
-        lists_passed(&world, &pod, &far) == 0
+        lists_passed(world, &pod, &far) == 0
     });
+    let listed = world.nodes[0]
+        .namespace
+        .inside(|| run("nft", &["--json", "list", "ruleset"]));
+    let listed: serde_json::Value = serde_json::from_str(&listed).expect("valid JSON");
+    let mut objects = listed["nftables"].as_array().expect("a list").iter();
+    assert!(
+        objects.all(|object| object["table"]["flags"].is_null()),
+        "nft 1.0.6 prints garbage for a table that has a flag"
+    );
+
     let [listed, instead] = ["listed", "instead"].map(|name| world.nodes[1].run(name));
-    for (from, to) in listed.addresses.iter().zip(&instead.addresses) {
-        redirect(&world.nodes[0], *from, *to);
-        talk(&pod, &instead, (*from, PORT));
+    for (family, to) in instead.addresses.iter().enumerate() {
+        let from = listed.addresses[family];
+        let established = connect(&pod, &listed, (from, PORT));
+        let stream = Stream::start(&pod, &listed, family);
+        redirect(&world.nodes[0], from, *to);
+        stream.wait_until_it_reaches(&instead);
+        talk(&pod, &instead, (from, PORT));
+        round_trip(&established, &mut [7]);
     }
     until("other pods still skip them", || {
-        lists_passed(&world, &pod, &far) == 0
+        lists_passed(world, &pod, &far) == 0
     });
-    world.nodes[1].agent.kill();
+    [pod, far, instead]
+}
+
+/// Stops the first node's agent, which must delete its table.
+fn ends_with_a_stop(mut world: World) {
+    let [pod, far, _] = skips_only_what_no_rule_concerns(&world);
+    world.nodes[0].agent.stop();
+    assert!(
+        world.nodes[0]
+            .table_families("berth-nat-shortcut")
+            .is_empty()
+    );
     assert_eq!(lists_passed(&world, &pod, &far), 1, "the control");
 }
 
-/// Promise: on both data paths, calls between pods and the tunnel's packets skip a long list of NAT rules. A rule for a pod's address
-/// counts, and a node without its agent skips nothing.
+/// Kills the first node's agent, and adds a rule before the next agent starts.
+fn ends_with_a_kill(mut world: World) {
+    let [pod, far, instead] = skips_only_what_no_rule_concerns(&world);
+    let stream = Stream::start(&pod, &far, 0);
+    world.nodes[0].agent.kill();
+    until("the shortcut ends", || {
+        lists_passed(&world, &pod, &far) == 1
+    });
+    redirect(&world.nodes[0], far.addresses[0], instead.addresses[0]);
+    // The control: the rule alone does not move the stream.
+    stream.wait_until_it_reaches(&far);
+    world.nodes[0].restart_agent();
+    stream.wait_until_it_reaches(&instead);
+}
+
+/// Promise: on both data paths, calls between pods and the tunnel's packets skip a long list of NAT rules, and `nft --json` still works.
+/// A new rule for a pod's address also moves a UDP flow that has skipped the list, but breaks no TCP connection. A node without its
+/// agent skips nothing.
 #[test]
 fn the_overlay_skips_long_lists() {
     with_vxlan(|| {
-        for data_path in ["--data-path=v1", "--data-path=auto"] {
-            skips_only_what_no_rule_concerns(World::overlay(2, Underlay::Ipv4, &[data_path]));
-        }
+        ends_with_a_kill(World::overlay(2, Underlay::Ipv4, &["--data-path=v1"]));
+        ends_with_a_stop(World::overlay(2, Underlay::Ipv4, &["--data-path=auto"]));
     });
 }
 
 /// Promise: the same holds on shared ENIs.
 #[test]
 fn shared_enis_skip_long_lists() {
-    skips_only_what_no_rule_concerns(World::in_vpc(&["--mode shared"; 2]));
+    ends_with_a_kill(World::in_vpc(&["--mode shared"; 2]));
 }

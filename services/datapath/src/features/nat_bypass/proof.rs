@@ -56,6 +56,46 @@ impl Classes {
     pub fn is_empty(&self) -> bool {
         self.subnets.is_empty() && self.tunnel_port.is_none()
     }
+
+    /// Returns the first packets of connections to pods, or `None` if this IP family has no pods.
+    fn to_pods(&self, is_ipv6: bool) -> Option<Packets> {
+        let services = addresses(&self.service_cidrs, is_ipv6);
+        let pods = addresses(&self.subnets, is_ipv6).intersection(&services.complement());
+        (!pods.is_empty()).then(|| {
+            first_packets()
+                .with(Field::Destination, pods)
+                .with(Field::DestinationType, Values::of([UNICAST]))
+        })
+    }
+
+    /// Returns the first packets of the tunnel's flows, or `None` if there is no tunnel.
+    fn of_tunnel(&self, is_ipv6: bool) -> Option<Packets> {
+        let port = self.tunnel_port?;
+        let last = if is_ipv6 { u128::MAX } else { u32::MAX.into() };
+        let outer = first_packets()
+            .with(Field::Destination, Values::range(0..=last))
+            .with(Field::DestinationType, Values::of([UNICAST, LOCAL]))
+            .with(Field::Protocol, Values::of([Transport::Udp as u8]))
+            .with(Field::DestinationPort, Values::of([port]));
+        Some(outer)
+    }
+}
+
+fn first_packets() -> Packets {
+    Packets::all(Seen::Elsewhere)
+        .with(Field::State, Values::of([NEW]))
+        .with(Field::DestinationPort, Values::range(0..=0xffff))
+}
+
+/// Returns the addresses of those `networks` that have the given IP family.
+fn addresses(networks: &[IpNet], is_ipv6: bool) -> Values {
+    let all = networks.iter().copied();
+    Values::of_networks(all.filter(|network| network.addr().is_ipv6() == is_ipv6))
+}
+
+/// Returns true if a connection that takes the bypass skips the chain `base`.
+fn is_skipped(base: &BaseChain) -> bool {
+    base.is_nat && base.priority >= PRIORITY && matches!(base.hook, Hook::Prerouting | Hook::Output)
 }
 
 impl Proof {
@@ -65,42 +105,44 @@ impl Proof {
         bases: &[BaseChain],
         chains: &mut Chains,
     ) -> io::Result<Self> {
-        let of_family = |networks: &[IpNet]| {
-            let same = networks.iter().copied();
-            Values::of_networks(same.filter(|network| network.addr().is_ipv6() == is_ipv6))
-        };
-        let services = of_family(&classes.service_cidrs);
-        let pods = of_family(&classes.subnets).intersection(&services.complement());
-        let first_packets = Packets::all(Seen::Elsewhere)
-            .with(Field::State, Values::of([NEW]))
-            .with(Field::DestinationPort, Values::range(0..=0xffff));
         let mut proof = Self::default();
+        let services = addresses(&classes.service_cidrs, is_ipv6);
         proof.pods.destinations.extend(services.networks(is_ipv6));
-        let is_skipped = |base: &&BaseChain| {
-            base.is_nat
-                && base.priority >= PRIORITY
-                && matches!(base.hook, Hook::Prerouting | Hook::Output)
-        };
-        for base in bases.iter().filter(is_skipped) {
-            if !pods.is_empty() {
-                let to_pods = first_packets
-                    .clone()
-                    .with(Field::Destination, pods.clone())
-                    .with(Field::DestinationType, Values::of([UNICAST]));
-                proof.pods.add(base, &to_pods, is_ipv6, chains)?;
+        for base in bases.iter().filter(|base| is_skipped(base)) {
+            if let Some(class) = classes.to_pods(is_ipv6) {
+                proof.pods.add(base, &class, is_ipv6, chains)?;
             }
-            if let Some(port) = classes.tunnel_port {
-                let last = if is_ipv6 { u128::MAX } else { u32::MAX.into() };
-                let outer = first_packets
-                    .clone()
-                    .with(Field::Destination, Values::range(0..=last))
-                    .with(Field::DestinationType, Values::of([UNICAST, LOCAL]))
-                    .with(Field::Protocol, Values::of([Transport::Udp as u8]))
-                    .with(Field::DestinationPort, Values::of([port]));
-                proof.tunnel.add(base, &outer, is_ipv6, chains)?;
+            if let Some(class) = classes.of_tunnel(is_ipv6) {
+                proof.tunnel.add(base, &class, is_ipv6, chains)?;
             }
         }
         Ok(proof)
+    }
+
+    /// Returns the packets that this proof allowed to skip the NAT chains, although one of the
+    /// current rules may affect them. The result is empty unless the rules have changed since the
+    /// proof was made.
+    pub fn find_missed(
+        &self,
+        classes: &Classes,
+        is_ipv6: bool,
+        bases: &[BaseChain],
+        chains: &mut Chains,
+    ) -> io::Result<Vec<Packets>> {
+        let to_pods = classes.to_pods(is_ipv6);
+        let of_tunnel = classes.of_tunnel(is_ipv6);
+        let allowed = [
+            to_pods.and_then(|class| self.pods.remove_from(class, is_ipv6)),
+            of_tunnel.and_then(|class| self.tunnel.remove_from(class, is_ipv6)),
+        ];
+        let mut missed = Vec::new();
+        for class in allowed.iter().flatten() {
+            for base in bases.iter().filter(|base| is_skipped(base)) {
+                let found = findings(base, class.clone(), chains)?;
+                missed.extend(found.into_iter().map(|finding| finding.packets));
+            }
+        }
+        Ok(missed)
     }
 
     pub fn obstacle(&self) -> Option<String> {
@@ -110,6 +152,23 @@ impl Proof {
 }
 
 impl Exceptions {
+    /// Returns the packets of `class` that are not excepted, or `None` if there are none.
+    fn remove_from(&self, mut class: Packets, is_ipv6: bool) -> Option<Packets> {
+        let destinations = addresses(&self.destinations, is_ipv6);
+        let ports = Values::of(self.ports.iter().copied());
+        for (field, excepted) in [
+            (Field::Destination, destinations),
+            (Field::DestinationPort, ports),
+        ] {
+            let rest = class.get(field).intersection(&excepted.complement());
+            if rest.is_empty() {
+                return None;
+            }
+            class = class.with(field, rest);
+        }
+        self.obstacle.is_none().then_some(class)
+    }
+
     fn add(
         &mut self,
         base: &BaseChain,

@@ -2,14 +2,23 @@
 //! NAT chains. This module does no I/O.
 
 use super::proof::{Exceptions, Proof};
-use super::{PRIORITY, Scope};
+use super::{PRIORITY, Scope, lease};
 use crate::Transport;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Set, Step, Table, TableId};
 use crate::pods::netfilter::LOCAL;
 
+/// The names of the chains for connections to pods, for IPv4 and for IPv6.
+pub(super) const TO_PODS: [&str; 2] = ["to_pods4", "to_pods6"];
+/// The names of the chains for the tunnel's packets, for IPv4 and for IPv6.
+pub(super) const TUNNEL: [&str; 2] = ["tunnel4", "tunnel6"];
+
+pub(super) fn id() -> TableId {
+    TableId::new(Family::Inet, "berth-nat-shortcut")
+}
+
 /// Builds the bypass table. It is empty if no connection may skip the other NAT chains.
 pub(super) fn build(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
-    let mut table = Table::empty(TableId::new(Family::Inet, "berth-nat-shortcut"));
+    let mut table = Table::empty(id());
     let mut rules = Vec::new();
     for (proof, is_ipv6) in proofs.iter().zip([false, true]) {
         let Some(proof) = proof else {
@@ -25,8 +34,8 @@ pub(super) fn build(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
             .matches(is_ipv6, destination)
             .into_iter()
             .map(|to_pod| vec![to_pod, is_remote.clone()]);
-        let name = format!("to_pods{version}");
-        rules.extend(add_class(&mut table, &name, is_ipv6, to_pods, &proof.pods));
+        let name = TO_PODS[usize::from(is_ipv6)];
+        rules.extend(add_class(&mut table, name, is_ipv6, to_pods, &proof.pods));
         let nodes = Set::of_addresses(&format!("nodes{version}"), is_ipv6, &scope.nodes);
         let outer = scope.tunnel_port.map(|port| {
             vec![
@@ -35,17 +44,19 @@ pub(super) fn build(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
                 destination.is_in(&nodes.name),
             ]
         });
-        let name = format!("tunnel{version}");
-        rules.extend(add_class(&mut table, &name, is_ipv6, outer, &proof.tunnel));
+        let name = TUNNEL[usize::from(is_ipv6)];
+        rules.extend(add_class(&mut table, name, is_ipv6, outer, &proof.tunnel));
         table.sets.push(nodes);
     }
     if rules.is_empty() {
         return Table::empty(table.id);
     }
     table.sets.extend(scope.pods.sets());
+    table.sets.push(lease::set());
+    let own = [vec![lease::renewal_rule()], rules.clone()].concat();
     table.chains.extend([
-        Chain::nat("arriving", Hook::Prerouting, PRIORITY, rules.clone()),
-        Chain::nat("own", Hook::Output, PRIORITY, rules),
+        Chain::nat("arriving", Hook::Prerouting, PRIORITY, rules),
+        Chain::nat("own", Hook::Output, PRIORITY, own),
     ]);
     table
 }
@@ -80,6 +91,7 @@ fn add_class(
             Rule::from([Field::DestinationPort.is(&port.to_be_bytes()), Step::Return])
         }));
     rules.push(Rule::from([
+        lease::is_valid(),
         Step::family(is_ipv6),
         !Field::Destination { is_ipv6 }.is_in(&excepted.name),
         Step::KeepDestination { is_ipv6 },

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::features::fast_path::foreign_rules::tests::Sets;
+use crate::host::rules::evaluate::Chains;
 use crate::host::rules::legacy::Listing;
+use crate::kernel::conntrack::untranslated::FirstPacket;
 use crate::kernel::nftables::TableId;
 use crate::tests::parse;
 
@@ -10,8 +12,12 @@ const KUBE_PROXY: &str = "-A PREROUTING -j SERVICES; -A OUTPUT -j SERVICES; -N S
     -A SERVICES -d 10.96.0.1/32 -p tcp -m tcp --dport 443 -j DNAT --to-destination 192.0.2.1:6443; \
     -A SERVICES -p tcp -m addrtype --dst-type LOCAL -m tcp --dport 30080 -j DNAT --to-destination 10.88.0.9:80";
 
-/// The exceptions beside kube-proxy's rules. Semicolons separate the lines.
-fn exceptions(rules: &str) -> String {
+/// Calls `check` with the traffic of a node with an overlay, and with `rules` beside kube-proxy's.
+/// Semicolons separate the lines of `rules`.
+fn with_rules<T>(
+    rules: &str,
+    check: impl FnOnce(&Classes, bool, &[BaseChain], &mut Chains) -> io::Result<T>,
+) -> T {
     let text = format!("-P PREROUTING ACCEPT; -P OUTPUT ACCEPT; {rules}; {KUBE_PROXY}");
     let listing = Listing::new(&TableId::new(Family::Ip, "nat"), &text.replace("; ", "\n"));
     let mut scope = Scope {
@@ -20,13 +26,18 @@ fn exceptions(rules: &str) -> String {
     };
     scope.pods.exclusive.insert(parse("10.88.0.0/16"));
     let mut chains = |_: &Table, name: &str| Ok(listing.rules(name, &mut Sets).into());
-    let proof = Proof::new(
+    check(
         &Classes::from_scope(&scope),
         false,
         &listing.bases,
         &mut chains,
     )
-    .unwrap();
+    .unwrap()
+}
+
+/// Describes the exceptions that `rules` cause.
+fn exceptions(rules: &str) -> String {
+    let proof = with_rules(rules, Proof::new);
     let mut words = Vec::new();
     for (class, found) in [("pods", proof.pods), ("tunnel", proof.tunnel)] {
         let mut own = BTreeSet::from_iter(found.destinations.iter().map(ToString::to_string));
@@ -66,6 +77,50 @@ fn a_rule_that_may_concern_a_connection_is_an_exception() {
         ),
     ] {
         assert_eq!(exceptions(rules), expected, "{rules}");
+    }
+}
+
+/// Promise: a new rule restarts only the UDP flows that it may match and that could skip it. A rule
+/// that the earlier proof already knew restarts nothing (the control).
+#[test]
+fn only_flows_that_missed_a_rule_are_restarted() {
+    const KNOWN: &str = "-A PREROUTING -d 10.88.0.1/32 -j DNAT --to-destination 10.88.0.9";
+    let earlier = with_rules(KNOWN, Proof::new);
+    let flows = [
+        "10.88.0.1:53",
+        "10.88.0.2:53",
+        "10.88.0.2:80",
+        "192.0.2.2:4789",
+    ];
+    for (rule, expected) in [
+        ("-N UNUSED", &[][..]),
+        ("-A OUTPUT -p tcp -j REDIRECT --to-ports 15001", &[]),
+        ("-A PREROUTING -s 10.88.9.0/24 -j REDIRECT", &[]),
+        (
+            "-A PREROUTING -p udp -m udp --dport 53 -j REDIRECT",
+            &flows[1..2],
+        ),
+        ("-A PREROUTING -d 10.88.0.0/24 -j REDIRECT", &flows[1..3]),
+        (
+            "-A OUTPUT -d 192.0.2.2/32 -j DNAT --to-destination 198.51.100.2",
+            &flows[3..],
+        ),
+    ] {
+        let missed = with_rules(
+            &format!("{KNOWN}; {rule}"),
+            |classes, is_ipv6, bases, chains| earlier.find_missed(classes, is_ipv6, bases, chains),
+        );
+        let restarted = flows.into_iter().filter(|flow| {
+            let server: std::net::SocketAddr = parse(flow);
+            let first = FirstPacket {
+                source: parse("10.88.1.1"),
+                destination: server.ip(),
+                protocol: crate::Transport::Udp as u8,
+                port: server.port(),
+            };
+            missed.iter().any(|class| missed::contains(class, &first))
+        });
+        assert_eq!(Vec::from_iter(restarted), expected, "{rule}");
     }
 }
 

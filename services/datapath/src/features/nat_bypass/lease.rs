@@ -1,0 +1,69 @@
+//! Ends the bypass a few seconds after the agent has died or frozen, because only a running agent
+//! can notice new NAT rules that must not be skipped.
+//!
+//! A connection skips the NAT chains only while its IP family is in a set whose elements expire.
+//! The agent renews an element by sending a datagram on the loopback interface, which a rule
+//! records in the set and then drops. So a renewal needs no nftables transaction.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::sync::Arc;
+
+use socket2::SockRef;
+
+use crate::kernel::nftables::{Field, Key, Rule, Set, SetKind, Step};
+
+pub(super) const SET: &str = "agent_alive";
+/// How long the bypass lasts after a renewal.
+const LEASE_MS: u64 = 3_000;
+/// The `SO_PRIORITY` value that identifies a renewal. Only a process with `CAP_NET_ADMIN` or
+/// `CAP_NET_RAW` can set a priority above 6. A packet mark would not do, because many firewalls
+/// overwrite the marks of outgoing packets.
+const RENEWAL_PRIORITY: u32 = 0x6272_0001;
+
+pub(super) fn set() -> Set {
+    Set {
+        name: SET.to_owned(),
+        key: Key::Family,
+        // Leave room for expired elements, which count until the kernel has collected them.
+        kind: SetKind::RecentFor {
+            timeout_ms: LEASE_MS,
+            size: 16,
+        },
+        elements: Arc::default(),
+    }
+}
+
+/// Returns the match that holds while the lease of the packet's IP family is valid.
+pub(super) fn is_valid() -> Step {
+    Field::Family.is_in(SET)
+}
+
+/// Builds the rule that records a renewal. It belongs in a NAT chain of the output hook, which
+/// sees only the first packet of each connection. Dropping the renewal keeps it out of conntrack
+/// and of the node's filter rules.
+pub(super) fn renewal_rule() -> Rule {
+    Rule::from([
+        Field::Priority.is(&RENEWAL_PRIORITY.to_ne_bytes()),
+        Field::OutputName.is_named("lo"),
+        Step::Record(vec![Field::Family], SET.to_owned()),
+        Step::Drop,
+    ])
+}
+
+/// Sends a renewal for one IP family. It is addressed to the socket that sends it, so no other
+/// program receives it if the rule is missing.
+pub(super) fn send_renewal(is_ipv6: bool) -> io::Result<()> {
+    let loopback = if is_ipv6 {
+        IpAddr::from(Ipv6Addr::LOCALHOST)
+    } else {
+        IpAddr::from(Ipv4Addr::LOCALHOST)
+    };
+    let socket = UdpSocket::bind((loopback, 0))?;
+    SockRef::from(&socket).set_priority(RENEWAL_PRIORITY)?;
+    match socket.send_to(&[], socket.local_addr()?) {
+        // The kernel reports the rule's drop as `EPERM`.
+        Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
+        _ => Ok(()),
+    }
+}
