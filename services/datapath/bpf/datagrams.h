@@ -13,16 +13,31 @@
 #define NEVER (~0ull)
 // A sample is a copy with this hash, and `from_stack` drops it. Other programs may overwrite a mark.
 #define SAMPLE_HASH 0x62727468
+// nftables drops a sample with this priority unless conntrack takes it for a reply (`samples.rs`).
+#define ONLY_AS_REPLY_PRIORITY 0x62720002
 
 // Only conntrack knows which of the two a datagram is.
 #define AS_REQUEST 1
 #define AS_REPLY 2
 
+// Whether a lease is for the client's or the server's datagrams. If the flow's conntrack entry has been
+// deleted, a sample of the server's datagrams must not create the new one. That entry would have the wrong
+// direction, so the client's datagrams would never pass the NAT rules again.
+enum role {
+    ROLE_UNKNOWN,
+    // The first sample has been sent. It leaves the stack only if it is a reply.
+    ROLE_PROBED,
+    ROLE_SERVER,
+    ROLE_CLIENT,
+};
+
 struct lease {
     __u64 starts_ns, expires_ns, next_sample_ns;
     __u32 source_link, destination_link, generation;
-    // `needs_driver` is as in `struct flow`.
-    __u16 allowed_as, needs_driver;
+    // Release 0.8.0 reads these two as one `allowed_as`. It replaces a lease that has unknown bits there.
+    __u8 allowed_as, role;
+    // As in `struct flow`.
+    __u16 needs_driver;
 };
 
 // The source comes first in the key. An eviction only costs speed. The agent adds room for each processor.
@@ -105,22 +120,28 @@ INLINE int track_datagram(struct __sk_buff *skb, const struct packet *packet, co
         __u32 generation = settings->generation, allowed = allowed_as(packet, ends);
         if (!allowed)
             return ORDINARY_POLICY;
-        struct lease new = {NEVER,
-                            now + LEASE_NS,
-                            now + SAMPLE_EVERY_NS,
-                            ends->source_link,
-                            ends->destination_link,
-                            generation,
-                            allowed,
-                            false};
+        // The first fast datagram is sampled, so that the role is known early.
+        struct lease new = {.starts_ns = NEVER,
+                            .expires_ns = now + LEASE_NS,
+                            .source_link = ends->source_link,
+                            .destination_link = ends->destination_link,
+                            .generation = generation,
+                            .allowed_as = allowed};
         bpf_map_update_elem(&udp_leases, &key, &new, BPF_ANY);
-    } else if (lease->starts_ns <= now && skb->hash != SAMPLE_HASH) {
+    } else if (skb->hash == SAMPLE_HASH) {
+        if (!ends->is_wrapped && (lease->role == ROLE_PROBED || lease->role == ROLE_SERVER))
+            skb->priority = ONLY_AS_REPLY_PRIORITY;
+    } else if (lease->starts_ns <= now) {
         if (ends->is_wrapped && lease->needs_driver)
             return ORDINARY_CONNECTION;
         if (ends->needs_driver && !lease->needs_driver)
             lease->needs_driver = true;
         if (lease->next_sample_ns <= now) {
             lease->next_sample_ns = now + SAMPLE_EVERY_NS;
+            if (lease->role == ROLE_UNKNOWN)
+                lease->role = ROLE_PROBED;
+            else if (lease->role == ROLE_PROBED)
+                lease->role = ROLE_CLIENT;
             send_sample(skb);
         }
         return ADMITTED;
@@ -131,13 +152,15 @@ INLINE int track_datagram(struct __sk_buff *skb, const struct packet *packet, co
 }
 
 // For a datagram that the stack has forwarded unchanged.
-INLINE void renew_lease(const struct packet *packet) {
+INLINE void renew_lease(const struct __sk_buff *skb, const struct packet *packet) {
     struct flow_key key = lease_key(packet);
     struct lease *lease = bpf_map_lookup_elem(&udp_leases, &key);
     __u64 now = now_ns();
     if (!lease)
         return;
     lease->expires_ns = now + LEASE_NS;
+    if (skb->hash == SAMPLE_HASH && lease->role == ROLE_PROBED)
+        lease->role = ROLE_SERVER;
     if (lease->starts_ns == NEVER)
         lease->starts_ns = now + SETTLE_NS;
 }

@@ -415,11 +415,14 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
         return TC_ACT_UNSPEC;
     if (is_for_conntrack(skb, &packet))
         return TC_ACT_SHOT;
+    // Forwarding replaces the priority only for IPv4.
+    if (skb->priority == ONLY_AS_REPLY_PRIORITY)
+        skb->priority = 0;
     bool is_unchanged = take_fingerprint(skb, &packet) && kind == KIND_WHOLE && !reuses_entry(skb, &packet) &&
                         !is_excepted(&packet);
     if (packet.protocol == IPPROTO_UDP) {
         if (is_unchanged)
-            renew_lease(&packet);
+            renew_lease(skb, &packet);
         return skb->hash == SAMPLE_HASH ? TC_ACT_SHOT : TC_ACT_UNSPEC;
     }
     if (!is_unchanged && packet.protocol == IPPROTO_TCP &&

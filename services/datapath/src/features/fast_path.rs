@@ -15,6 +15,7 @@ mod mirror;
 mod obstacles;
 mod policy;
 pub mod reused;
+pub mod samples;
 pub mod steering;
 mod tcx;
 mod tracking;

@@ -85,7 +85,8 @@ c_structs! {
         source_link: u32,
         destination_link: u32,
         generation: u32,
-        allowed_as: u16,
+        allowed_as: u8,
+        role: u8,
         needs_driver: u16,
     }
 

@@ -223,13 +223,58 @@ fn the_server_may_speak_first_after_every_switch() {
     assert!(!forgotten.hears_tcp(), "the control");
 }
 
-/// Promise: of a stream of datagrams each arrives once. The nodes' stacks see only samples, and yet a firewall ends the stream.
+/// Redirects busy UDP flows from `pod` to `old` in the usual way, with a DNAT rule and `conntrack -D`. Waits until each flow has a
+/// translated entry, which never happens if a sample of the server's datagrams creates the entry.
+fn redirect_busy_flows(node: &Node, pod: &Running, old: &Running, new: &Running) {
+    const FLOWS: usize = 10;
+    let servers = [0, 1].map(|family| bound(old, family, PORT + 1));
+    let address = |socket: &UdpSocket| socket.local_addr().expect("bound");
+    let clients = Vec::from_iter((0..FLOWS).map(|at| bound(pod, at % 2, 0)));
+    let exchange_datagrams = |answered_count| {
+        for (at, client) in clients.iter().enumerate() {
+            let server = &servers[at % 2];
+            client.send_to(&[1], address(server)).expect("sent");
+            if at < answered_count {
+                server.send_to(&[1], address(client)).expect("sent");
+            }
+        }
+    };
+    // The server begins to answer one more flow every 100 ms. So whenever the entries are deleted, the next sample of some flow is
+    // one of the server's.
+    for round in 0..5 * (FLOWS + 2) {
+        exchange_datagrams(round / 5);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    for (server, to) in servers.iter().zip(&new.addresses) {
+        translate(node, address(server), (*to, PORT).into());
+    }
+    let conntrack = |command: &str| {
+        let count = |family| {
+            let line = format!("{command} -f {family} -p udp --dport {}", PORT + 1);
+            let words = Vec::from_iter(line.split(' '));
+            node.namespace
+                .inside(|| run("conntrack", &words))
+                .lines()
+                .count()
+        };
+        count("ipv4") + count("ipv6")
+    };
+    conntrack("--delete");
+    until("all flows are translated", || {
+        exchange_datagrams(FLOWS);
+        conntrack("--dump --dst-nat") >= FLOWS
+    });
+}
+
+/// Promise: of a stream of datagrams each arrives once. The nodes' stacks see only samples, and yet a firewall ends the stream, and
+/// streams follow a new NAT rule after `conntrack -D`.
 #[test]
 fn conntrack_follows_udp_by_samples() {
     with_vxlan(|| {
         let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let [pod, _, far] = three_pods(&world);
+        let [pod, near, far] = three_pods(&world);
         talks_and_pings(&pod, &far);
+        redirect_busy_flows(&world.nodes[0], &pod, &far, &near);
         let (client, server) = (bound(&pod, 0, 0), bound(&far, 0, PORT));
         client
             .connect(server.local_addr().expect("bound"))
