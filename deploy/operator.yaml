@@ -2,7 +2,7 @@
 #
 #   kubectl apply --filename deploy/operator.yaml
 #
-# For agents with --data-path auto or v2, set BERTH_SERVICES=true, and let the ClusterRole list and watch services and endpointslices.
+# For agents with DataPath V2 or without kube-proxy, set BERTH_SERVICES=true, and let the ClusterRole list and watch services and endpointslices.
 #
 # Before: set the image, BERTH_ENDPOINTS, and BERTH_CLUSTER if the nodes' CNI configuration names a cluster; and give
 # it a certificate that names operator/NAME (docs/operations.md, "Certificates", makes these files):

@@ -61,6 +61,11 @@ network:
   #   v1        no: kernel routes and nftables only
   # Empty: a new cluster gets auto, and an existing one keeps its data path.
   dataPath: ""
+  # Whether Berth translates all calls to Services, as kube-proxy does (../docs/without-kube-proxy.md):
+  #   auto      on each node that has no kube-proxy
+  #   on        also beside kube-proxy, for moving a running cluster
+  #   off       never, for example because another network replaces kube-proxy
+  replaceKubeProxy: auto
   # For DataPath V2: the cgroup that holds the node's pods and processes, below the root of cgroup v2; $(NODE) is the node's name.
   # Empty: each agent finds its own node's.
   cgroup: ""
@@ -92,7 +97,8 @@ network:
   binDir: ""
   confDir: ""
 
-# For clusters without kube-proxy: the API server's address, as in the kubelets' kubeconfig. Empty: use the `kubernetes` Service.
+# The API server's address, as in the kubelets' kubeconfig. Only needed without kube-proxy, if the API server's port is not 6443.
+# Empty: use the `kubernetes` Service, and while that does not answer, the address that the node is connected to on port 6443.
 apiServer:
   host: ""
   port: 6443

@@ -89,3 +89,17 @@ variable, because a merge cannot turn `value` into `valueFrom`. An older record 
 - name: BERTH_AGENT_BPF_DIR
   value: /host/sys/fs/bpf/berth
 {{- end }}
+
+{{/* network.replaceKubeProxy as auto, on or off. YAML reads an unquoted on or off as a boolean. */}}
+{{- define "berth.replaceKubeProxy" }}
+{{- $value := .Values.network.replaceKubeProxy }}
+{{- $written := kindIs "invalid" $value | ternary "" (toString $value | trim | lower) }}
+{{- $mode := get (dict "" "auto" "true" "on" "yes" "on" "false" "off" "no" "off") $written | default $written }}
+{{- if not (has $mode (list "auto" "on" "off")) }}
+  {{- fail (printf "network.replaceKubeProxy cannot be %q; set it to auto, on or off" $written) }}
+{{- end }}
+{{- if and (eq $mode "on") (ne (include "berth.mainPlugin" .) "berth-cni") }}
+  {{- fail (printf "network.replaceKubeProxy=on requires berth-cni as the main plugin, but this cluster's main plugin is %s; set network.replaceKubeProxy=auto and keep kube-proxy, or move to network.mode=overlay first" (include "berth.mainPlugin" .)) }}
+{{- end }}
+{{- $mode }}
+{{- end }}

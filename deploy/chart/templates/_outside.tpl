@@ -5,7 +5,7 @@
 {{- end }}
 {{- end }}
 
-{{/* Whether the operator must report Services: for DataPath V2, and to find one that takes an announced address. */}}
+{{/* Whether the operator must report Services: to translate them, and to find one that takes an announced address. */}}
 {{- define "berth.needsServices" }}
 {{- if or (eq (include "berth.mainPlugin" .) "berth-cni") (include "berth.choice" . | fromJson).onlyIfBridge }}true{{ end }}
 {{- end }}

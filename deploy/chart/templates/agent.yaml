@@ -192,6 +192,10 @@ spec:
             {{- include "berth.policyVariable" . | nindent 12 }}
             {{- include "berth.flowsVariables" . | nindent 12 }}
             {{- include "berth.dataPathVariables" . | nindent 12 }}
+            {{- if ne (include "berth.replaceKubeProxy" .) "auto" }}
+            - name: BERTH_AGENT_REPLACE_KUBE_PROXY
+              value: {{ include "berth.replaceKubeProxy" . | quote }}
+            {{- end }}
             {{- include "berth.bpfDirVariable" . | nindent 12 }}
             - name: BERTH_AGENT_CGROUP
               value: {{ include "berth.cgroup" . | quote }}

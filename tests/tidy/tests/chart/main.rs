@@ -137,6 +137,14 @@ fn a_slip_is_refused_by_its_name() {
             vec![cidr, "apiServer.host=https://api:6443"],
             "/apiServer/host",
         ),
+        (
+            vec![cidr, "network.replaceKubeProxy=strict"],
+            "set it to auto, on or off",
+        ),
+        (
+            vec![cidr, "network.replaceKubeProxy=on", "network.mode=bridge"],
+            "requires berth-cni as the main plugin",
+        ),
         (vec![cidr, "network.mode=vxlan"], "/network/mode"),
         (
             vec![cidr, "network.mode=overlay", "network.plugin.type=bridge"],
@@ -240,6 +248,24 @@ fn the_data_path_is_read_as_people_write_it() {
         }
         assert!(rendered.contains(&format!("dataPath: {meant}\n")));
         assert!(!rendered.contains("FIND_CGROUP"));
+    }
+}
+
+/// Promise: the switch is read as people and YAML write it. Values of an older release lack it, which means auto.
+#[test]
+fn replacing_kube_proxy_is_read_as_people_write_it() {
+    for (written, meant) in [
+        ("ON", Some("\"on\"")),
+        ("true", Some("\"on\"")),
+        ("false", Some("\"off\"")),
+        ("Auto", None),
+        ("null", None),
+    ] {
+        let value = format!("network.replaceKubeProxy={written}");
+        let rendered = rendered(&[PLAIN[0], &value]).expect("it renders");
+        let variable = rendered.split_once("REPLACE_KUBE_PROXY\n              value: ");
+        let found = variable.and_then(|(_, rest)| rest.lines().next());
+        assert_eq!(found, meant, "{written}");
     }
 }
 
