@@ -126,7 +126,7 @@ if [ "$node" = cp ]; then
   taints='node-role.kubernetes.io/control-plane=:NoSchedule'
   service etcd "$K8S_BIN/etcd" --data-dir /var/lib/etcd --unsafe-no-fsync --log-level warn \
     --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380
-  service kube-apiserver "$K8S_BIN/kube-apiserver" --etcd-servers http://127.0.0.1:2379 --advertise-address "$API" \
+  service kube-apiserver "$K8S_BIN/kube-apiserver" --etcd-servers http://127.0.0.1:2379 --advertise-address "$API" --secure-port "$API_PORT" \
     --service-cluster-ip-range "$services" --allow-privileged --authorization-mode Node,RBAC --enable-admission-plugins NodeRestriction \
     ${STRICT:+--admission-control-config-file "$HARNESS/strict.yaml"} \
     --client-ca-file "$pki/ca.pem" --tls-cert-file "$pki/apiserver.pem" --tls-private-key-file "$pki/apiserver.key" \

@@ -7,7 +7,7 @@ STATE=$CLUSTERS/$NAME
 # A cluster keeps the options of its first start.
 # shellcheck source=/dev/null
 if [ -e "$STATE/options" ]; then . "$STATE/options"; fi
-: "${NODES:=3}" "${PROXY:=iptables}" "${STACK:=ipv4}" "${TOPOLOGY:=lan}" "${POD_CIDR:=}" "${EVICT_AFTER:=300}"
+: "${NODES:=3}" "${PROXY:=iptables}" "${STACK:=ipv4}" "${TOPOLOGY:=lan}" "${POD_CIDR:=}" "${EVICT_AFTER:=300}" "${API_PORT:=6443}"
 : "${STRICT:=}" "${LEAN:=}" "${LIKE:=}" "${CONTAINERD_BIN:=}" "${CNI_BIN:=/usr/lib/cni}" "${K8S_BIN:=$STATE/bin}"
 export KUBECONFIG=$STATE/pki/admin.conf
 

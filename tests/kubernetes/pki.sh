@@ -12,7 +12,7 @@ identity() (
   cat >"$1.conf" <<END
 apiVersion: v1
 kind: Config
-clusters: [{name: $NAME, cluster: {server: "https://$API:6443", certificate-authority-data: $(base64 -w0 ca.pem)}}]
+clusters: [{name: $NAME, cluster: {server: "https://$API:$API_PORT", certificate-authority-data: $(base64 -w0 ca.pem)}}]
 users: [{name: $1, user: {client-certificate-data: $(base64 -w0 "$1.pem"), client-key-data: $(base64 -w0 "$1.key")}}]
 contexts: [{name: $NAME, context: {cluster: $NAME, user: $1}}]
 current-context: $NAME

@@ -5,7 +5,7 @@
 # remedies.sh FOLDER: on a cluster of its own, with the programs in this folder. BERTH_KEEP_RUNS=1 keeps the cluster.
 set -euo pipefail
 programs=$(realpath "${1:?usage: remedies.sh FOLDER}")
-export NAME=${NAME:-remedies-$$} NODES=1 STRICT=1 PROXY=none LEAN=1
+export NAME=${NAME:-remedies-$$} NODES=1 STRICT=1 PROXY=none API_PORT=8443 LEAN=1
 # shellcheck source=tests/kubernetes/testing.sh
 . "$(dirname "$0")/testing.sh"
 # shellcheck source=tests/kubernetes/pods.sh
@@ -39,7 +39,7 @@ works() { # NEW-POD
   retry "$PATIENCE" berthctl check || berthctl check
 }
 
-step "two nodes with strict Pod Security, a taint, a firewall, and no kube-proxy"
+step "two nodes with strict Pod Security, a taint, a firewall, no kube-proxy, and an unusual port for the API server"
 start_cluster "$programs"
 kubectl taint node n1 "$TAINT=databases:NoSchedule" >/dev/null
 on cp iptables --append INPUT --in-interface eth0 --protocol tcp --dport 7400:7401 --jump REJECT
@@ -54,7 +54,8 @@ remedy "No pod of Berth appears"
 symptom ErrImageNeverPull own get pods
 remedy "The image cannot be pulled"
 
-symptom 'Kubernetes API server (failed|timed out)' own logs deployment/berth-operator
+symptom 'apiServer\.host' own logs deployment/berth-operator
+symptom 'apiServer\.host' berthctl check
 remedy "The operator runs, and all other pods wait"
 
 retry "$PATIENCE" berthctl login

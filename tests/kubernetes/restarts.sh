@@ -29,25 +29,6 @@ install_chart() { # CHART [HELM-ARGUMENT...]
   wait_for_rollouts
 }
 
-# The pod runs restarts.py with the machine's Python.
-start_python() { # NAME NODE ARGUMENT...
-  local folders
-  folders=$(find /usr /lib /lib64 -maxdepth 0 -printf '%f\n' 2>/dev/null || true)
-  jq --null-input --arg name "$1" --arg node "$2" --arg folders "$folders" --rawfile code "$HARNESS/restarts.py" '
-    ($folders | split("\n")) as $folders | {
-      apiVersion: "v1", kind: "Pod", metadata: {name: $name, labels: {app: $name}},
-      spec: {
-        nodeName: $node, restartPolicy: "Never", terminationGracePeriodSeconds: 1,
-        volumes: $folders | map({name: ., hostPath: {path: "/\(.)"}}),
-        containers: [{
-          name: $name, image: "localhost/busybox:1", command: (["/usr/bin/python3", "-c", $code] + $ARGS.positional),
-          volumeMounts: $folders | map({name: ., mountPath: "/\(.)", readOnly: true})
-        }]
-      }
-    }' --args "${@:3}" | kubectl create --filename - >/dev/null
-  kubectl wait --for=condition=Ready "pod/$1" --timeout="${PATIENCE}s" >/dev/null
-}
-
 inspect() { # NODE
   local agent
   agent=$(kubectl --namespace berth get pods --selector app.kubernetes.io/component=agent --field-selector "spec.nodeName=$1" --output name)
@@ -117,12 +98,12 @@ else
 fi
 
 step "a Service, and its client on another node"
-start_python server n2 server
+start_python "$HARNESS/restarts.py" server n2 server
 kubectl expose pod server --port 8080 >/dev/null
 cluster_ip=$(kubectl get service server --output 'jsonpath={.spec.clusterIP}')
 start_pod probe n1
 retry "$PATIENCE" is_translated probe
-start_python client n1 client "$cluster_ip"
+start_python "$HARNESS/restarts.py" client n1 client "$cluster_ip"
 retry "$PATIENCE" is_client_calling
 check_fast_path
 

@@ -53,14 +53,6 @@ reach_static_pod() { # NODE
   done
 }
 
-# Also flushes its rules. The clean-up fails for the modes that this kernel lacks, so the test checks the effect.
-stop_kube_proxy() { # NODE
-  on "$1" touch /run/hold/kube-proxy
-  # shellcheck disable=SC2016 # the node's shell expands it
-  on "$1" bash -c 'pid=$(cat /run/kube-proxy.pid); kill "$pid"; tail --pid "$pid" --follow /dev/null'
-  on "$1" "$K8S_BIN/kube-proxy" --cleanup >/dev/null 2>&1 || true
-}
-start_kube_proxy() { on "$1" rm /run/hold/kube-proxy; }
 cluster_ips() { kubectl get service "$1" --output 'jsonpath={.spec.clusterIPs[*]}'; }
 start_opted_out_pod() {
   kubectl run opted-out --image localhost/busybox:1 --annotations berth.io/socket-services=false \
@@ -151,13 +143,13 @@ if is_long_run; then
   start_opted_out_pod
   for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok opted-out "$address"; done
   stop_kube_proxy n1
-  # The control: kube-proxy's rules are gone, so a pod that depends on them gets no answer.
-  in_parallel "${services[*]}" retry "$PATIENCE" is_denied opted-out
-  for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok client "$address"; done
+  retry "$PATIENCE" on n1 nft list table inet berth-nat-bypass
+  for address in "${services[@]}"; do
+    for caller in client opted-out; do retry "$PATIENCE" answers_from ok "$caller" "$address"; done
+  done
   kubectl expose pod near --name late --port 80 >/dev/null
   retry "$PATIENCE" answers_from ok client "$(cluster_ips late)"
   start_kube_proxy n1
-  # The uninstall's hooks need kube-proxy's rules to reach the API server.
   retry "$PATIENCE" answers_from ok opted-out "${services[0]}"
 
   step "V1 on the running cluster"

@@ -110,6 +110,15 @@ start_cluster() { # FOLDER [TAG]
   "$HARNESS/up.sh" >/dev/null
 }
 
+# Also flushes its rules. The clean-up fails for the modes that this kernel lacks, so the test checks the effect.
+stop_kube_proxy() { # NODE
+  on "$1" touch /run/hold/kube-proxy
+  # shellcheck disable=SC2016 # the node's shell expands it
+  on "$1" bash -c 'pid=$(cat /run/kube-proxy.pid); kill "$pid"; tail --pid "$pid" --follow /dev/null'
+  on "$1" "$K8S_BIN/kube-proxy" --cleanup >/dev/null 2>&1 || true
+}
+start_kube_proxy() { on "$1" rm /run/hold/kube-proxy; }
+
 # The control plane stops being a Node, as in a managed cluster.
 hide_control_plane() {
   on cp touch /run/hold/kubelet /run/hold/kube-proxy

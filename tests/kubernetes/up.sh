@@ -17,7 +17,7 @@ mkdir -p "$STATE"/{pki,images,nodes}
 if [ ! -e "$STATE/options" ]; then
   [ "$K8S_BIN" != "$STATE/bin" ] || link_programs
   K8S_BIN=$(realpath "$K8S_BIN")
-  for option in NODES PROXY STACK TOPOLOGY POD_CIDR EVICT_AFTER STRICT LEAN LIKE CONTAINERD_BIN CNI_BIN K8S_BIN; do
+  for option in NODES PROXY STACK TOPOLOGY POD_CIDR EVICT_AFTER API_PORT STRICT LEAN LIKE CONTAINERD_BIN CNI_BIN K8S_BIN; do
     printf '%s=%q\n' "$option" "${!option}"
   done >"$STATE/options"
   for node in cp $(seq -f n%g "$NODES"); do mkdir "$STATE/nodes/$node"; done

@@ -82,6 +82,8 @@ pub enum Name {
     Restarts,
     /// With --long: an outside host's log names the pods behind a node's address
     Flows,
+    /// With --long: a cluster starts without kube-proxy, and moves to it and back under load
+    WithoutKubeProxy,
     /// With --long: DataPath V2 on Linux 5.10, in qemu
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
@@ -283,6 +285,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::ChangeRange => script("change-range.sh"),
         Name::Restarts => script("restarts.sh"),
         Name::Flows => script("flows.sh"),
+        Name::WithoutKubeProxy => script("without-kube-proxy.sh"),
         Name::Allowlist => script("allowlist.sh"),
         Name::Egress => script("egress.sh"),
         Name::Release => script("release.sh"),
