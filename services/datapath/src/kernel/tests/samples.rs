@@ -372,6 +372,9 @@ fn connections() -> Vec<Sample> {
         )
     });
     let ends = list().nested(1, list().bytes(1, &POD).bytes(2, &POD));
+    let tuple = ends.clone().nested(2, list().bytes(1, &[6]));
+    let syn_sent = list().nested(1, list().bytes(1, &[1]));
+    let opening = list().nested(1, tuple).number(3, 8).nested(4, syn_sent);
     let both = list().nested(1, ends.clone()).nested(2, ends);
     let answered = answer(0x100, &[2], both.number(3, 2));
     let mut socket = [0; 18];
@@ -397,6 +400,10 @@ fn connections() -> Vec<Sample> {
             let mut found = Vec::new();
             conntrack::visit_answered(|address| found.push(address)).ok()?;
             Some(found == [std::net::IpAddr::from(POD); 4])
+        }),
+        sample(&answer(0x100, &[2], opening), || {
+            let restarted = conntrack::untranslated::restart(false, |first| first.protocol == 6);
+            Some(restarted.is_ok() && REQUESTS.get() == 3)
         }),
         sample(&udp, || {
             Some(conntrack::delete_udp_port(false, 53).is_ok() && REQUESTS.get() == 2)
