@@ -52,7 +52,8 @@ const FEATURES: [Feature; 18] = [
     Feature(clashes::reconcilers, NOTHING),
     Feature(firewall::reconcilers, berth_datapath::firewall::remove),
     // The next two features need no removal function here. Their eBPF programs and the Service
-    // table would soon be outdated without an agent, so the clean-up removes them in its first stage.
+    // table would soon be outdated without an agent, so the clean-up removes them in its first
+    // stage.
     Feature(fast_path::reconcilers, NOTHING),
     Feature(services::reconcilers, NOTHING),
     Feature(bgp::reconcilers, bgp::remove),

@@ -133,6 +133,14 @@ impl Services {
         self.proxies().has_table
     }
 
+    /// Returns true if the settings or an earlier run show that this node should receive Services.
+    fn is_expected(&self) -> bool {
+        self.kernel.is_some()
+            || self.mode == ReplaceKubeProxy::On
+            || self.is_from_chart
+            || self.proxies().has_table
+    }
+
     fn is_in_kubernetes(&self) -> bool {
         self.is_from_chart || self.catalog.lock().has_snapshot
     }
@@ -181,7 +189,8 @@ impl Services {
         }
     }
 
-    /// Applies updates to the catalog and the eBPF maps, and schedules a write of the Service table.
+    /// Applies updates to the catalog and the eBPF maps, and schedules a write of the Service
+    /// table.
     fn apply(&self, updates: impl Iterator<Item = ServiceUpdate>) -> Changes {
         let changes = self.catalog.lock().apply(updates);
         let has_news = changes.is_snapshot || changes.nodes || !changes.frontends.is_empty();

@@ -33,6 +33,7 @@ pub use frontend::{Frontend, HealthCheck};
 pub use kube_proxy::{
     has_kube_proxy, has_kube_proxy_synced, is_kube_proxy_listening, is_kube_proxy_running,
 };
+pub use namespaces::reaches_proxy;
 pub use nat_table::{NatScope, NatTable};
 pub use resets::Resets;
 
@@ -235,7 +236,7 @@ impl Services {
                 Some(uids) => uids.contains(&pod.request.pod_uid),
                 None => freshness.is_current,
             };
-            let has_fallback = has_proxy && namespaces::reaches_kube_proxy(pod);
+            let has_fallback = has_proxy && reaches_proxy(pod);
             // Until the first snapshot arrives, we do not know which pods have opted out. An
             // earlier agent process may have excluded a pod for that reason. So until then, only
             // pods that were added since this agent started may be enabled.

@@ -16,6 +16,7 @@ pub enum KernelFeature {
     Nat,
     Masquerade,
     Counters,
+    RandomNumbers,
     Ipv4RouteLookups,
     Ipv6RouteLookups,
     ArpTables,
@@ -48,6 +49,11 @@ impl KernelFeature {
                 "nftables counters",
                 "CONFIG_NFT_COUNTER",
                 Some("nft_counter"),
+            ),
+            Self::RandomNumbers => (
+                "random numbers in nftables",
+                "CONFIG_NFT_NUMGEN",
+                Some("nft_numgen"),
             ),
             Self::Ipv4RouteLookups => (
                 "IPv4 route lookups in nftables",

@@ -20,6 +20,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESET_EVERY: Duration = Duration::from_millis(200);
 
 pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let services = parts.services;
+    if !services.may_translate() && !services.is_responsible && !services.replaces_kube_proxy() {
+        return socket_reconcilers(parts);
+    }
     let mut all = vec![
         table::choose(parts),
         table::write(parts),

@@ -60,7 +60,8 @@ impl Saved {
         (!records.is_empty()).then(|| records.into_iter().map_while(decode))
     }
 
-    /// Appends a batch of updates, unless a snapshot is due anyway. This does not wait for the disk.
+    /// Appends a batch of updates, unless a snapshot is due anyway. This does not wait for the
+    /// disk.
     pub fn append(&mut self, record: &[u8]) {
         let Some(journal) = self.journal.as_mut().filter(|_| !record.is_empty()) else {
             return;

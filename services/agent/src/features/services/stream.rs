@@ -8,7 +8,6 @@ use tokio::task::JoinError;
 use tokio::time::timeout;
 use tonic::Streaming;
 
-use crate::arguments::ReplaceKubeProxy;
 use crate::features::Parts;
 use crate::watch::{self, Batch, CURRENT_FOR_MS, Handler, Resource};
 
@@ -53,11 +52,7 @@ impl Handler for ServiceHandler {
     }
 
     fn is_expected(&self) -> bool {
-        let services = self.0.services;
-        services.kernel.is_some()
-            || services.mode == ReplaceKubeProxy::On
-            || services.is_from_chart
-            || services.proxies().has_table
+        self.0.services.is_expected()
     }
 
     fn is_synced(update: &ServiceUpdate) -> bool {

@@ -27,7 +27,12 @@ pub fn choose(parts: &'static Parts) -> Reconciler {
     let services = parts.services;
     let mut observed = Observed::default();
     Reconciler::new("look for kube-proxy", move |round| {
-        let state = observe(parts)?;
+        let state = match observe(parts) {
+            // An agent outside Kubernetes may run without nftables, or without the right to read
+            // it.
+            Err(_) if !services.is_expected() => KubeProxy::Present,
+            observed => observed?,
+        };
         observed.record(state, boot_time_ms());
         let wants_table = observed.wants_table(services.mode, services.proxies().has_table);
         let outcome =
@@ -76,7 +81,7 @@ pub fn write(parts: &'static Parts) -> Reconciler {
     let mut writer = Writer {
         parts,
         table: None,
-        is_removed: false,
+        is_removed: !parts.services.proxies().has_table,
         restore_at: Some(Instant::now() + wait),
     };
     let reconciler = Reconciler::new("translate Services with nftables", move |round| {
@@ -131,6 +136,7 @@ impl Writer {
             .send_replace(Some(self.health(written.is_ok())));
         round.problems = Vec::from_iter(written.as_ref().err().map(write_problem));
         written?;
+        round.problems.extend(self.find_unserved_pod());
         if !services.proxies().has_table {
             info!("Berth replaces kube-proxy on this node, and translates all calls to Services");
             services.change_proxies(|proxies| proxies.has_table = true)?;
@@ -138,6 +144,26 @@ impl Writer {
         let deleted = self.table.as_mut().map_or(Ok(()), NatTable::delete_stale);
         services.saved.lock().save_if_due(services.catalog);
         deleted
+    }
+
+    /// Reports a pod whose calls to Services reach neither the table nor the eBPF programs.
+    fn find_unserved_pod(&self) -> Option<Problem> {
+        let services = self.parts.services;
+        let bypassing: Vec<String> = self.parts.links.read(|node| {
+            let pods = node
+                .attachments()
+                .filter(|pod| pod.request.owner.is_primary() && !services::reaches_proxy(pod));
+            pods.map(|pod| pod.request.pod.clone()).collect()
+        });
+        let is_unserved = |pod: &String| {
+            services.kernel.is_none() || services.catalog.lock().opt_outs.contains(pod)
+        };
+        let pod = bypassing.into_iter().find(is_unserved)?;
+        let message = format!(
+            "the pod {pod} reaches no Service, because it sends through its own ENI and its sockets are not translated; add the \
+             Services' range to node_cidrs in the CNI configuration, and recreate the pod"
+        );
+        Some(Problem::new(Reason::ServicesNotTranslated, message))
     }
 
     fn health(&self, is_current: bool) -> Health {
@@ -157,6 +183,7 @@ impl Writer {
         let services = self.parts.services;
         round.problems.clear();
         round.interval = None;
+        services.forget_table();
         if self.is_removed {
             return Ok(());
         }
@@ -169,7 +196,6 @@ impl Writer {
         services.health.send_replace(None);
         self.table = None;
         NatTable::remove()?;
-        services.forget_table();
         self.is_removed = true;
         Ok(())
     }

@@ -34,8 +34,8 @@ pub enum Kind {
 pub struct Target {
     /// The backends that receive new connections, in sorted order.
     pub backends: Vec<SocketAddr>,
-    /// The backends to which a UDP socket may stay connected, in sorted order. It is empty for other
-    /// protocols.
+    /// The backends to which a UDP socket may stay connected, in sorted order. It is empty for
+    /// other protocols.
     pub serving: Vec<SocketAddr>,
     pub affinity_seconds: u32,
     /// True if the frontend is a cluster IP whose endpoints are all in the pod network. For any

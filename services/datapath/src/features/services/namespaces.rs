@@ -72,10 +72,7 @@ impl Namespaces {
     }
 
     fn write_no_fallback(&mut self) -> Result<(), Error> {
-        let pods = self
-            .pods
-            .values()
-            .filter(|(pod, _)| !reaches_kube_proxy(pod));
+        let pods = self.pods.values().filter(|(pod, _)| !reaches_proxy(pod));
         let wanted = BTreeSet::from_iter(pods.map(|(_, cookie)| *cookie));
         let present = BTreeSet::from_iter(self.no_fallback.keys());
         present
@@ -130,12 +127,12 @@ impl Namespaces {
     }
 }
 
-/// Returns true if the pod's connections to Services pass through the node, where kube-proxy can
-/// handle them.
+/// Returns true if the pod's connections to Services pass through the node, where kube-proxy or
+/// the Service table can handle them.
 ///
-/// A pod that has its own path to an ENI normally bypasses the node. Such a pod reaches kube-proxy
+/// A pod that has its own path to an ENI normally bypasses the node. Such a pod reaches the proxy
 /// only if it has routes that lead through the node.
-pub fn reaches_kube_proxy(pod: &Attachment) -> bool {
+pub fn reaches_proxy(pod: &Attachment) -> bool {
     let mut routes = pod.request.routes.iter();
     pod.request.mode.direct_mac().is_none()
         || routes.any(|route| route.via_node && route.to.addr() != crate::NODE_LOCAL_DNS)

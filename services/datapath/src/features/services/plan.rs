@@ -34,7 +34,7 @@ pub fn parse_address(text: &str) -> Option<IpAddr> {
     (!address.is_unspecified()).then_some(address)
 }
 
-/// Parses a source range. Kubernetes accepts spaces around it, and zeros in front of its numbers.
+/// Parses a source range. Kubernetes accepts spaces around it, and host bits in its address.
 fn parse_range(text: &str) -> Option<IpNet> {
     text.trim().parse().ok().map(|range: IpNet| range.trunc())
 }

@@ -90,6 +90,7 @@ fn needed_features(table: &Table) -> BTreeSet<KernelFeature> {
             "nat" => Some(KernelFeature::Nat),
             "masq" => Some(KernelFeature::Masquerade),
             "counter" | "dynset" => Some(KernelFeature::Counters),
+            "numgen" => Some(KernelFeature::RandomNumbers),
             "fib" if family == Family::Ip => Some(KernelFeature::Ipv4RouteLookups),
             "fib" if family == Family::Ip6 => Some(KernelFeature::Ipv6RouteLookups),
             _ => None,
@@ -127,6 +128,7 @@ fn trial(feature: KernelFeature) -> Option<Table> {
         KernelFeature::Nat => with_step(Step::KeepSource { is_ipv6: false }),
         KernelFeature::Masquerade => with_step(Step::Masquerade),
         KernelFeature::Counters => with_step(Step::Count),
+        KernelFeature::RandomNumbers => with_step(Field::Random { first: 0, count: 2 }.is(&[0; 4])),
         KernelFeature::Ipv4RouteLookups => route_lookup_trial(Family::Ip),
         KernelFeature::Ipv6RouteLookups => route_lookup_trial(Family::Ip6),
         KernelFeature::Veth

@@ -65,6 +65,7 @@ fn node(number: u8, zone: &str) -> ServiceNode {
     ServiceNode {
         name: format!("node-{number}"),
         gone: false,
+        being_deleted: false,
         addresses: vec![format!("192.0.2.{number}")],
         zone: zone.into(),
     }
@@ -193,7 +194,7 @@ fn plans_follow_the_nodes() {
     assert_eq!(backends(&local, "192.0.2.4:30080"), "2");
 }
 
-/// Promise: backends have their frontend's family and their slice's port; SCTP and what is no address or port get no entry.
+/// Promise: backends have their frontend's family and their slice's port. An invalid address or port gets no entry.
 #[test]
 fn only_usable_facts_make_entries() {
     let mut service = web();
@@ -218,8 +219,10 @@ fn only_usable_facts_make_entries() {
         [
             "TCP 172.16.0.1:80 [10.0.0.1:8080]",
             "UDP 172.16.0.1:80 [10.0.0.1:8080]",
+            "SCTP 172.16.0.1:80 [10.0.0.1:8080]",
             "TCP [fd00::1]:80 [[fd00:1::5]:9090]",
             "UDP [fd00::1]:80 [[fd00:1::5]:8080]",
+            "SCTP [fd00::1]:80 [[fd00:1::5]:8080]",
         ]
     );
 }
@@ -321,4 +324,57 @@ fn the_api_server_can_come_back() {
     assert_eq!(frontends(&api, &[]), 0);
     assert_ne!(frontends(&api, &["ready"]), 0);
     assert_ne!(frontends(&web(), &[]), 0);
+}
+
+/// Promise: the API server's Service keeps its last endpoints when the only API server stops. Any
+/// other Service loses them (control).
+#[test]
+fn the_api_server_keeps_its_last_endpoints() {
+    for (namespace, expected) in [("default", "1"), ("shop", "")] {
+        let api = ServiceFact {
+            namespace: namespace.into(),
+            ..service("kubernetes", "172.16.0.1")
+        };
+        let slice = |endpoints| EndpointSliceFact {
+            namespace: namespace.into(),
+            ..slice(&api, endpoints)
+        };
+        let mut catalog = Catalog::new("node-1".into());
+        catalog.apply([update(vec![api.clone()], vec![slice(&["ready"])])]);
+        change_slice(&mut catalog, slice(&[]));
+        assert_eq!(backends(&catalog, CLUSTER_IP), expected);
+    }
+}
+
+/// Promise: an external address stays closed to outside callers while an older operator or server
+/// does not report its source ranges. With that report, only the load balancer's address is guarded.
+#[test]
+fn unknown_source_ranges_open_nothing() {
+    use crate::features::services::frontend::Outside;
+    let target = |load_balancer, at| {
+        let service = ServiceFact {
+            external_ips: vec!["192.0.2.10".into(), "192.0.2.20".into()],
+            load_balancer,
+            ..web()
+        };
+        let mut catalog = Catalog::new("node-1".into());
+        catalog.apply([update(vec![service], Vec::new())]);
+        let (_, target) = catalog.nat_target(frontend(at, false)).expect("a frontend");
+        (
+            target.outside,
+            Vec::from_iter(target.source_ranges.iter().map(ToString::to_string)),
+        )
+    };
+    let balancer = berth_proto::v1::LoadBalancerFact {
+        addresses: vec!["192.0.2.20".into()],
+        source_ranges: vec![" 203.0.113.9/24 ".into(), "2001:db8::/32".into()],
+        health_check_port: 0,
+    };
+    assert_eq!(target(None, "192.0.2.20:80").0, Outside::NotTranslated);
+    let guarded = (Outside::SameBackends, vec!["203.0.113.0/24".to_owned()]);
+    assert_eq!(target(Some(balancer.clone()), "192.0.2.20:80"), guarded);
+    assert_eq!(
+        target(Some(balancer), "192.0.2.10:80"),
+        (Outside::SameBackends, Vec::new())
+    );
 }

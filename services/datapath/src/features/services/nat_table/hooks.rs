@@ -163,9 +163,9 @@ fn translated() -> Vec<Rule> {
     hairpins.into_iter().chain(affinities).collect()
 }
 
-/// Builds the rules that refuse a wrong port of a known Service, and drop all other calls. A dropped
-/// packet leaves no conntrack entry, so its retransmission reaches a Service that has just been
-/// created.
+/// Builds the rules that refuse a wrong port of a known Service, and drop all other calls. A
+/// dropped packet leaves no conntrack entry, so its retransmission reaches a Service that has just
+/// been created.
 fn unknown_service() -> Vec<Rule> {
     let known = [false, true].map(|is_ipv6| {
         let is_known = Field::Destination { is_ipv6 }.is_in(&AddressSet::ClusterIps.name(is_ipv6));
@@ -174,8 +174,8 @@ fn unknown_service() -> Vec<Rule> {
     known.into_iter().chain([[Step::Drop].into()]).collect()
 }
 
-/// Builds the rules that refuse a call. TCP gets a reset, because the kernel limits the rate of ICMP
-/// errors.
+/// Builds the rules that refuse a call. TCP gets a reset, because the kernel limits the rate of
+/// ICMP errors.
 fn refuse() -> Vec<Rule> {
     let tcp = Rule::from([Field::Protocol.is(&[Transport::Tcp as u8]), Step::Reset]);
     let others =
