@@ -11,7 +11,7 @@ use berth_testkit::namespace::Namespace;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-use super::node::Running;
+use super::node::{Node, Running};
 use super::packets::PORT;
 use super::{World, addresses};
 use crate::admin::patience;
@@ -47,6 +47,12 @@ impl World {
         for node in &mut self.nodes {
             node.agent.set_option("--data-path", "v2");
         }
+        self.enforce()
+    }
+
+    /// Like [`Self::enforce`], for a test that writes kube-proxy's rules itself.
+    pub fn enforce_beside_kube_proxy(&mut self) -> Kubernetes {
+        self.nodes.iter().for_each(Node::pretend_kube_proxy);
         self.enforce()
     }
 
@@ -228,6 +234,7 @@ pub fn service(name: &str, cluster_ips: &[IpAddr], port: u16) -> ServiceFact {
         name: name.into(),
         cluster_ips: cluster_ips.iter().map(IpAddr::to_string).collect(),
         ports: [IpProtocol::Tcp, IpProtocol::Udp].map(named).into(),
+        load_balancer: Some(LoadBalancerFact::default()),
         ..ServiceFact::default()
     }
 }

@@ -231,6 +231,12 @@ impl Node {
             .collect()
     }
 
+    /// Makes the agent believe that the node has kube-proxy, so that it writes no table for Services.
+    /// Call it before the node gets a list of Services.
+    pub fn pretend_kube_proxy(&self) {
+        self.nft("table ip kube-proxy {}");
+    }
+
     /// Replaces the node's Services with one, by the rules that kube-proxy writes. It masquerades a NodePort.
     pub fn serve(&self, service: SocketAddr, backend: IpAddr, masquerade: bool) {
         self.nft(&service_rules(service, backend, masquerade));

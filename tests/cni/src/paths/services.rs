@@ -44,8 +44,12 @@ pub struct Answer {
 }
 
 impl World {
-    /// Switches to DataPath V2, and reports a cluster whose only Service is that of [`is_translated`].
+    /// Switches to DataPath V2 without the table for Services, so that on a node without kube-proxy
+    /// eBPF translates every call. Reports a cluster whose only Service is that of [`is_translated`].
     pub fn translate(&mut self) -> Kubernetes {
+        for node in &mut self.nodes {
+            node.agent.set_option("--replace-kube-proxy", "off");
+        }
         self.switch_data_path("v2");
         let kubernetes = Kubernetes::start(self, vec![Report::Service(service("empty", 1))]);
         for node in &self.nodes {

@@ -8,14 +8,15 @@ use berth_cni_tests::virtual_machine;
 use berth_testkit::repetitions;
 
 use crate::faults::is_reported;
-use crate::{fast_path, laptop_kernel, overlay, policy, services, stacked};
+use crate::{fast_path, laptop_kernel, overlay, policy, service_table, services, stacked};
 
 /// The machine does not inherit the environment. It learns of the long run by this filter, which matches no test.
 const LONG_RUN: &str = "long-run";
 
 /// Promise: missing modules are named, and pods start without `nft_fib_inet`. Once the modules are
-/// loaded, trunk members, ipvlan, IPVS and SCTP work. Linux 6.1 accepts the eBPF programs, and they
-/// translate there too. The long run adds the overlay under IPVS, and the fast path.
+/// loaded, trunk members, ipvlan, IPVS and SCTP work. Linux 6.1 accepts the eBPF programs and
+/// the table for Services, and both translate there too. The long run adds the overlay under IPVS,
+/// Services on trunks and ipvlan, and the fast path.
 #[test]
 fn its_modules_and_its_verifier() {
     if !virtual_machine::is_inside() {
@@ -26,10 +27,11 @@ fn its_modules_and_its_verifier() {
     laptop_kernel::pods_start_without_inet_fib();
     // A module stays loaded, so each step that misses one comes before its users.
     stacked::trunk_and_ipvlan(repeats_other_tests);
-    println!("Services at the socket");
-    services::own_eni::trunk_and_ipvlan();
+    println!("Services in eBPF and in nftables");
+    virtual_machine::load(&service_table::kernels::MODULES);
+    service_table::kernels::both_translators_work();
     let mut world = World::overlay(if repeats_other_tests { 2 } else { 1 }, Underlay::Ipv4, &[]);
-    let kubernetes = world.enforce();
+    let kubernetes = world.enforce_beside_kube_proxy();
     until("the module is named", || {
         is_reported(&world, &["node-1", "modprobe vxlan"])
     });
@@ -42,6 +44,8 @@ fn its_modules_and_its_verifier() {
     policy::cluster_cidr::callers_keep_their_addresses(&mut world, &kubernetes, ProxyMode::Ipvs);
     drop(kubernetes);
     drop(world);
+    println!("Services at the sockets of trunk members and ipvlan");
+    services::own_eni::trunk_and_ipvlan();
     overlay::every_path_works(&World::overlay(3, Underlay::Ipv4, &[]));
     println!("The overlay on a laptop's kernel");
     laptop_kernel::every_path_works_without_inet_fib();

@@ -1,12 +1,14 @@
 //! Upgrades a cluster with an egress claim from release 0.8.0, while its pods call the partner. The
-//! long run's stage `upgrade` builds that release, and finds this test by the module's name.
+//! long run's stage `upgrade` builds that release, and finds these tests by the module's name.
 
+mod service_table;
 mod traffic;
 
 use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -65,10 +67,8 @@ struct Site {
 #[test]
 #[ignore = "needs the programs of 0.8.0: cargo xtask test --long --only upgrade"]
 fn egress_connections_survive() {
-    let earlier = std::env::var_os(EARLIER_PROGRAMS).map(PathBuf::from);
-    let earlier = earlier.unwrap_or_else(|| {
-        panic!("set {EARLIER_PROGRAMS} to a folder with berthd and berth-agent of 0.8.0")
-    });
+    let _turn = take_turn();
+    let earlier = earlier_programs();
     let variant = |data_path, is_by_bgp, announcer_turn| Variant {
         data_path,
         is_by_bgp,
@@ -82,6 +82,19 @@ fn egress_connections_survive() {
         eprintln!("{variant:?}");
         upgrade(&earlier, variant);
     }
+}
+
+fn earlier_programs() -> PathBuf {
+    let folder = std::env::var_os(EARLIER_PROGRAMS).map(PathBuf::from);
+    folder.unwrap_or_else(|| {
+        panic!("set {EARLIER_PROGRAMS} to a folder with berthd and berth-agent of 0.8.0")
+    })
+}
+
+/// Makes this module's tests run one at a time, because [`OtherBuild`] needs a process without nodes.
+fn take_turn() -> MutexGuard<'static, ()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn upgrade(earlier: &Path, variant: Variant) {

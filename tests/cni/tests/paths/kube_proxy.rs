@@ -51,7 +51,7 @@ pub struct Paths<'a> {
 #[test]
 pub fn every_path_works_under_nat() {
     let mut world = World::in_vpc(&["--mode shared", "--mode exclusive"]);
-    let kubernetes = world.enforce();
+    let kubernetes = world.enforce_beside_kube_proxy();
     let pods = [(0, "shared-1"), (0, "shared-2"), (1, "own-1"), (1, "own-2")];
     every_path_works(&world, &kubernetes, ProxyMode::Nat, &pods);
 }

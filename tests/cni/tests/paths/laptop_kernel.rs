@@ -16,7 +16,7 @@ use crate::faults::is_reported;
 use crate::policy::reports::until_listed;
 use crate::policy::until_cut_off;
 use crate::sources::add_address;
-use crate::{cleanup, fast_path, overlay};
+use crate::{cleanup, fast_path, overlay, service_table};
 
 /// Docker Desktop's kernel lacks this module, but has `nft_fib_ipv4` and `nft_fib_ipv6`.
 const INET_FIB: &str = "nft_fib_inet";
@@ -36,6 +36,7 @@ pub fn pods_start_without_inet_fib() {
     withhold(&[INET_FIB]);
     withhold(&missing);
     let mut world = World::overlay(1, Underlay::Ipv4, &["--network-policy=enforce"]);
+    world.nodes[0].pretend_kube_proxy();
     let kubernetes = Kubernetes::start(&world, vec![policy("db", "db", only([app("web")]), None)]);
     let node = &world.nodes[0];
     let remedy = format!("`modprobe -a {}`", missing.join(" "));
@@ -90,7 +91,7 @@ pub fn pods_start_without_inet_fib() {
 }
 
 /// Promise: without `fib` in the family `inet`, every path between nodes works in both data paths,
-/// and the clean-up removes the split tables.
+/// the table for Services works, and the clean-up removes the split tables.
 pub fn every_path_works_without_inet_fib() {
     withhold(&[INET_FIB]);
     let mut world = World::overlay(3, Underlay::Ipv4, &[]);
@@ -103,6 +104,7 @@ pub fn every_path_works_without_inet_fib() {
     assert_eq!(cleanup::leftovers(node), [""; 0]);
     drop(world);
     fast_path::hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
+    service_table::kernels::the_table_translates(&World::routed(1));
     load(&[INET_FIB]);
 }
 

@@ -33,6 +33,7 @@ mod reach;
 mod real_ipvs;
 mod restore;
 mod rollback;
+mod service_table;
 mod services;
 mod small_links;
 mod sources;

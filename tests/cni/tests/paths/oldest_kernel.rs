@@ -10,7 +10,7 @@ use berth_cni_tests::paths::services::{endpoints, frontends, service};
 use berth_cni_tests::virtual_machine;
 use berth_proto::v1::facts_report::Report;
 
-use crate::{egress, fast_path, services};
+use crate::{egress, fast_path, service_table, services};
 
 /// Promise: on Linux 5.10 the programs forward, judge and translate, and the packets are counted as fast. A node's own are not (control).
 #[test]
@@ -36,6 +36,8 @@ fn packets_are_fast() {
     println!("Services without their backend, and without their source");
     services::resets::a_deleted_backend_resets_its_connections();
     services::expiry::services_leave_with_their_source();
+    println!("The table for Services");
+    service_table::kernels::the_table_translates(&World::routed(1));
 }
 
 fn the_default_install_is_fast() {

@@ -116,6 +116,7 @@ pub fn pods_of_both_networks_keep_their_addresses() {
             "--beside-cidrs=10.244.0.0/16, FD00:244::/32,",
         ];
         let mut world = World::overlay(2, Underlay::Ipv4, &options);
+        world.nodes.iter().for_each(Node::pretend_kube_proxy);
         let kubernetes = Kubernetes::start(&world, vec![pod(0, "db", &[("app", "db")])]);
         let near = other_pod(&world, &kubernetes, 0, "near");
         let far = other_pod(&world, &kubernetes, 1, "far");

@@ -127,7 +127,7 @@ fn the_overlay_beside_vpns() {
 #[test]
 fn enis_beside_vpns() {
     let mut world = World::in_vpc(&["--mode exclusive", "--mode shared"]);
-    let kubernetes = world.enforce();
+    let kubernetes = world.enforce_beside_kube_proxy();
     kubernetes.report([policy("db", "db", only([app("web")]), None)]);
     let [web, db, public] = [(0, "web"), (1, "db"), (1, "public")]
         .map(|(at, name)| kubernetes.run(&world, at, name, name));

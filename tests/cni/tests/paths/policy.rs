@@ -65,7 +65,7 @@ pub fn is_answered(from: &Namespace, to: &Namespace, at: SocketAddr) -> bool {
 pub fn verdicts_hold_on_every_way() {
     with_vxlan(|| {
         let mut world = World::overlay(2, Underlay::Ipv4, &[]);
-        let kubernetes = world.enforce();
+        let kubernetes = world.enforce_beside_kube_proxy();
         let [web, other] = ["web", "other"].map(|name| kubernetes.run(&world, 0, name, name));
         let neighbour = kubernetes.run(&world, 1, "neighbour", "other");
         kubernetes.report([pod(1, "db", &[("app", "db")])]);
@@ -115,7 +115,7 @@ pub fn verdicts_hold_on_every_way() {
 #[test]
 fn a_service_keeps_the_address_of_a_pod_on_its_own_eni() {
     let mut world = World::in_vpc(&["--mode exclusive", "--mode shared"]);
-    let kubernetes = world.enforce();
+    let kubernetes = world.enforce_beside_kube_proxy();
     let [db, web, other] = [(1, "db"), (0, "web"), (0, "other")]
         .map(|(at, name)| kubernetes.run(&world, at, name, name));
     let (node, service) = (&world.nodes[0], services()[0]);

@@ -1,8 +1,9 @@
-//! Services at the socket. No node has kube-proxy's rules, unless a test writes one to show that it takes over.
+//! Services at the socket, with `--replace-kube-proxy off`. No node has kube-proxy's rules, unless
+//! a test writes one to show that it takes over.
 
 mod beside_kube_proxy;
 pub mod expiry;
-mod life;
+pub mod life;
 pub mod own_eni;
 mod pages;
 pub mod resets;
@@ -75,7 +76,7 @@ fn web() -> ServiceFact {
 
 /// Who answers many new connections: "far near".
 #[track_caller]
-fn answerers(from: &Namespace, at: SocketAddr) -> String {
+pub fn answerers(from: &Namespace, at: SocketAddr) -> String {
     let answers = (0..CALLS).map(|_| ask(from, at).expect("an answer").backend);
     Vec::from_iter(BTreeSet::from_iter(answers)).join(" ")
 }
@@ -88,7 +89,7 @@ fn in_every_form(at: [SocketAddr; 2]) -> [SocketAddr; 3] {
     [at[0], at[1], (ipv4.to_ipv6_mapped(), at[0].port()).into()]
 }
 
-fn connected(from: &Namespace, at: SocketAddr) -> UdpSocket {
+pub fn connected(from: &Namespace, at: SocketAddr) -> UdpSocket {
     let socket = udp_socket(from, at);
     socket.connect(at).expect("it has a backend");
     socket

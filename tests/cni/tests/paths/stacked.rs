@@ -118,7 +118,7 @@ pub fn trunk_and_ipvlan(repeats_other_tests: bool) {
             "only the loopback is left"
         );
     }
-    let kubernetes = world.enforce();
+    let kubernetes = world.enforce_beside_kube_proxy();
     every_path_works_under_ipvs(&world, &kubernetes);
     policies_hold(&world, &kubernetes, repeats_other_tests);
 }

@@ -103,6 +103,7 @@ fn refusals_change_nothing(kubernetes: &Kubernetes, terway: &Terway) {
 #[test]
 pub fn shared_pods_are_adopted_while_they_run() {
     let mut world = World::in_vpc(&["--mode shared", "--mode shared"]);
+    world.nodes[0].pretend_kube_proxy();
     world.switch_policies("enforce");
     let terway = Terway::install(&mut world);
     let [eni, others] = [

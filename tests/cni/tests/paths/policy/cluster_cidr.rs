@@ -22,7 +22,7 @@ use super::{is_answered, services, until_cut_off};
 fn the_cluster_cidr_changes_no_verdict() {
     with_vxlan(|| {
         let mut world = World::overlay(2, Underlay::Ipv4, &[]);
-        let kubernetes = world.enforce();
+        let kubernetes = world.enforce_beside_kube_proxy();
         callers_keep_their_addresses(&mut world, &kubernetes, ProxyMode::Nat);
     });
 }
@@ -101,7 +101,7 @@ pub fn callers_keep_their_addresses(world: &mut World, kubernetes: &Kubernetes, 
 fn later_subnets_and_service_cidrs_change_no_verdict() {
     let mut world = World::routed(2);
     world.nodes[0].agent.remove_option("--pod-cidr");
-    let kubernetes = world.enforce();
+    let kubernetes = world.enforce_beside_kube_proxy();
     kubernetes.report([pod(0, "web", &[]), pod(1, "db", &[])]);
     let node = &world.nodes[0];
     let web = node.run_with(Pod::new("web"), &json!({"node_cidrs": ["172.17.0.0/16"]}));
@@ -122,7 +122,7 @@ fn later_subnets_and_service_cidrs_change_no_verdict() {
 #[test]
 fn the_masquerade_bit_changes_no_verdict_on_a_shared_eni() {
     let mut world = World::in_vpc(&["--mode shared", "--mode shared"]);
-    let kubernetes = world.enforce();
+    let kubernetes = world.enforce_beside_kube_proxy();
     let [db, web, other] = [(1, "db"), (0, "web"), (0, "other")]
         .map(|(at, name)| kubernetes.run(&world, at, name, name));
     kubernetes.report([

@@ -21,8 +21,6 @@ use rustix::net::{self, AddressFamily, SocketType, sockopt};
 
 use super::{NODE_PORT, WEB, answerers, apply, connected, in_every_form, wait_for_fast_path, web};
 
-pub const KUBE_PROXY: &str = "table ip kube-proxy {}";
-
 /// Every Service and node port leads to this backend.
 pub fn proxy_to(node: &Node, backend: &Backend) {
     for (ip, address) in ["ip", "ip6"].into_iter().zip(&backend.pod.addresses) {
@@ -53,7 +51,7 @@ pub fn is_answered_by(name: &str, from: &Namespace, at: SocketAddr) -> bool {
 /// One node, with the backends "berth" and "proxy".
 pub fn cluster() -> (World, Kubernetes, [Backend; 2]) {
     let mut world = World::routed(1);
-    world.nodes[0].nft(KUBE_PROXY);
+    world.nodes[0].pretend_kube_proxy();
     let kubernetes = translate_patiently(&mut world);
     let backends = ["berth", "proxy"].map(|name| Backend::start(&world, 0, name));
     proxy_to(&world.nodes[0], &backends[1]);

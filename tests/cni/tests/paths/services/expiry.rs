@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::beside_kube_proxy::{
-    KUBE_PROXY, cluster, is_answered_by, proxy_to, translate_patiently, translated_pod,
+    cluster, is_answered_by, proxy_to, translate_patiently, translated_pod,
 };
 use super::{WEB, answerers, apply, connected, in_every_form, wait_for_fast_path, web};
 
@@ -31,7 +31,7 @@ fn until_expired(pod: &Namespace) {
 #[test]
 fn services_leave_with_the_operator_and_return() {
     let mut world = World::routed(2);
-    world.nodes[0].nft(KUBE_PROXY);
+    world.nodes[0].pretend_kube_proxy();
     let kubernetes = translate_patiently(&mut world);
     let (node, bare) = (&world.nodes[0], &world.nodes[1]);
     let [by_berth, by_proxy] = ["berth", "proxy"].map(|name| Backend::start(&world, 1, name));
@@ -113,7 +113,7 @@ fn services_expire_without_the_agent() {
             );
         }
     }
-    world.nodes[3].nft(KUBE_PROXY);
+    world.nodes[3].pretend_kube_proxy();
     let kubernetes = world.translate();
     for node in &world.nodes {
         until("kube-proxy is found", || !is_translated(&node.namespace));

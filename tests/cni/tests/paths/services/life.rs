@@ -14,7 +14,7 @@ use berth_testkit::namespace::Namespace;
 use super::{WEB, answerers, apply, cluster, connected, web};
 
 /// Calls "web" with TCP and UDP for as long as `work` takes. Every call must reach one of these backends.
-fn always_answers(from: &Namespace, backends: &[&str], work: impl FnOnce() + Send) {
+pub fn always_answers(from: &Namespace, backends: &[&str], work: impl FnOnce() + Send) {
     let at = frontends(WEB)[0];
     thread::scope(|scope| {
         let working = scope.spawn(work);

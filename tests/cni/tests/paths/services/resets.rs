@@ -14,7 +14,7 @@ use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::socket::retry_if_interrupted;
 
-use super::beside_kube_proxy::{KUBE_PROXY, translate_patiently};
+use super::beside_kube_proxy::translate_patiently;
 use super::{WEB, apply, in_every_form, web};
 
 const GREETING: &str = "hello";
@@ -94,7 +94,7 @@ fn assert_writers_are_reset(connections: &[Connection]) {
 #[test]
 pub fn a_deleted_backend_resets_its_connections() {
     let mut world = World::overlay(2, Underlay::Ipv4, &[]);
-    world.nodes[0].nft(KUBE_PROXY);
+    world.nodes[0].pretend_kube_proxy();
     let kubernetes = translate_patiently(&mut world);
     apply(&world, &kubernetes, [pod(0, "client", &[])]);
     let client = world.nodes[0].run("client");
