@@ -1,7 +1,5 @@
-//! Programs see the same with DataPath V2 as with V1, beside the real kube-proxy. See README.md.
-//!
-//! This program has only one test. A process that another test started would hold copies of the sockets for a moment, and delay
-//! their closing.
+//! Programs see the same with DataPath V2 as with V1, and the same with Berth's table for Services
+//! as with the real kube-proxy. See README.md.
 
 mod barrier;
 mod closing;
@@ -13,8 +11,10 @@ mod ports;
 mod program;
 mod sequence;
 mod settings;
+mod table;
 mod witness;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use berth_testkit::repetitions;
@@ -47,10 +47,9 @@ const EXPECTED: [&str; 10] = [
 /// Negative controls: wrong backends in eBPF are found, and so is a rule that the agent has not seen.
 #[test]
 fn programs_see_the_same_on_both_paths() {
-    let first = setting("BERTH_SEED");
-    let count =
-        setting("BERTH_SEEDS").unwrap_or(first.map_or(repetitions(SHORT_RUN, LONG_RUN), |_| 1));
-    let seeds = Vec::from_iter((first.unwrap_or(0)..).take(count as usize));
+    let _alone = run_alone();
+    let seeds = choose_seeds(repetitions(SHORT_RUN, LONG_RUN));
+    let count = seeds.len() as u64;
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).expect("up to the hard limit");
@@ -72,7 +71,7 @@ fn programs_see_the_same_on_both_paths() {
         let again = &batch[..batch.len().min(repetitions(SHORT_REPLAY, usize::MAX))];
         let mut drawn = settings::draw(batch[0]);
         // A single seed may come from the long run, so it meets all settings.
-        if first.is_none() {
+        if setting("BERTH_SEED").is_none() {
             drawn.truncate(repetitions(SHORT_SETTINGS, usize::MAX));
         }
         for some in drawn.chunks(ROUNDS / 2) {
@@ -92,6 +91,20 @@ fn programs_see_the_same_on_both_paths() {
     for what in EXPECTED.iter().filter(|_| count >= SHORT_RUN) {
         assert!(counts.get(what) >= Some(&10), "too few of \"{what}\"");
     }
+}
+
+/// Waits until no other test of this program runs. A process that another test started would hold
+/// copies of the sockets for a moment, and delay their closing.
+fn run_alone() -> MutexGuard<'static, ()> {
+    static RUNNING: Mutex<()> = Mutex::new(());
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the seeds that `BERTH_SEED` and `BERTH_SEEDS` ask for, or else `usual_count` seeds.
+fn choose_seeds(usual_count: u64) -> Vec<u64> {
+    let first = setting("BERTH_SEED");
+    let count = setting("BERTH_SEEDS").unwrap_or(first.map_or(usual_count, |_| 1));
+    Vec::from_iter((first.unwrap_or(0)..).take(count as usize))
 }
 
 fn setting(name: &str) -> Option<u64> {
