@@ -117,12 +117,15 @@ impl Exposed {
 fn overlay(nodes: u8, options: &[&str]) -> World {
     let world = World::overlay(nodes, Underlay::Ipv4, options);
     route_to_first_node(&world);
-    for node in &world.nodes {
-        // Every refused datagram must get its ICMP error.
-        let unlimited = "ipv4/icmp_ratelimit=0 ipv6/icmp/ratelimit=0";
-        sysctl(&node.namespace, unlimited);
-    }
+    world.nodes.iter().for_each(lift_icmp_limits);
     world
+}
+
+/// Lets every refused datagram get its ICMP error. The kernel limits their rate for each caller, and
+/// the redirect that a pod's call to itself causes uses up that pod's allowance.
+fn lift_icmp_limits(node: &Node) {
+    let unlimited = "ipv4/icmp_ratelimit=0 ipv6/icmp/ratelimit=0";
+    sysctl(&node.namespace, unlimited);
 }
 
 fn route_to_first_node(world: &World) {

@@ -7,7 +7,7 @@ use berth_cni_tests::paths::services::*;
 use berth_testkit::shell::run;
 
 use super::calls::assert_refused;
-use super::{Exposed, apply, ask_by_both, until_answered};
+use super::{Exposed, apply, ask_by_both, lift_icmp_limits, until_answered};
 
 /// The modules that only the table needs. The virtual machine starts without them.
 pub const MODULES: [&str; 2] = ["nft_numgen", "nft_reject_inet"];
@@ -20,6 +20,7 @@ pub fn the_table_translates(world: &World) {
 }
 
 fn try_each_rule(world: &World, kubernetes: &Kubernetes, backend: &Backend) {
+    lift_icmp_limits(&world.nodes[0]);
     let [sticky, empty] = [1, 2].map(Exposed);
     let facts = sticky.with(&[backend], |fact| fact.affinity_seconds = 600);
     apply(world, kubernetes, [facts, empty.plain(&[])].concat());
