@@ -319,8 +319,7 @@ pub enum DataPath {
 /// The values of `--replace-kube-proxy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ReplaceKubeProxy {
-    /// Replaces kube-proxy if the node has none, unless another plugin creates the pods' main
-    /// interfaces
+    /// Replaces kube-proxy if the node has none, and Berth is its only pod network
     Auto,
     /// Replaces kube-proxy, even while it runs or its rules are still there
     #[value(alias = "true", alias = "yes")]

@@ -42,7 +42,7 @@ pub struct Services {
     udp_is_stranded: watch::Sender<()>,
     mode: ReplaceKubeProxy,
     /// True if Berth is the node's only pod network. Otherwise another plugin may be replacing
-    /// kube-proxy, so its absence is not reported.
+    /// kube-proxy, so `auto` leaves the node alone, and a missing kube-proxy is not reported.
     is_responsible: bool,
     /// True if the Helm chart has started this agent, which shows that it runs in Kubernetes.
     is_from_chart: bool,
@@ -89,9 +89,10 @@ impl Services {
         let catalog = &*Box::leak(Box::new(SharedCatalog::new(node)));
         let open = |bpf_dir| services::Services::open(host, bpf_dir, cgroup, catalog);
         let opened = settings.bpf_dir.as_deref().map(open).transpose();
-        let is_main_plugin = !arguments.ipam_only && !arguments.secondary_only;
+        let is_responsible =
+            !arguments.ipam_only && !arguments.secondary_only && settings.beside_cidrs.is_empty();
         let mode = match arguments.replace_kube_proxy {
-            ReplaceKubeProxy::Auto if !is_main_plugin => ReplaceKubeProxy::Off,
+            ReplaceKubeProxy::Auto if !is_responsible => ReplaceKubeProxy::Off,
             mode => mode,
         };
         Self {
@@ -102,7 +103,7 @@ impl Services {
             started_at_ms: boot_time_ms(),
             udp_is_stranded: watch::Sender::default(),
             mode,
-            is_responsible: is_main_plugin && settings.beside_cidrs.is_empty(),
+            is_responsible,
             is_from_chart: settings.api_service_ip.is_some(),
             proxies: Mutex::new(Proxies {
                 has_kube_proxy: services::has_kube_proxy(host).unwrap_or(true),
@@ -134,7 +135,7 @@ impl Services {
     }
 
     /// Returns true if the settings or an earlier run show that this node should receive Services.
-    fn is_expected(&self) -> bool {
+    fn expects_updates(&self) -> bool {
         self.kernel.is_some()
             || self.mode == ReplaceKubeProxy::On
             || self.is_from_chart

@@ -194,7 +194,7 @@ impl Node {
     /// Returns the networks that the table for Services treats specially.
     pub fn service_scope(&self) -> NatScope {
         NatScope {
-            service_cidrs: self.cluster.services.iter().map(IpNet::trunc).collect(),
+            node_cidrs: self.cluster.services.iter().map(IpNet::trunc).collect(),
             other_pods: self.settings.beside_cidrs.clone(),
         }
     }

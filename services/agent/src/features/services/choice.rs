@@ -6,8 +6,8 @@ use berth_datapath::Problem;
 
 use crate::arguments::ReplaceKubeProxy;
 
-/// How long the Service table stays after kube-proxy's rules have appeared. kube-proxy writes each
-/// IP family separately, and in mode `ipvs` each Service.
+/// How long the Service table stays after kube-proxy's first rules have appeared, because the rules
+/// of its other IP family may come later.
 const HANDOVER_MS: u64 = 5_000;
 /// How long a node may lack kube-proxy before that is reported. After a reboot, kube-proxy may
 /// start later than the agent.
@@ -48,23 +48,21 @@ impl Observed {
         match (mode, self.state) {
             (ReplaceKubeProxy::Off, _) => false,
             (ReplaceKubeProxy::On, _) | (_, Some(KubeProxy::Absent)) => true,
-            (_, None | Some(KubeProxy::Starting)) => has_table,
-            (_, Some(KubeProxy::Present | KubeProxy::Stopped)) => {
-                has_table && self.for_ms < HANDOVER_MS
-            }
+            (_, None | Some(KubeProxy::Starting | KubeProxy::Stopped)) => has_table,
+            (_, Some(KubeProxy::Present)) => has_table && self.for_ms < HANDOVER_MS,
         }
     }
 
-    /// Returns the problem of a node that has no Service table, if kube-proxy does not work either.
-    pub fn problem(&self) -> Option<Problem> {
+    /// Returns a problem if the node has no proxy, or has the outdated rules of a stopped one.
+    pub fn problem(&self, wants_table: bool) -> Option<Problem> {
         let message = match self.state? {
-            KubeProxy::Absent if self.for_ms >= ABSENT_REPORTED_AFTER_MS => {
+            KubeProxy::Absent if !wants_table && self.for_ms >= ABSENT_REPORTED_AFTER_MS => {
                 "this node has no kube-proxy, and Berth is told not to replace it, so node ports, load balancers and other calls to \
                  Services fail; run kube-proxy, or set the Helm value network.replaceKubeProxy=auto (the agent's --replace-kube-proxy)"
             }
             KubeProxy::Stopped if self.for_ms >= STOPPED_REPORTED_AFTER_MS => {
-                "kube-proxy has stopped on this node and left its rules, so calls to Services miss new Services and endpoints; start \
-                 kube-proxy, or set the Helm value network.replaceKubeProxy=on and run `kube-proxy --cleanup` on the node"
+                "kube-proxy has stopped on this node and left its rules, so calls to Services may go to outdated endpoints; start \
+                 kube-proxy, or run `kube-proxy --cleanup` on the node, so that Berth replaces it"
             }
             _ => return None,
         };
@@ -98,6 +96,10 @@ mod tests {
                 .all(|state| !wants(state, 0, false))
         );
         assert!(wants(Starting, 600_000, true) && wants(Present, 4_000, true));
+        assert!(
+            wants(Stopped, 600_000, true),
+            "leftover rules take nothing over"
+        );
         assert!(!wants(Present, 5_000, true));
     }
 
@@ -105,7 +107,7 @@ mod tests {
     /// of kube-proxy is not.
     #[test]
     fn only_a_lasting_gap_is_reported() {
-        let is_reported = |state, for_ms| observed(state, for_ms).problem().is_some();
+        let is_reported = |state, for_ms| observed(state, for_ms).problem(false).is_some();
         assert!(is_reported(Absent, 10_000) && is_reported(Stopped, 60_000));
         assert!(!is_reported(Absent, 5_000) && !is_reported(Stopped, 30_000));
         assert!(!is_reported(Present, 600_000));

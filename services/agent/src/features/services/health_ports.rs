@@ -23,7 +23,7 @@ use tokio::sync::{oneshot, watch};
 use crate::runner::{Cause, Reconciler};
 
 /// The port on which kube-proxy reports the health of the node.
-const NODE_PORT: u16 = 10256;
+const NODE_HEALTH_PORT: u16 = 10256;
 /// How often to look for a starting kube-proxy while a Service's health-check port is open.
 /// kube-proxy opens those ports right after its first sync. If they are taken, it tries again only
 /// when a Service changes.
@@ -54,12 +54,13 @@ pub fn reconciler(health: &'static SharedHealth) -> Reconciler {
     let reconciler = Reconciler::new("answer load balancers' health checks", move |round| {
         let mut ports = Vec::new();
         if let Some(health) = &*health.borrow() {
-            ports.extend(health.checks.keys().copied().chain([NODE_PORT]));
+            ports.extend(health.checks.keys().copied().chain([NODE_HEALTH_PORT]));
         }
         if !ports.is_empty() && is_kube_proxy_listening() {
             ports.clear();
         }
-        // Without a timer, the rounds follow those of the Service table.
+        // If only the node's port is open, no timer is needed, because each round of the table's
+        // writer triggers a round here.
         round.interval = (ports.len() > 1).then_some(LOOK_EVERY);
         ports.sort_unstable();
         servers.retain(|port, _| ports.binary_search(port).is_ok());
@@ -98,7 +99,7 @@ async fn listen(port: u16, health: &'static SharedHealth) -> io::Result<oneshot:
             .and_then(|health| build(health, port));
         response.unwrap_or_else(|| StatusCode::SERVICE_UNAVAILABLE.into_response())
     };
-    let router = if port == NODE_PORT {
+    let router = if port == NODE_HEALTH_PORT {
         Router::new()
             .route(
                 "/healthz",

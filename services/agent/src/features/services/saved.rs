@@ -86,8 +86,12 @@ impl Saved {
         if let Err(reason) = &outcome
             && !self.has_warned
         {
-            warn!(%reason, file = %self.path.display(), "cannot save the Services, so after a reboot this node has outdated ones or none \
+            warn!(%reason, file = %self.path.display(), "cannot save the Services, so after a reboot this node has none \
                 until it reaches the servers; check the disk that holds --state-dir");
+        }
+        if outcome.is_err() {
+            // Delete the outdated file, or a restarted agent would overwrite the table with it.
+            self.remove();
         }
         self.has_warned = outcome.is_err();
     }

@@ -52,7 +52,7 @@ impl Handler for ServiceHandler {
     }
 
     fn is_expected(&self) -> bool {
-        self.0.services.is_expected()
+        self.0.services.expects_updates()
     }
 
     fn is_synced(update: &ServiceUpdate) -> bool {

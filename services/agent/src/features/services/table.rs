@@ -30,7 +30,7 @@ pub fn choose(parts: &'static Parts) -> Reconciler {
         let state = match observe(parts) {
             // An agent outside Kubernetes may run without nftables, or without the right to read
             // it.
-            Err(_) if !services.is_expected() => KubeProxy::Present,
+            Err(_) if !services.expects_updates() => KubeProxy::Present,
             observed => observed?,
         };
         observed.record(state, boot_time_ms());
@@ -40,8 +40,8 @@ pub fn choose(parts: &'static Parts) -> Reconciler {
         services
             .wants_table
             .send_if_modified(|wanted| wanted.replace(wants_table) != Some(wants_table));
-        let is_exposed = !wants_table && services.is_responsible && services.is_in_kubernetes();
-        round.problems = Vec::from_iter(observed.problem().filter(|_| is_exposed));
+        let may_report = services.is_responsible && services.is_in_kubernetes();
+        round.problems = Vec::from_iter(observed.problem(wants_table).filter(|_| may_report));
         let is_urgent = wants_table || services.kernel.is_some();
         round.interval = Some(if is_urgent {
             CHECK_INTERVAL
@@ -62,7 +62,7 @@ fn observe(parts: &Parts) -> Result<KubeProxy, Error> {
         KubeProxy::Absent
     } else if may_hand_over && !services::has_kube_proxy_synced(parts.host)? {
         KubeProxy::Starting
-    } else if !has_table && services.is_from_chart && !services::is_kube_proxy_running() {
+    } else if services.is_from_chart && !services::is_kube_proxy_running() {
         KubeProxy::Stopped
     } else {
         KubeProxy::Present
@@ -71,8 +71,8 @@ fn observe(parts: &Parts) -> Result<KubeProxy, Error> {
 
 /// Creates the reconciler that writes or removes the Service table.
 pub fn write(parts: &'static Parts) -> Reconciler {
-    // A table in the kernel shows that the saved Services are current. Loading them at once lets
-    // the agent reuse that table, and then write only what has changed.
+    // If the table exists, the saved Services usually match it. Loading them at once lets the
+    // agent reuse that table, and then write only what has changed.
     let wait = if parts.services.proxies().has_table {
         Duration::ZERO
     } else {
@@ -131,12 +131,16 @@ impl Writer {
         }
         let scope = self.parts.links.read(Node::service_scope);
         let written = services.write_table(table, scope);
+        let has_untranslated = table.has_untranslated();
         services
             .health
             .send_replace(Some(self.health(written.is_ok())));
         round.problems = Vec::from_iter(written.as_ref().err().map(write_problem));
         written?;
         round.problems.extend(self.find_unserved_pod());
+        round
+            .problems
+            .extend(has_untranslated.then(old_source_problem));
         if !services.proxies().has_table {
             info!("Berth replaces kube-proxy on this node, and translates all calls to Services");
             services.change_proxies(|proxies| proxies.has_table = true)?;
@@ -201,9 +205,15 @@ impl Writer {
     }
 }
 
+fn old_source_problem() -> Problem {
+    let message = "hosts outside the cluster reach no external IP or load balancer on this node, because the operator or the leader \
+        is too old to report source ranges; finish the upgrade";
+    Problem::new(Reason::ServicesNotTranslated, message.into())
+}
+
 fn write_problem(error: &Error) -> Problem {
     let message = format!(
-        "Services on this node are missing or outdated, because the agent {error}. Remove that cause, or run kube-proxy and set the \
+        "Services on this node are missing or outdated, because the agent {error}. Remove that cause, or start kube-proxy and then set the \
          Helm value network.replaceKubeProxy=off"
     );
     Problem::new(Reason::ServicesNotTranslated, message)

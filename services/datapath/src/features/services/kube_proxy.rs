@@ -59,17 +59,14 @@ pub fn has_kube_proxy_synced(host: &Host) -> Result<bool, Error> {
 
 /// Returns true if a program listens on kube-proxy's metrics port.
 pub fn is_kube_proxy_listening() -> bool {
-    has_listener(METRICS_PORT)
+    !tcp_sockets::list(LISTEN, Port::Local(METRICS_PORT)).is_empty()
 }
 
-/// Returns true if there is any sign of a running kube-proxy. The caller must not listen on
-/// kube-proxy's health port itself.
+/// Returns true if there is any sign of a running kube-proxy. A listener on its health port counts
+/// only if it does not belong to this process.
 pub fn is_kube_proxy_running() -> bool {
-    is_kube_proxy_listening() || has_listener(HEALTH_PORT) || has_process()
-}
-
-fn has_listener(port: u16) -> bool {
-    !tcp_sockets::list(LISTEN, Port::Local(port)).is_empty()
+    let health = || tcp_sockets::list(LISTEN, Port::Local(HEALTH_PORT));
+    is_kube_proxy_listening() || health().iter().any(|socket| !socket.is_own()) || has_process()
 }
 
 /// Returns true if a process named kube-proxy runs in this thread's network namespace. This finds a

@@ -62,6 +62,12 @@ impl NatTable {
         Self::exists().ok()?.then_some(line)
     }
 
+    /// Returns true if outside callers cannot reach some external address, because the operator or
+    /// a server is too old to report its source ranges.
+    pub fn has_untranslated(&self) -> bool {
+        self.contents.has_untranslated()
+    }
+
     /// Checks whether another program has flushed or deleted the table. If so, the next `write`
     /// restores it.
     pub fn verify(&mut self) {

@@ -10,8 +10,9 @@ use crate::kernel::netlink::{Attributes, find_number};
 
 /// The flag that makes a dump filter compare the protocol.
 const BY_PROTOCOL: u32 = 1 << 3;
-/// The size of the conntrack table that kube-proxy sets, for each processor and at least.
+/// The number of conntrack entries that kube-proxy allows for each processor.
 const ENTRIES_PER_PROCESSOR: usize = 32_768;
+/// The smallest conntrack table that kube-proxy sets.
 const ENTRIES_MIN: usize = 131_072;
 
 /// A tracked UDP flow.

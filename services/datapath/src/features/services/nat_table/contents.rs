@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
+
 use super::action::{Action, stable_hash};
 use super::entry::Entry;
 use super::hooks::{self, NatScope};
@@ -16,6 +18,9 @@ use crate::kernel::nftables::{Chain, Element, Key, Set, SetKind, Table, TableId,
 /// The set whose only element is a checksum of the whole table. A restarted agent compares it to
 /// find out whether the table already has the desired contents.
 pub const CHECKSUM: &str = "checksum";
+
+/// The prefix length of the largest IPv4 Service CIDR that Kubernetes allows.
+const SERVICE_PREFIX_MIN: u8 = 12;
 
 type SharedAddress = (AddressSet, IpAddr);
 
@@ -98,9 +103,32 @@ impl Contents {
         }
     }
 
+    /// Returns true if outside callers cannot reach some frontend, because its source ranges are
+    /// unknown.
+    pub fn has_untranslated(&self) -> bool {
+        self.chains.contains_key(&Action::Skip)
+    }
+
+    /// Returns the Service CIDRs among `networks`: the narrowest ones that contain a cluster IP. The
+    /// other networks may contain real hosts, so calls to their unknown addresses must pass.
+    fn find_service_cidrs(&self, networks: &[IpNet]) -> Vec<IpNet> {
+        let has_cluster_ip = |network: &&IpNet| {
+            let first = (AddressSet::ClusterIps, network.network());
+            let last = (AddressSet::ClusterIps, network.broadcast());
+            self.addresses.range(first..=last).next().is_some()
+        };
+        let candidates = Vec::from_iter(networks.iter().filter(has_cluster_ip).copied());
+        let is_narrowest = |network: &IpNet| {
+            let mut others = candidates.iter().filter(|other| *other != network);
+            network.prefix_len() >= SERVICE_PREFIX_MIN
+                && !others.any(|other| network.contains(other))
+        };
+        candidates.iter().copied().filter(is_narrowest).collect()
+    }
+
     /// Builds the table without the frontends' elements. Also returns the key of its checksum.
     pub fn table(&self, id: TableId, scope: &NatScope) -> (Table, Vec<u8>) {
-        let mut chains = hooks::chains(scope);
+        let mut chains = hooks::chains(scope, &self.find_service_cidrs(&scope.node_cidrs));
         // Include the release, because another one may write other rules for the same entries.
         let rules = Vec::from_iter(chains.iter().map(|chain| &chain.rules));
         let checksum = stable_hash((env!("CARGO_PKG_VERSION"), rules, self.entries_hash));
@@ -177,5 +205,32 @@ impl Contents {
             (true, false) => changes.delete_elements(table, &name, &element),
             _ => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: of the networks that pods reach through the node, only the Service CIDR has its
+    /// unknown addresses dropped. A network of real hosts, or one around that CIDR, does not.
+    #[test]
+    fn only_the_service_cidr_is_closed() {
+        let mut contents = Contents::default();
+        let cluster_ip = IpAddr::from([10, 96, 0, 1]);
+        contents
+            .addresses
+            .insert((AddressSet::ClusterIps, cluster_ip), 1);
+        let parse =
+            |texts: &[&str]| Vec::from_iter(texts.iter().flat_map(|text| text.parse::<IpNet>()));
+        let found = |texts: &[&str]| contents.find_service_cidrs(&parse(texts));
+        let all = [
+            "192.168.50.0/24",
+            "10.96.0.0/12",
+            "10.96.0.0/16",
+            "fd00::/64",
+        ];
+        assert_eq!(found(&all), parse(&["10.96.0.0/16"]));
+        assert_eq!(found(&["10.0.0.0/8"]), []);
     }
 }

@@ -15,6 +15,8 @@ use crate::pods::service_source::KUBE_PROXY_MARK;
 
 const DNAT_PRIORITY: i32 = -100;
 const SNAT_PRIORITY: i32 = 100;
+/// The conntrack status bit that is set for all packets of a connection except the first.
+const CONFIRMED: u32 = 0x08;
 /// The chain for calls from this node and its pods.
 const FROM_INSIDE: &str = "from_inside";
 /// The chain for new connections whose destination some NAT rule has translated.
@@ -25,12 +27,13 @@ const UNKNOWN_SERVICE: &str = "unknown_service";
 /// The networks that the Service table treats specially.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NatScope {
-    pub(crate) service_cidrs: Vec<IpNet>,
+    /// The networks that pods reach through the node. They include the Service CIDRs.
+    pub(crate) node_cidrs: Vec<IpNet>,
     /// The pod ranges of another CNI plugin. Its pods cannot be recognised by their interfaces.
     pub(crate) other_pods: Vec<IpNet>,
 }
 
-pub fn chains(scope: &NatScope) -> Vec<Chain> {
+pub fn chains(scope: &NatScope, service_cidrs: &[IpNet]) -> Vec<Chain> {
     let from_inside = || Step::Goto(FROM_INSIDE.into());
     let guards = || dispatch(Map::Guarded, Class::with_addresses());
     let arriving = [
@@ -60,13 +63,13 @@ pub fn chains(scope: &NatScope) -> Vec<Chain> {
             "arriving_after_nat",
             Hook::Prerouting,
             DNAT_PRIORITY + 1,
-            after_nat(scope),
+            after_nat(service_cidrs),
         ),
         Chain::filter(
             "own_after_nat",
             Hook::Output,
             DNAT_PRIORITY + 1,
-            after_nat(scope),
+            after_nat(service_cidrs),
         ),
         Chain::regular(FROM_INSIDE, lookups(&[Map::All])),
         Chain::regular(MASQUERADE_UNLESS_POD, masquerade_unless_pod),
@@ -124,17 +127,19 @@ fn is_local() -> Step {
     Field::DestinationType.is(&LOCAL.to_ne_bytes())
 }
 
-/// Builds the rules that see a new connection after all NAT chains, including other programs'.
-fn after_nat(scope: &NatScope) -> Vec<Rule> {
+/// Builds the rules that see a connection's first packet after all NAT chains, including other programs'.
+fn after_nat(service_cidrs: &[IpNet]) -> Vec<Rule> {
     let mut rules = vec![
         Rule::from([!Field::ConnectionState.has_any(NEW), Step::Accept]),
+        // Skip retransmissions, or they would restore a deleted affinity to a removed backend.
+        Rule::from([Field::ConnectionStatus.has_any(CONFIRMED), Step::Accept]),
         Rule::from([
             Field::ConnectionStatus.has_any(DNAT),
             Step::Goto(TRANSLATED.into()),
         ]),
     ];
     // Exclude local addresses. NodeLocal DNSCache and IPVS assign cluster IPs to the node.
-    rules.extend(scope.service_cidrs.iter().map(|cidr| {
+    rules.extend(service_cidrs.iter().map(|cidr| {
         Rule::from([
             Step::family(cidr.addr().is_ipv6()),
             Step::destination(*cidr),

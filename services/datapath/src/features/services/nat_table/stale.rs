@@ -58,8 +58,8 @@ impl Stale {
             return false;
         };
         if flow.reached == flow.dialed {
-            // The flow began before the frontend existed. But a flow that gets answers from a node
-            // port's number probably goes to another host, and must be left alone.
+            // The flow began before the frontend existed. But a node port is matched by its number
+            // alone. An answered flow to that number probably goes to another host, so keep it.
             return contents.get(frontend).is_some()
                 && !(frontend.is_node_port() && flow.is_answered);
         }
