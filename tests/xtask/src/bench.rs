@@ -193,6 +193,7 @@ impl Bench<'_> {
             | Part::Paths
             | Part::Policy
             | Part::Services
+            | Part::ServiceTable
             | Part::Memory
             | Part::Outside
             | Part::Egress => drills::run(self, &[name])?,

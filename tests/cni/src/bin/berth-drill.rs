@@ -43,8 +43,12 @@ enum Drill {
     },
     /// The agent under the chart's memory limit, with 10,000 Services and 150,000 routes
     Memory,
+    /// Only one part of `memory`: the agent that also replaces kube-proxy
+    TableMemory,
     /// 5,000 Services at the socket against nftables and iptables: a new connection, a changed endpoint, memory; and the real kube-proxy
     Services,
+    /// The table for Services against the real kube-proxy in both modes: a new connection, the first load, a changed endpoint
+    ServiceTable,
     /// An announced address, seen from behind a router: moves, the agent's restarts, and a peer that sends a million routes
     Outside {
         /// So many on the link, and with each of BIRD and FRR
@@ -100,7 +104,15 @@ fn main() -> ExitCode {
         Drill::Flows => report(json, &[speed::overlay::flows::measure()]),
         Drill::Policy => report(json, &[speed::policy::measure()]),
         Drill::PodStart { runs } => report(json, &[speed::policy::measure_pod_start(runs)]),
-        Drill::Memory => report(json, &[speed::memory::measure()]),
+        Drill::Memory => report(
+            json,
+            &[
+                speed::memory::measure(),
+                speed::memory::measure_with_table(),
+            ],
+        ),
+        Drill::TableMemory => report(json, &[speed::memory::measure_with_table()]),
+        Drill::ServiceTable => report(json, &[speed::overlay::service_table::measure()]),
         Drill::Services => report(
             json,
             &[

@@ -9,6 +9,7 @@ pub mod moves;
 pub mod outside;
 pub mod overlay;
 pub mod policy;
+mod processes;
 pub mod services;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -33,6 +34,9 @@ const PODS: usize = 30;
 const ROUNDS: usize = 101;
 const ROUND: Duration = Duration::from_millis(30);
 const NO_VXLAN: &str = "this kernel has no VXLAN";
+/// Without this option, a node that has no kube-proxy gets the table for Services, and its rules
+/// would be measured too.
+const NO_TABLE: &str = "--replace-kube-proxy=off";
 const BERTH: &str = "berth-cni";
 /// The packet rate of a pod on a shared ENI, to that of ptp's.
 const RATE_KEPT: f64 = 0.95;

@@ -40,6 +40,8 @@ pub enum Part {
     Policy,
     /// 5,000 Services at the socket, beside nftables and iptables; comes with paths, and needs root
     Services,
+    /// The table for Services, beside kube-proxy's modes iptables and nftables; needs root and kube-proxy
+    ServiceTable,
     /// The agent under its chart's memory limit, in the largest cluster; needs root
     Memory,
     /// An announced address, seen from behind a router; needs root, BIRD and FRR
@@ -54,7 +56,7 @@ pub enum Part {
     Quiet,
 }
 
-pub const ALL: [Part; 21] = [
+pub const ALL: [Part; 22] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -70,6 +72,7 @@ pub const ALL: [Part; 21] = [
     Part::Paths,
     Part::Policy,
     Part::Services,
+    Part::ServiceTable,
     Part::Memory,
     Part::Outside,
     Part::Egress,
@@ -157,6 +160,7 @@ impl Settings {
                         Part::Paths,
                         Part::Policy,
                         Part::Services,
+                        Part::ServiceTable,
                         Part::Memory,
                         Part::Outside,
                         Part::Egress,
@@ -321,7 +325,8 @@ impl Settings {
             Part::Paths => 130,
             Part::Policy => 90,
             Part::Services => 180,
-            Part::Memory => 90,
+            Part::ServiceTable => 180,
+            Part::Memory => 180,
             Part::Outside => 110,
             Part::Egress => 240,
             Part::Quiet => 300,
@@ -369,7 +374,7 @@ mod tests {
     #[test]
     fn quick_is_quick() {
         let quick = settings("--quick");
-        assert_eq!(quick.parts.len(), ALL.len() - 10);
+        assert_eq!(quick.parts.len(), ALL.len() - 11);
         assert!(quick.all_seconds() < 300, "{}", quick.all_seconds());
         assert!(settings("").all_seconds() > 600);
     }

@@ -19,7 +19,7 @@ const TITLE: &str = "One outgoing address";
 const MASQUERADED: &str = "masqueraded, without a claim";
 const ON_ANNOUNCER: &str = "from the announcer";
 const ELSEWHERE: &str = "from another node";
-const OPTIONS: [&str; 1] = ["--data-path=auto"];
+const OPTIONS: [&str; 2] = ["--data-path=auto", super::NO_TABLE];
 /// How long the nodes' blocks must stay the same before new connections are measured. Conntrack
 /// keeps a reset connection for ten seconds, so the number of ports in use is steady by then.
 const STEADY_FOR: Duration = Duration::from_secs(12);

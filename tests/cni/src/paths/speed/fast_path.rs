@@ -24,6 +24,10 @@ pub fn measure() -> Section {
     let mut worlds = [(); 4].map(|()| World::in_vpc(&[&*pool; 2]));
     let [v2, guarded, ..] = &mut worlds;
     v2.switch_data_path("v2");
+    // Only this cluster has an operator, so only its nodes could get the table for Services.
+    for node in &mut guarded.nodes {
+        node.agent.set_option("--replace-kube-proxy", "off");
+    }
     guarded.switch_data_path("v2");
     guarded.switch_policies("enforce");
     let _kubernetes = cluster(guarded, POLICIES);

@@ -14,6 +14,7 @@ use berth_proto::v1::*;
 use berth_testkit_core::measurement::Target::AtMost;
 use berth_testkit_core::measurement::{Row, Section};
 
+use super::processes::wait_until_idle;
 use crate::admin::{until, until_within};
 use crate::paths::kubernetes::{Kubernetes, endpoint};
 use crate::paths::node::Node;
@@ -25,6 +26,7 @@ use crate::site::cloud::ZONE;
 use limit::Limit;
 
 const TITLE: &str = "The agent's memory";
+const TABLE_TITLE: &str = "The agent's memory with the table for Services";
 const IDLE_TITLE: &str = "An idle agent";
 /// The chart's `agent.resources.requests.memory`.
 const REQUEST_MIB: f64 = 96.0;
@@ -56,7 +58,7 @@ const EVENTS: [Event; 4] = [
     }),
 ];
 
-/// Reads the cgroup's account after each event, once the agent has caught up.
+/// Measures an agent that has the Services only in eBPF.
 ///
 /// # Panics
 /// If the agent does not fit.
@@ -64,14 +66,46 @@ pub fn measure() -> Section {
     if !crate::virtual_machine::has_vxlan() {
         return Section::skipped(TITLE, super::NO_VXLAN);
     }
-    let limit = Limit::new(LIMIT_MIB);
+    Section::new(TITLE, rows_after_events(false)).note(
+        "One agent with DataPath V2 in a memory cgroup of 256 MiB. The cluster has 5,000 nodes, 150,000 routes, and 10,000 Services with \
+         a TCP port, a UDP port and 15 endpoints each.",
+    )
+}
+
+/// Measures an agent that also has the Services in its table. The cgroup has room beyond the
+/// chart's limit, so that the figures show by how much an agent misses it.
+pub fn measure_with_table() -> Section {
+    if !crate::virtual_machine::has_vxlan() {
+        return Section::skipped(TABLE_TITLE, super::NO_VXLAN);
+    }
+    Section::new(TABLE_TITLE, rows_after_events(true)).note(
+        "One agent with DataPath V2 that replaces kube-proxy, in a memory cgroup of its own. The cluster has 5,000 nodes, 150,000 \
+         routes, and 10,000 Services with a TCP port, a UDP port and 15 endpoints each. The target is the chart's limit.",
+    )
+}
+
+/// Reads the cgroup's account after each event, once the agent has caught up.
+fn rows_after_events(has_table: bool) -> Vec<Row> {
+    let limit_mib = if has_table { 4 * LIMIT_MIB } else { LIMIT_MIB };
+    let peak_max_mib = if has_table {
+        LIMIT_MIB as f64
+    } else {
+        PEAK_MAX_MIB
+    };
+    let limit = Limit::new(limit_mib);
     let mut world = World::overlay(1, Underlay::Ipv4, &["--pod-cidr", POD_CIDR]);
     confine_agent(&mut world, &limit, "v2");
+    world.nodes[0].agent.set_option(
+        "--replace-kube-proxy",
+        if has_table { "auto" } else { "off" },
+    );
     let kubernetes = cluster(&world);
     let mut rows = Vec::new();
     for ((after, happen), number) in EVENTS.into_iter().zip(SERVICES + 1..) {
         happen(&mut world);
         catch_up(&world, &kubernetes, &limit, number);
+        // The eBPF maps and the table are not filled at the same moment.
+        wait_until_idle(world.nodes[0].agent.process_id());
         eprintln!("  caught up after {after}");
         let values = [limit.kernel_mib(), limit.heap_mib(), limit.peak_mib()];
         let row = Row::new(
@@ -80,18 +114,18 @@ pub fn measure() -> Section {
             ["kernel", "heap", PEAK],
             values,
         );
-        rows.push(row.target_of(PEAK, AtMost(PEAK_MAX_MIB)));
+        rows.push(row.target_of(PEAK, AtMost(peak_max_mib)));
     }
     let shown = world.nodes[0].inspect();
     let frontends = shown.matches(&format!(":{SERVICE_PORT} -> ")).count();
+    assert_eq!(shown.contains("Service table:"), has_table);
+    // Beside the table, the maps have only the TCP ports.
+    let ports = if has_table { 1 } else { 2 };
     assert!(
-        frontends >= 2 * usize::from(SERVICES),
+        frontends >= ports * usize::from(SERVICES),
         "the maps have only {frontends} frontends"
     );
-    Section::new(TITLE, rows).note(
-        "One agent with DataPath V2 in a memory cgroup of 256 MiB. The cluster has 5,000 nodes, 150,000 routes, and 10,000 Services with \
-         a TCP port, a UDP port and 15 endpoints each.",
-    )
+    rows
 }
 
 /// An agent with the chart's defaults beside kube-proxy, once its maps have a pod and a Service.
@@ -171,7 +205,7 @@ fn catch_up(world: &World, kubernetes: &Kubernetes, limit: &Limit, number: u16) 
         || {
             assert!(
                 !limit.has_killed(),
-                "the agent needs more than {LIMIT_MIB} MiB"
+                "the agent was killed at its memory limit"
             );
             let called = node.namespace.inside(|| caller.output());
             called.expect("a shell").status.success()

@@ -4,6 +4,7 @@ mod case;
 pub mod flows;
 pub mod many_services;
 mod pair;
+pub mod service_table;
 
 use berth_testkit_core::measurement::Target::{self, AtMost};
 use berth_testkit_core::measurement::{Row, Section};

@@ -113,7 +113,8 @@ pub fn measure_pod_start(runs: usize) -> Section {
 
 /// With policies, and without.
 fn clusters() -> ([World; 2], Vec<Kubernetes>) {
-    let mut worlds = [(); 2].map(|()| World::overlay(REAL_NODES as u8, Underlay::Ipv4, &[]));
+    let mut worlds =
+        [(); 2].map(|()| World::overlay(REAL_NODES as u8, Underlay::Ipv4, &[super::NO_TABLE]));
     worlds[0].switch_policies("enforce");
     let sources = [POLICIES, 0].into_iter().zip(&worlds);
     let sources = Vec::from_iter(sources.map(|(policies, world)| cluster(world, policies)));
