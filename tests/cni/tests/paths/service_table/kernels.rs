@@ -10,7 +10,12 @@ use super::calls::assert_refused;
 use super::{Exposed, apply, ask_by_both, lift_icmp_limits, until_answered};
 
 /// The modules that only the table needs. The virtual machine starts without them.
-pub const MODULES: [&str; 2] = ["nft_numgen", "nft_reject_inet"];
+pub const MODULES: [&str; 4] = [
+    "nft_numgen",
+    "nft_reject_inet",
+    "nft_reject_ipv4",
+    "nft_reject_ipv6",
+];
 
 /// Asserts that this kernel runs each kind of rule in the table: a choice among backends, affinity,
 /// node ports, hairpins and refusals.
