@@ -14,7 +14,7 @@ const TITLE: &str = "The table for Services, compared with kube-proxy";
 /// The name and the number of Services of each cluster.
 const SIZES: [(&str, u16); 2] = [("10 Services", 10), ("5,000 Services", 5_000)];
 const LOADS: usize = 3;
-const CHANGES: usize = 20;
+const CHANGES: usize = 10;
 const CONNECTION_TARGET: Target = AtMost(1.05);
 const PROCESSOR_TARGET: Target = AtMost(0.2);
 
@@ -40,10 +40,12 @@ pub fn measure() -> Section {
             change_ms,
             target,
         ));
-        rows.push(processor_row(
-            &format!("an idle second, {size}"),
+        let names = Translator::ALL.map(Translator::name);
+        rows.push(Row::new(
+            format!("an idle second, {size}"),
+            "ms",
+            names,
             site.idle_ms(),
-            None,
         ));
         eprintln!("  loaded and changed {size}");
     }
@@ -72,8 +74,8 @@ pub fn measure() -> Section {
     Section::new(TITLE, rows).note(
         "Processor time, over IPv4. Each case is one node of the overlay, with the default data path unless it says V1. A \
          connection's figure covers both ends, and is the median of alternating rounds. A first load runs from the process's start on \
-         a node without rules until the process is idle, and is the median of three alternating rounds. A change is the mean of 20 \
-         that all nodes get at the same time, about one a second. Both include kernel time and child processes. Ratios are to kube-proxy's better mode.",
+         a node without rules until the process is idle, and is the median of three alternating rounds. A change is the mean of ten \
+         that all nodes get at the same time, and includes the idle time between them. Both include kernel time and child processes. Ratios are to kube-proxy's better mode.",
     )
 }
 
