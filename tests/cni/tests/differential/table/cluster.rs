@@ -121,9 +121,11 @@ impl Cluster {
             world.join_overlay(machine(&world.outside, number), &options);
         }
         let kubernetes = Kubernetes::start(&world, Vec::new());
-        let cluster = Self::new(world, Translator::Table(Box::new(kubernetes)));
+        let mut cluster = Self::new(world, Translator::Table(Box::new(kubernetes)));
         cluster.hosts.world.nodes[1].wait_for_fast_path();
-        // These arrive separately from the Services, so the markers say nothing about them.
+        // A node recognises a Service CIDR by a cluster IP in it. The ranges arrive separately from
+        // the Services, so the marker does not show that they are there.
+        cluster.apply(&[], None);
         for node in &cluster.hosts.world.nodes {
             wait_for("the table has the Service CIDRs", || {
                 node.list_table("berth-nat-bypass")

@@ -15,8 +15,8 @@ use crate::pods::service_source::KUBE_PROXY_MARK;
 pub const MASQUERADE_UNLESS_POD: &str = "masquerade_unless_pod";
 /// The chain that refuses a call at once.
 pub const REFUSE: &str = "refuse";
-/// A *slot* is a backend's number in the map of backends. This is the first slot of the backends for
-/// callers outside the cluster. The slots for other callers start at 0, and never reach it.
+/// A *slot* is a backend's number in the map of backends. This is the first slot of the backends
+/// for callers outside the cluster. The slots for other callers start at 0, and never reach it.
 pub const FIRST_LOCAL_SLOT: u32 = 0x1000_0000;
 
 /// Describes what one chain does with the first packet of a call.

@@ -109,8 +109,8 @@ impl Contents {
         self.chains.contains_key(&Action::Skip)
     }
 
-    /// Returns the Service CIDRs among `networks`: the narrowest ones that contain a cluster IP. The
-    /// other networks may contain real hosts, so calls to their unknown addresses must pass.
+    /// Returns the Service CIDRs among `networks`: the narrowest ones that contain a cluster IP.
+    /// The other networks may contain real hosts, so calls to their unknown addresses must pass.
     fn find_service_cidrs(&self, networks: &[IpNet]) -> Vec<IpNet> {
         let has_cluster_ip = |network: &&IpNet| {
             let first = (AddressSet::ClusterIps, network.network());

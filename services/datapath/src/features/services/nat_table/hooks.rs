@@ -127,7 +127,8 @@ fn is_local() -> Step {
     Field::DestinationType.is(&LOCAL.to_ne_bytes())
 }
 
-/// Builds the rules that see a connection's first packet after all NAT chains, including other programs'.
+/// Builds the rules that see a connection's first packet after all NAT chains, including other
+/// programs'.
 fn after_nat(service_cidrs: &[IpNet]) -> Vec<Rule> {
     let mut rules = vec![
         Rule::from([!Field::ConnectionState.has_any(NEW), Step::Accept]),
