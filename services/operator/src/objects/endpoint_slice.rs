@@ -1,4 +1,4 @@
-//! Converts EndpointSlices into reports for Berth's eBPF data path (DataPath V2). A slice that
+//! Converts EndpointSlices into reports for the nodes that translate Services. A slice that
 //! kube-proxy would skip is reported as deleted.
 
 use berth_proto::v1::facts_report::Report;
@@ -6,11 +6,10 @@ use berth_proto::v1::{EndpointSliceFact, NamedPort, ServiceEndpoint};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort};
 use serde::Deserialize;
 
-use super::service::PROXY_NAME;
+use super::service::{HEADLESS, PROXY_NAME};
 use super::{Metadata, Name, Object, protocol};
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
-const HEADLESS: &str = "service.kubernetes.io/headless";
 
 /// The fields that Berth uses from a `discovery.k8s.io/v1` EndpointSlice.
 #[derive(Clone, Debug, Deserialize)]

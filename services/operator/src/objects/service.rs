@@ -12,6 +12,8 @@ use super::{Metadata, Name, Object, protocol};
 /// The label on a Service and its EndpointSlices that assigns them to a proxy other than
 /// kube-proxy.
 pub(super) const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
+/// The label that makes kube-proxy skip a Service or an EndpointSlice, even one with a cluster IP.
+pub(super) const HEADLESS: &str = "service.kubernetes.io/headless";
 /// Kubernetes' default timeout for `ClientIP` session affinity, which is three hours.
 const AFFINITY_SECONDS: u32 = 10_800;
 
@@ -99,7 +101,8 @@ impl Object for Service {
         let metadata = self.metadata;
         let spec = self.spec;
         let has_address = spec.cluster_ips.first().is_some_and(|ip| ip != "None");
-        if !has_address || metadata.labels.contains_key(PROXY_NAME) {
+        let labels = &metadata.labels;
+        if !has_address || labels.contains_key(PROXY_NAME) || labels.contains_key(HEADLESS) {
             return Self::gone(metadata.key(), metadata.uid);
         }
         // Skip load balancers with the IP mode `Proxy`. They do more than forward packets, so

@@ -21,6 +21,8 @@ spec:
 ---
 {apiVersion: v1, kind: Service, metadata: {name: skipped-headless}, spec: {clusterIP: None}}
 ---
+{apiVersion: v1, kind: Service, metadata: {name: skipped-label, labels: {service.kubernetes.io/headless: ''}}, spec: {ports: [{port: 1}]}}
+---
 {apiVersion: v1, kind: Service, metadata: {name: skipped-name}, spec: {type: ExternalName, externalName: example.org}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: skipped-proxy, labels: {service.kubernetes.io/service-proxy-name: other}}, spec: {ports: [{port: 1}]}}
