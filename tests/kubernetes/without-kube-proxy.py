@@ -56,7 +56,7 @@ def exchange(own: socket.socket, url: SplitResult) -> None:
     request, expected = (b"GET /healthz HTTP/1.0\r\n\r\n", b" 200 ") if url.scheme == "http" else (b"hello", b"hello")
     own.sendall(request)
     if expected not in (answer := own.recv(1024)):
-        raise OSError(f"the answer was {answer[:40]}")
+        raise OSError(f"the answer was {answer[:40]!r}")
 
 
 def call(text: str) -> None:
