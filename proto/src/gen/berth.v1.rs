@@ -381,7 +381,9 @@ pub struct AllocateRequest {
     pub link: ::core::option::Option<::prost::alloc::boxed::Box<LinkOptions>>,
     /// Subnets and ranges from the network's configuration. Absent = it has none.
     #[prost(message, optional, boxed, tag = "210")]
-    pub definition: ::core::option::Option<::prost::alloc::boxed::Box<NetworkDefinition>>,
+    pub definition: ::core::option::Option<
+        ::prost::alloc::boxed::Box<NetworkDefinition>,
+    >,
     /// For a node without an agent that used host-local before. Absent = no leases are reported.
     #[prost(message, optional, tag = "300")]
     pub host_local: ::core::option::Option<HostLocalLeases>,
@@ -574,8 +576,10 @@ pub struct AllocateAllResponse {
 pub struct PodAnnotations {
     /// Those that begin with "berth.io/", and those of other programs that Berth reads.
     #[prost(map = "string, string", tag = "1")]
-    pub own:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub own: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -841,11 +845,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::AllocateResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Allocator/Allocate",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Allocator/Allocate",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The ADDs of several interfaces of one pod: all of them get addresses, or none does. A pod's first Allocate does the same if the
@@ -856,11 +860,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::AllocateAllResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Allocator/AllocateAll",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Allocator/AllocateAll",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// CNI DEL. It succeeds for an unknown attachment too. If nothing has exactly this key, it releases what the same container and
@@ -871,11 +875,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::ReleaseResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Allocator/Release",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Allocator/Release",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// CNI CHECK. It succeeds if all of the attachment's addresses are listed, and no listed one is another attachment's. Otherwise it
@@ -886,11 +890,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::CheckResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Allocator/Check",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Allocator/Check",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// CNI GC. Releases this node's attachments of this network that are not listed as valid.
@@ -900,11 +904,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::CollectResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Allocator/Collect",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Allocator/Collect",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// CNI STATUS. Says whether the node is registered and has a vSwitch with addresses left.
@@ -914,11 +918,11 @@ pub mod allocator_client {
         ) -> rpc::Reply<super::StatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Allocator/Status",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Allocator/Status",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -986,84 +990,120 @@ pub mod allocator_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Allocator/Allocate" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .allocate(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Allocator/AllocateAll" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .allocate_all(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Allocator/Release" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .release(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Allocator/Check" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .check(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Allocator/Collect" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .collect(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Allocator/Status" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .status(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Allocator/Allocate" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .allocate(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Allocator/AllocateAll" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .allocate_all(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Allocator/Release" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .release(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Allocator/Check" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .check(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Allocator/Collect" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .collect(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Allocator/Status" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .status(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -1397,8 +1437,9 @@ pub mod network_client {
             request: impl tonic::IntoRequest<super::WatchNetworkRequest>,
         ) -> rpc::Reply<tonic::Streaming<super::NetworkUpdate>> {
             rpc::ready(&mut self.0).await?;
-            let path =
-                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Network/Watch");
+            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
+                "/berth.v1.Network/Watch",
+            );
             self.0
                 .server_streaming(
                     request.into_request(),
@@ -1414,7 +1455,9 @@ pub mod network_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Network: Send + Sync + 'static {
-        type WatchStream: tokio_stream::Stream<Item = Result<super::NetworkUpdate, tonic::Status>>
+        type WatchStream: tokio_stream::Stream<
+                Item = Result<super::NetworkUpdate, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn watch(
@@ -1455,16 +1498,22 @@ pub mod network_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Network/Watch" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.watch(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
+                "/berth.v1.Network/Watch" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.watch(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -2175,11 +2224,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::OpenSessionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Sessions/Open",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Sessions/Open",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Keeps it alive. Answered only after the leader has asked a quorum, later than it received this, whether it still leads: the
@@ -2190,11 +2239,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::RenewSessionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Sessions/Renew",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Sessions/Renew",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Says what the agent gave to a sandbox by itself, while no leader answered. The sandbox has it, so what the servers had bound for the same
@@ -2205,11 +2254,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::ReportBindResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Sessions/ReportBind",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Sessions/ReportBind",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Says what the node does for egress claims, and returns what it should do: as soon as that differs, or after five seconds.
@@ -2219,11 +2268,11 @@ pub mod sessions_client {
         ) -> rpc::Reply<super::NodeEgress> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Sessions/SyncEgress",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Sessions/SyncEgress",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -2283,58 +2332,82 @@ pub mod sessions_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Sessions/Open" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .open(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Sessions/Renew" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .renew(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Sessions/ReportBind" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .report_bind(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Sessions/SyncEgress" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .sync_egress(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Sessions/Open" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .open(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Sessions/Renew" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .renew(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Sessions/ReportBind" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .report_bind(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Sessions/SyncEgress" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .sync_egress(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -2346,10 +2419,7 @@ pub struct FactsReport {
     /// Grows with every message of one epoch.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    #[prost(
-        oneof = "facts_report::Report",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 200, 201"
-    )]
+    #[prost(oneof = "facts_report::Report", tags = "2, 3, 4, 5, 6, 7, 8, 9, 200, 201")]
     pub report: ::core::option::Option<facts_report::Report>,
 }
 /// Nested message and enum types in `FactsReport`.
@@ -2437,8 +2507,10 @@ pub struct NodeFact {
     #[prost(string, tag = "2")]
     pub uid: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "3")]
-    pub labels:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(bool, tag = "4")]
     pub gone: bool,
     /// It bears the taint node.kubernetes.io/out-of-service: its pods are gone by an administrator's word.
@@ -2481,14 +2553,18 @@ pub struct PodFact {
     #[prost(string, tag = "4")]
     pub node: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "5")]
-    pub labels:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// "berth.io/static-address": "never" | "delete" | "ttl=10m" makes a claim at the first ADD.
     /// "berth.io/other-zone": "new-address" lets its claim have another address where the pod is, if that is another zone.
     /// "berth.io/vswitch": the vSwitch's name.
     #[prost(map = "string, string", tag = "6")]
-    pub annotations:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub annotations: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// "StatefulSet/web"; empty for a bare pod.
     #[prost(string, tag = "7")]
     pub owner: ::prost::alloc::string::String,
@@ -2509,8 +2585,10 @@ pub struct PodFact {
     pub socket_opt_out: ::prost::alloc::string::String,
     /// By interface: the IPAMClaim that the pod's annotation k8s.v1.cni.cncf.io/networks names for it.
     #[prost(map = "string, string", tag = "220")]
-    pub ipam_claims:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub ipam_claims: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// Absent = the source does not report addresses.
     #[prost(message, optional, tag = "300")]
     pub addresses: ::core::option::Option<PodAddresses>,
@@ -2560,8 +2638,10 @@ pub struct NamespaceFact {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "2")]
-    pub labels:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(bool, tag = "3")]
     pub gone: bool,
 }
@@ -2598,16 +2678,22 @@ pub struct WorkloadFact {
     pub owner: ::prost::alloc::string::String,
     /// Pod annotations of Berth's that the workload has itself, and its pod template lacks.
     #[prost(map = "string, string", tag = "661")]
-    pub misplaced_annotations:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub misplaced_annotations: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// The labels of its pod template.
     #[prost(map = "string, string", tag = "662")]
-    pub pod_labels:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub pod_labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// The annotations of its pod template that Berth reads on pods.
     #[prost(map = "string, string", tag = "835")]
-    pub pod_annotations:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub pod_annotations: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// Set for one of Berth's own objects, such as "IPClaim/db-0", also when it is gone.
     #[prost(message, optional, tag = "620")]
     pub declared: ::core::option::Option<DeclaredFact>,
@@ -2687,8 +2773,10 @@ pub struct BesideFact {
     pub encryption: ::prost::alloc::string::String,
     /// The addresses that Calico has detected on a sample of the nodes, such as "198.51.100.10/24", each with its node's name.
     #[prost(map = "string, string", tag = "7")]
-    pub calico_addresses:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub calico_addresses: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// How far one of Berth's own objects is applied, and which pods it concerns.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -3070,8 +3158,9 @@ pub mod facts_client {
             request: impl tonic::IntoStreamingRequest<Message = super::FactsReport>,
         ) -> rpc::Reply<tonic::Streaming<super::FactsAck>> {
             rpc::ready(&mut self.0).await?;
-            let path =
-                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Facts/Report");
+            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
+                "/berth.v1.Facts/Report",
+            );
             self.0
                 .streaming(
                     request.into_streaming_request(),
@@ -3087,7 +3176,9 @@ pub mod facts_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Facts: Send + Sync + 'static {
-        type ReportStream: tokio_stream::Stream<Item = Result<super::FactsAck, tonic::Status>>
+        type ReportStream: tokio_stream::Stream<
+                Item = Result<super::FactsAck, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn report(
@@ -3128,16 +3219,22 @@ pub mod facts_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Facts/Report" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.report(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .streaming(handler, request)
-                        .await)
-                }),
+                "/berth.v1.Facts/Report" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.report(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -3534,11 +3631,11 @@ pub mod network_policies_client {
         ) -> rpc::Reply<super::PolicyReportResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.NetworkPolicies/Report",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.NetworkPolicies/Report",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Whether the policies allow a connection, and why.
@@ -3548,11 +3645,11 @@ pub mod network_policies_client {
         ) -> rpc::Reply<super::TraceResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.NetworkPolicies/Trace",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.NetworkPolicies/Trace",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Recently denied connections, newest first. They live in the leader's memory.
@@ -3562,11 +3659,11 @@ pub mod network_policies_client {
         ) -> rpc::Reply<super::ListDenialsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.NetworkPolicies/ListDenials",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.NetworkPolicies/ListDenials",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -3576,7 +3673,9 @@ pub mod network_policies_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait NetworkPolicies: Send + Sync + 'static {
-        type WatchStream: tokio_stream::Stream<Item = Result<super::PolicyUpdate, tonic::Status>>
+        type WatchStream: tokio_stream::Stream<
+                Item = Result<super::PolicyUpdate, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn watch(
@@ -3619,7 +3718,8 @@ pub mod network_policies_server {
     impl<T> tonic::server::NamedService for NetworkPoliciesServer<T> {
         const NAME: &'static str = "berth.v1.NetworkPolicies";
     }
-    impl<T: NetworkPolicies> Service<http::Request<tonic::body::Body>> for NetworkPoliciesServer<T> {
+    impl<T: NetworkPolicies> Service<http::Request<tonic::body::Body>>
+    for NetworkPoliciesServer<T> {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = rpc::HttpFuture;
@@ -3629,55 +3729,79 @@ pub mod network_policies_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.NetworkPolicies/Watch" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.watch(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
-                "/berth.v1.NetworkPolicies/Report" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .report(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.NetworkPolicies/Trace" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .trace(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.NetworkPolicies/ListDenials" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_denials(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.NetworkPolicies/Watch" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.watch(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
+                "/berth.v1.NetworkPolicies/Report" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .report(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.NetworkPolicies/Trace" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .trace(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.NetworkPolicies/ListDenials" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_denials(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -3773,8 +3897,9 @@ pub mod services_client {
             request: impl tonic::IntoRequest<super::WatchServicesRequest>,
         ) -> rpc::Reply<tonic::Streaming<super::ServiceUpdate>> {
             rpc::ready(&mut self.0).await?;
-            let path =
-                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Services/Watch");
+            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
+                "/berth.v1.Services/Watch",
+            );
             self.0
                 .server_streaming(
                     request.into_request(),
@@ -3790,7 +3915,9 @@ pub mod services_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Services: Send + Sync + 'static {
-        type WatchStream: tokio_stream::Stream<Item = Result<super::ServiceUpdate, tonic::Status>>
+        type WatchStream: tokio_stream::Stream<
+                Item = Result<super::ServiceUpdate, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn watch(
@@ -3831,16 +3958,22 @@ pub mod services_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Services/Watch" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.watch(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
+                "/berth.v1.Services/Watch" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.watch(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -4570,11 +4703,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::ListFlowsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Flows/ListFlows",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Flows/ListFlows",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Who may have been behind a node's address in a line of a log: the node, or a pod that it masqueraded.
@@ -4584,11 +4717,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::ListCallersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Flows/ListCallers",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Flows/ListCallers",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The leader's questions to an agent that records flows.
@@ -4597,8 +4730,9 @@ pub mod flows_client {
             request: impl tonic::IntoRequest<super::WatchFlowQueriesRequest>,
         ) -> rpc::Reply<tonic::Streaming<super::FlowQuery>> {
             rpc::ready(&mut self.0).await?;
-            let path =
-                tonic::codegen::http::uri::PathAndQuery::from_static("/berth.v1.Flows/Watch");
+            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
+                "/berth.v1.Flows/Watch",
+            );
             self.0
                 .server_streaming(
                     request.into_request(),
@@ -4614,11 +4748,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::FlowAnswerResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Flows/Answer",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Flows/Answer",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The calling node's own flows with their names, which its agent writes as JSON lines.
@@ -4628,11 +4762,11 @@ pub mod flows_client {
         ) -> rpc::Reply<super::ExportFlowsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Flows/Export",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Flows/Export",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -4650,7 +4784,9 @@ pub mod flows_server {
             &self,
             request: tonic::Request<super::ListCallersRequest>,
         ) -> rpc::Reply<super::ListCallersResponse>;
-        type WatchStream: tokio_stream::Stream<Item = Result<super::FlowQuery, tonic::Status>>
+        type WatchStream: tokio_stream::Stream<
+                Item = Result<super::FlowQuery, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn watch(
@@ -4699,68 +4835,98 @@ pub mod flows_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Flows/ListFlows" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_flows(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Flows/ListCallers" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_callers(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Flows/Watch" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.watch(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
-                "/berth.v1.Flows/Answer" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .answer(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Flows/Export" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .export(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Flows/ListFlows" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_flows(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Flows/ListCallers" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_callers(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Flows/Watch" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.watch(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
+                "/berth.v1.Flows/Answer" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .answer(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Flows/Export" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .export(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -5082,8 +5248,10 @@ pub struct VSwitch {
     #[prost(message, repeated, tag = "143")]
     pub gateways_taken: ::prost::alloc::vec::Vec<GatewayTaken>,
     #[prost(map = "string, string", tag = "170")]
-    pub tags:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub tags: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// Their addresses are counted as excluded, but are not among `exclusions`.
     #[prost(message, repeated, tag = "171")]
     pub reservations: ::prost::alloc::vec::Vec<Reservation>,
@@ -5325,8 +5493,10 @@ pub struct SetNodePoolRequest {
     pub blocked_enis: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// What ENIs have to be tagged with: new ones get it, any other without it is left alone: tag those that are there first.
     #[prost(map = "string, string", tag = "11")]
-    pub eni_tags:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub eni_tags: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// A new node gets so many addresses once, bound ones included; more than max_idle may be.
     #[prost(uint32, tag = "12")]
     pub warm_up: u32,
@@ -5412,8 +5582,10 @@ pub struct NodePool {
     #[prost(uint64, tag = "14")]
     pub revision: u64,
     #[prost(map = "string, string", tag = "15")]
-    pub eni_tags:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub eni_tags: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(uint32, tag = "16")]
     pub warm_up: u32,
     #[prost(uint64, tag = "17")]
@@ -6550,11 +6722,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/CreateVSwitch",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/CreateVSwitch",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn delete_v_switch(
@@ -6563,11 +6735,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/DeleteVSwitch",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/DeleteVSwitch",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn get_v_switch(
@@ -6576,11 +6748,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/GetVSwitch",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/GetVSwitch",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_v_switches(
@@ -6589,11 +6761,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListVSwitchesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListVSwitches",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListVSwitches",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Makes a BGP peer, or replaces a known one.
@@ -6603,11 +6775,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::BgpPeer> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/SetBgpPeer",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/SetBgpPeer",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn delete_bgp_peer(
@@ -6616,11 +6788,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/DeleteBgpPeer",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/DeleteBgpPeer",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_bgp_peers(
@@ -6629,11 +6801,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListBgpPeersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListBgpPeers",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListBgpPeers",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Registers a node, or changes a known one. It needs an administrator's or the operator's certificate.
@@ -6643,11 +6815,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Node> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/RegisterNode",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/RegisterNode",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn remove_node(
@@ -6656,11 +6828,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/RemoveNode",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/RemoveNode",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn get_node(
@@ -6669,11 +6841,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Node> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/GetNode",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/GetNode",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_nodes(
@@ -6682,11 +6854,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListNodesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListNodes",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListNodes",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Other CIDRs, exclusions or rest of a known vSwitch; refused while it would take an address from somebody.
@@ -6696,11 +6868,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/SetVSwitch",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/SetVSwitch",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Makes a pool of nodes whose pods take addresses of ENIs, or changes all of a known one. Its mode stays while it has nodes.
@@ -6710,11 +6882,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::NodePool> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/SetNodePool",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/SetNodePool",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn delete_node_pool(
@@ -6723,11 +6895,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/DeleteNodePool",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/DeleteNodePool",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn get_node_pool(
@@ -6736,11 +6908,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::NodePool> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/GetNodePool",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/GetNodePool",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_node_pools(
@@ -6749,11 +6921,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListNodePoolsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListNodePools",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListNodePools",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The ENIs that Berth has made, and the cloud calls that are under way for them.
@@ -6763,11 +6935,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListEnisResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListEnis",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListEnis",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_jobs(
@@ -6776,11 +6948,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListJobsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListJobs",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListJobs",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Records an ENI that CompareCloud lists as "orphan" or "unowned", or the "extra" addresses of a known one, as the cloud shows it now.
@@ -6790,11 +6962,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Eni> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/AdoptEni",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/AdoptEni",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Deletes a detached ENI that CompareCloud lists as "orphan" or "unowned". Refused while a pod or claim has one of its addresses.
@@ -6804,11 +6976,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/DeleteEni",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/DeleteEni",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What the leader asks of the cloud at the moment, and what it has asked since it began to lead.
@@ -6818,11 +6990,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::CloudStatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/CloudStatus",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/CloudStatus",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What the cloud has and the ledger has not, or the other way round, by the leader's last look, which it takes once a minute.
@@ -6832,11 +7004,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::CompareCloudResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/CompareCloud",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/CompareCloud",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Begins to delete all ENIs, and keeps pools from creating new ones. Refused while pods use ENIs. ListEnis shows what is left.
@@ -6846,11 +7018,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ReleaseCloudResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ReleaseCloud",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ReleaseCloud",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn create_claim(
@@ -6859,11 +7031,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/CreateClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/CreateClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Ends the claim; its address cools and goes back. Refused while a live holder has it, unless `override_holder`.
@@ -6873,11 +7045,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/DeleteClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/DeleteClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn get_claim(
@@ -6886,11 +7058,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/GetClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/GetClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_claims(
@@ -6899,11 +7071,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListClaimsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListClaims",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListClaims",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// An audited word that the sandbox which has a claim's addresses is gone: the claim stays, and its next pod gets them at once.
@@ -6913,11 +7085,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ReleaseClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ReleaseClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The sessions of the nodes' agents, and how long ago the leader heard of each.
@@ -6927,11 +7099,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListSessionsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListSessions",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListSessions",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_allocations(
@@ -6940,11 +7112,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListAllocationsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListAllocations",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListAllocations",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The word that a pod's sandboxes are gone: what they had is free. Refused where somebody says that they live, unless it is forced.
@@ -6954,11 +7126,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ReleaseAllocationsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ReleaseAllocations",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ReleaseAllocations",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What is known of one pod: its allocations, claim, facts, and why it waits if it does.
@@ -6968,11 +7140,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ExplainPodResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ExplainPod",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ExplainPod",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Event groups that match, oldest first, in pages.
@@ -6982,11 +7154,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListHistoryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListHistory",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListHistory",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Who holds, or held at a moment, this address.
@@ -6996,11 +7168,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::WhoHasResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/WhoHas",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/WhoHas",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Event groups from a revision on, then as they come.
@@ -7026,11 +7198,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ClusterStatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ClusterStatus",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ClusterStatus",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn transfer_leadership(
@@ -7039,11 +7211,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::TransferLeadershipResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/TransferLeadership",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/TransferLeadership",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Who takes part, linearizable: what ClusterStatus says is one replica's view.
@@ -7053,11 +7225,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ListMembersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ListMembers",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ListMembers",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A learner that has caught up gets its vote; a member that it replaces leaves in the same step.
@@ -7067,11 +7239,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ChangeMemberResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/PromoteMember",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/PromoteMember",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A member leaves for good. A leader that is to leave hands over first, and the call is to be repeated at the next one.
@@ -7081,11 +7253,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ChangeMemberResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/RemoveMember",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/RemoveMember",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Raises the cluster version now, without the hold-off. Refused while a member cannot apply it, and below the one there is.
@@ -7095,11 +7267,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::SetClusterVersionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/SetClusterVersion",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/SetClusterVersion",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A digest of the whole ledger at the applied revision of the replica asked, for comparing replicas.
@@ -7109,11 +7281,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::LedgerDigestResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/LedgerDigest",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/LedgerDigest",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What a node of an instance type has room for, and why it may not join if it may not.
@@ -7123,11 +7295,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::CapacityResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/Capacity",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/Capacity",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What in an address plan does not go together, before anything is made of it.
@@ -7137,11 +7309,11 @@ pub mod admin_client {
         ) -> rpc::Reply<super::ValidatePlanResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Admin/ValidatePlan",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Admin/ValidatePlan",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -7287,7 +7459,9 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::WhoHasRequest>,
         ) -> rpc::Reply<super::WhoHasResponse>;
-        type WatchHistoryStream: tokio_stream::Stream<Item = Result<super::EventGroup, tonic::Status>>
+        type WatchHistoryStream: tokio_stream::Stream<
+                Item = Result<super::EventGroup, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn watch_history(
@@ -7364,575 +7538,841 @@ pub mod admin_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Admin/CreateVSwitch" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .create_v_switch(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/DeleteVSwitch" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_v_switch(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/GetVSwitch" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_v_switch(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListVSwitches" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_v_switches(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/SetBgpPeer" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_bgp_peer(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/DeleteBgpPeer" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_bgp_peer(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListBgpPeers" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_bgp_peers(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/RegisterNode" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .register_node(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/RemoveNode" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .remove_node(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/GetNode" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_node(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListNodes" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_nodes(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/SetVSwitch" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_v_switch(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/SetNodePool" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_node_pool(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/DeleteNodePool" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_node_pool(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/GetNodePool" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_node_pool(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListNodePools" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_node_pools(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListEnis" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_enis(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListJobs" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_jobs(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/AdoptEni" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .adopt_eni(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/DeleteEni" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_eni(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/CloudStatus" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .cloud_status(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/CompareCloud" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .compare_cloud(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ReleaseCloud" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .release_cloud(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/CreateClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .create_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/DeleteClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/GetClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListClaims" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_claims(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ReleaseClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .release_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListSessions" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_sessions(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListAllocations" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_allocations(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ReleaseAllocations" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .release_allocations(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ExplainPod" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .explain_pod(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListHistory" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_history(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/WhoHas" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .who_has(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/WatchHistory" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.watch_history(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
-                "/berth.v1.Admin/ClusterStatus" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .cluster_status(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/TransferLeadership" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .transfer_leadership(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ListMembers" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_members(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/PromoteMember" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .promote_member(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/RemoveMember" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .remove_member(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/SetClusterVersion" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_cluster_version(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/LedgerDigest" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .ledger_digest(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/Capacity" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .capacity(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Admin/ValidatePlan" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .validate_plan(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Admin/CreateVSwitch" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .create_v_switch(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/DeleteVSwitch" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_v_switch(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/GetVSwitch" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_v_switch(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListVSwitches" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_v_switches(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/SetBgpPeer" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_bgp_peer(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/DeleteBgpPeer" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_bgp_peer(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListBgpPeers" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_bgp_peers(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/RegisterNode" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .register_node(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/RemoveNode" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .remove_node(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/GetNode" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_node(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListNodes" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_nodes(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/SetVSwitch" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_v_switch(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/SetNodePool" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_node_pool(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/DeleteNodePool" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_node_pool(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/GetNodePool" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_node_pool(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListNodePools" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_node_pools(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListEnis" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_enis(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListJobs" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_jobs(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/AdoptEni" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .adopt_eni(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/DeleteEni" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_eni(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/CloudStatus" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .cloud_status(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/CompareCloud" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .compare_cloud(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ReleaseCloud" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .release_cloud(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/CreateClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .create_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/DeleteClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/GetClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListClaims" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_claims(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ReleaseClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .release_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListSessions" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_sessions(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListAllocations" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_allocations(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ReleaseAllocations" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .release_allocations(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ExplainPod" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .explain_pod(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListHistory" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_history(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/WhoHas" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .who_has(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/WatchHistory" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    service.watch_history(request).await
+                                })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
+                "/berth.v1.Admin/ClusterStatus" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .cluster_status(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/TransferLeadership" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .transfer_leadership(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListMembers" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_members(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/PromoteMember" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .promote_member(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/RemoveMember" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .remove_member(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/SetClusterVersion" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_cluster_version(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/LedgerDigest" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .ledger_digest(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/Capacity" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .capacity(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ValidatePlan" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .validate_plan(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -8087,10 +8527,7 @@ pub struct RecoveryState {
     pub reason: ::prost::alloc::string::String,
     /// The last word came with this revision; 0 = it is open.
     #[prost(uint64, tag = "10")]
-    #[cfg_attr(
-        feature = "json",
-        serde(flatten, serialize_with = "crate::json::closed")
-    )]
+    #[cfg_attr(feature = "json", serde(flatten, serialize_with = "crate::json::closed"))]
     pub closed_revision: u64,
     /// Nodes that owe a report, also after the recovery has closed without them; at most 1,000 of them.
     #[prost(message, repeated, tag = "11")]
@@ -8259,11 +8696,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::GetRecoveryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Recovery/GetRecovery",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Recovery/GetRecovery",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A node's own word: everything that lives there. It may be repeated. A node that owes no report can only add sandboxes, until
@@ -8274,11 +8711,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::ConfirmNodeResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Recovery/NodeReport",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Recovery/NodeReport",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// An administrator's word: nothing lives on a node but what the ledger knows, or the nodes that it does not know are gone.
@@ -8288,11 +8725,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::ConfirmNodeResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Recovery/ConfirmNode",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Recovery/ConfirmNode",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Makes agents accept this cluster again after a mistaken restore. It begins a recovery. Needs cluster version 8.
@@ -8302,11 +8739,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::GetRecoveryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Recovery/Reinstate",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Recovery/Reinstate",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Lets a recovered cluster change all its ENIs, also on instances that have not reported. Never call it in a drill.
@@ -8316,11 +8753,11 @@ pub mod recovery_client {
         ) -> rpc::Reply<super::GetRecoveryResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Recovery/TakeOver",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Recovery/TakeOver",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A copy of the claims and settings, which the operator keeps in Kubernetes. The first message describes it; each other has one part.
@@ -8347,7 +8784,9 @@ pub mod recovery_server {
     use tonic::codegen::*;
     #[async_trait]
     pub trait Recovery: Send + Sync + 'static {
-        type SaveSnapshotStream: tokio_stream::Stream<Item = Result<super::SaveSnapshotResponse, tonic::Status>>
+        type SaveSnapshotStream: tokio_stream::Stream<
+                Item = Result<super::SaveSnapshotResponse, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn save_snapshot(
@@ -8374,7 +8813,9 @@ pub mod recovery_server {
             &self,
             request: tonic::Request<super::TakeOverRequest>,
         ) -> rpc::Reply<super::GetRecoveryResponse>;
-        type CopyLedgerStream: tokio_stream::Stream<Item = Result<super::CopyLedgerResponse, tonic::Status>>
+        type CopyLedgerStream: tokio_stream::Stream<
+                Item = Result<super::CopyLedgerResponse, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn copy_ledger(
@@ -8415,91 +8856,135 @@ pub mod recovery_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Recovery/SaveSnapshot" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.save_snapshot(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
-                "/berth.v1.Recovery/GetRecovery" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_recovery(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Recovery/NodeReport" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .node_report(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Recovery/ConfirmNode" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .confirm_node(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Recovery/Reinstate" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .reinstate(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Recovery/TakeOver" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .take_over(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Recovery/CopyLedger" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.copy_ledger(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
+                "/berth.v1.Recovery/SaveSnapshot" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    service.save_snapshot(request).await
+                                })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
+                "/berth.v1.Recovery/GetRecovery" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_recovery(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Recovery/NodeReport" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .node_report(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Recovery/ConfirmNode" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .confirm_node(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Recovery/Reinstate" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .reinstate(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Recovery/TakeOver" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .take_over(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Recovery/CopyLedger" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.copy_ledger(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -8526,11 +9011,11 @@ pub mod disks_client {
         ) -> rpc::Reply<super::GetDiskResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Disks/GetDisk",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Disks/GetDisk",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -8578,19 +9063,25 @@ pub mod disks_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Disks/GetDisk" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_disk(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Disks/GetDisk" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_disk(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -8964,11 +9455,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::HashAtResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/HashAt",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/HashAt",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Reads the whole history of the replica that is asked: gap-free, each group hashed on to the one before, times that never go
@@ -8997,11 +9488,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::PlanRepairResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/PlanRepair",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/PlanRepair",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Mends one finding. Refused where it is not wrong, or not any more; a repeat that finds it mended is refused with that reason.
@@ -9011,11 +9502,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::RepairResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/Repair",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/Repair",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What keeps pods from their addresses now, and nodes from what Kubernetes says of them: for whoever looks at these objects. The leader alone knows it.
@@ -9025,11 +9516,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::ListTroublesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/ListTroubles",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/ListTroubles",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The extended resources that each Kubernetes node is to offer the scheduler now. Needs current facts of the cluster.
@@ -9039,11 +9530,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::ListNodeResourcesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/ListNodeResources",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/ListNodeResources",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What a new pod must request, and where it can run. Changes and reserves nothing.
@@ -9053,11 +9544,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::GetPodPlacementResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/GetPodPlacement",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/GetPodPlacement",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What berth-loadtest needs to know before it changes anything. A server that answers keeps all zones, nodes and clusters named
@@ -9068,11 +9559,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::GetLoadTestStatusResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/GetLoadTestStatus",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/GetLoadTestStatus",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The pods whose status still shows an address that has left them, and whose kubelets cannot correct it. Empty without current facts
@@ -9083,11 +9574,11 @@ pub mod checks_client {
         ) -> rpc::Reply<super::ListFormerHoldersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Checks/ListFormerHolders",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Checks/ListFormerHolders",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -9101,7 +9592,9 @@ pub mod checks_server {
             &self,
             request: tonic::Request<super::HashAtRequest>,
         ) -> rpc::Reply<super::HashAtResponse>;
-        type VerifyHistoryStream: tokio_stream::Stream<Item = Result<super::VerifyHistoryResponse, tonic::Status>>
+        type VerifyHistoryStream: tokio_stream::Stream<
+                Item = Result<super::VerifyHistoryResponse, tonic::Status>,
+            >
             + Send
             + 'static;
         async fn verify_history(
@@ -9170,120 +9663,176 @@ pub mod checks_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Checks/HashAt" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .hash_at(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Checks/VerifyHistory" => Box::pin(async move {
-                    let handler = rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move { service.verify_history(request).await })
-                    }));
-                    Ok(limits
-                        .server(tonic_prost::ProstCodec::default())
-                        .server_streaming(handler, request)
-                        .await)
-                }),
-                "/berth.v1.Checks/PlanRepair" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .plan_repair(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Checks/Repair" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .repair(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Checks/ListTroubles" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_troubles(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Checks/ListNodeResources" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_node_resources(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Checks/GetPodPlacement" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_pod_placement(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Checks/GetLoadTestStatus" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_load_test_status(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Checks/ListFormerHolders" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_former_holders(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Checks/HashAt" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .hash_at(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/VerifyHistory" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    service.verify_history(request).await
+                                })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
+                "/berth.v1.Checks/PlanRepair" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .plan_repair(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/Repair" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .repair(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/ListTroubles" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_troubles(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/ListNodeResources" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_node_resources(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/GetPodPlacement" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_pod_placement(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/GetLoadTestStatus" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_load_test_status(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/ListFormerHolders" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_former_holders(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -9481,11 +10030,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::PodNetworking> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Policies/SetPodNetworking",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Policies/SetPodNetworking",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn delete_pod_networking(
@@ -9494,11 +10043,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Policies/DeletePodNetworking",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Policies/DeletePodNetworking",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn get_pod_networking(
@@ -9507,11 +10056,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::PodNetworking> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Policies/GetPodNetworking",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Policies/GetPodNetworking",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// All, in the order in which they apply.
@@ -9521,11 +10070,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::ListPodNetworkingsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Policies/ListPodNetworkings",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Policies/ListPodNetworkings",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Which one applies to a pod that the facts know, and why the others do not.
@@ -9535,11 +10084,11 @@ pub mod policies_client {
         ) -> rpc::Reply<super::MatchPodResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Policies/MatchPod",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Policies/MatchPod",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -9603,71 +10152,101 @@ pub mod policies_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Policies/SetPodNetworking" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_pod_networking(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Policies/DeletePodNetworking" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_pod_networking(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Policies/GetPodNetworking" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_pod_networking(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Policies/ListPodNetworkings" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_pod_networkings(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Policies/MatchPod" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .match_pod(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Policies/SetPodNetworking" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_pod_networking(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Policies/DeletePodNetworking" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_pod_networking(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Policies/GetPodNetworking" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_pod_networking(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Policies/ListPodNetworkings" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_pod_networkings(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Policies/MatchPod" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .match_pod(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -9850,11 +10429,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::ClaimTemplate> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/SetClaimTemplate",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/SetClaimTemplate",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Ends a template and its slots; refused while a pod has one.
@@ -9864,11 +10443,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/DeleteClaimTemplate",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/DeleteClaimTemplate",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn get_claim_template(
@@ -9877,11 +10456,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::ClaimTemplate> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/GetClaimTemplate",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/GetClaimTemplate",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_claim_templates(
@@ -9890,11 +10469,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::ListClaimTemplatesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/ListClaimTemplates",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/ListClaimTemplates",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A claim ends by another policy, or later.
@@ -9904,11 +10483,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/ExtendClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/ExtendClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A claim, with its addresses, is somebody else's from now on.
@@ -9918,11 +10497,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/TransferClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/TransferClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// A claim gets addresses of another vSwitch, so that its pod can run where that is.
@@ -9932,11 +10511,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/MoveClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/MoveClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Creates an egress claim, or changes its spec. DeleteClaim ends it. Needs cluster version 11.
@@ -9946,11 +10525,11 @@ pub mod claims_client {
         ) -> rpc::Reply<super::Claim> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Claims/SetEgressClaim",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Claims/SetEgressClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -10026,110 +10605,158 @@ pub mod claims_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Claims/SetClaimTemplate" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_claim_template(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Claims/DeleteClaimTemplate" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_claim_template(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Claims/GetClaimTemplate" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_claim_template(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Claims/ListClaimTemplates" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_claim_templates(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Claims/ExtendClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .extend_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Claims/TransferClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .transfer_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Claims/MoveClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .move_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Claims/SetEgressClaim" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_egress_claim(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Claims/SetClaimTemplate" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_claim_template(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/DeleteClaimTemplate" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_claim_template(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/GetClaimTemplate" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_claim_template(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/ListClaimTemplates" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_claim_templates(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/ExtendClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .extend_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/TransferClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .transfer_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/MoveClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .move_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/SetEgressClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_egress_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -10222,11 +10849,11 @@ pub mod identities_client {
         ) -> rpc::Reply<super::CallerIdentity> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Identities/RevokeIdentity",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Identities/RevokeIdentity",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Takes a revocation back.
@@ -10236,11 +10863,11 @@ pub mod identities_client {
         ) -> rpc::Reply<super::CallerIdentity> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Identities/RestoreIdentity",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Identities/RestoreIdentity",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The identities with a revocation, and the nodes with their certificates.
@@ -10250,11 +10877,11 @@ pub mod identities_client {
         ) -> rpc::Reply<super::ListIdentitiesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Identities/ListIdentities",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Identities/ListIdentities",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -10300,7 +10927,8 @@ pub mod identities_server {
     impl<T> tonic::server::NamedService for IdentitiesServer<T> {
         const NAME: &'static str = "berth.v1.Identities";
     }
-    impl<T: Identities> Service<http::Request<tonic::body::Body>> for IdentitiesServer<T> {
+    impl<T: Identities> Service<http::Request<tonic::body::Body>>
+    for IdentitiesServer<T> {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = rpc::HttpFuture;
@@ -10310,45 +10938,63 @@ pub mod identities_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Identities/RevokeIdentity" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .revoke_identity(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Identities/RestoreIdentity" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .restore_identity(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Identities/ListIdentities" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_identities(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Identities/RevokeIdentity" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .revoke_identity(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Identities/RestoreIdentity" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .restore_identity(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Identities/ListIdentities" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_identities(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -10436,8 +11082,10 @@ pub struct Forecast {
     #[prost(string, tag = "4")]
     pub cidr: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "5")]
-    pub tags:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub tags: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// Addresses that are neither excluded nor in a reservation; rounded for IPv6.
     #[prost(double, tag = "6")]
     pub usable: f64,
@@ -10810,8 +11458,10 @@ pub struct ImportSubnetRequest {
     #[prost(message, optional, tag = "2")]
     pub settings: ::core::option::Option<CreateVSwitchRequest>,
     #[prost(map = "string, string", tag = "3")]
-    pub tags:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub tags: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(string, tag = "4")]
     pub description: ::prost::alloc::string::String,
     /// See VSwitch. One of the settings.
@@ -10908,8 +11558,10 @@ pub struct SetTagsRequest {
     #[prost(string, tag = "2")]
     pub vswitch: ::prost::alloc::string::String,
     #[prost(map = "string, string", tag = "3")]
-    pub set:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub set: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     #[prost(string, repeated, tag = "4")]
     pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -11076,11 +11728,15 @@ pub struct ImportedNode {
     #[prost(string, tag = "4")]
     pub planned_mode: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "5")]
-    pub planned_security_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    pub planned_security_groups: ::prost::alloc::vec::Vec<
+        ::prost::alloc::string::String,
+    >,
     /// What Kubernetes says: "NAMESPACE/NAME" by address. None of these addresses may become warm.
     #[prost(map = "string, string", tag = "6")]
-    pub pods:
-        ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub pods: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// It becomes a claim.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -11190,11 +11846,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::AddressMap> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/GetAddressMap",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/GetAddressMap",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// How full each subnet or network range is and when it runs out, fullest first.
@@ -11204,11 +11860,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListForecastsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListForecasts",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListForecasts",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Who has the most addresses.
@@ -11218,11 +11874,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListConsumersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListConsumers",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListConsumers",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Searches what exists now. ListHistory's `words` search the past.
@@ -11232,11 +11888,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListMatchesResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListMatches",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListMatches",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Why ListHistory or ListHoldings may have found nothing: a name that nothing has, an address outside all subnets, an impossible period.
@@ -11247,11 +11903,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListHintsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListHints",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListHints",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// What needs an administrator's attention.
@@ -11261,11 +11917,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListWarningsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListWarnings",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListWarnings",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Keeps one finding out of ListWarnings' `warnings` until a time, or changes that time. Needs cluster version 8.
@@ -11275,11 +11931,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::Acknowledgement> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/AcknowledgeFinding",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/AcknowledgeFinding",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Ends an acknowledgement early.
@@ -11289,11 +11945,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/UnacknowledgeFinding",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/UnacknowledgeFinding",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// WhoHas for every address of a range that is not free, lowest first.
@@ -11303,11 +11959,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListHoldersResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListHolders",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListHolders",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Who held which address from when to when: every holding that overlaps a period, in pages.
@@ -11317,11 +11973,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListHoldingsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListHoldings",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListHoldings",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// The pods that this replica has refused an address while it led, newest first. Ask every member for all of them.
@@ -11331,11 +11987,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListRefusedPodsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListRefusedPods",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListRefusedPods",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Sets the description of a vSwitch or a claim. Needs cluster version 6.
@@ -11345,11 +12001,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::SetDescriptionResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/SetDescription",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/SetDescription",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Creates or updates subnets, reservations and claims: all of them or, if one row is refused, none. It deletes nothing, and a repeat
@@ -11360,11 +12016,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ImportRowsResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ImportRows",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ImportRows",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Keeps a range from pods, or changes the reservation of exactly this range. Refused while a pod or claim has one of its addresses.
@@ -11374,11 +12030,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/Reserve",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/Reserve",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Ends the reservation of exactly this range.
@@ -11388,11 +12044,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/Unreserve",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/Unreserve",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Sets and removes tags of a vSwitch. Its other tags stay.
@@ -11402,11 +12058,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/SetTags",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/SetTags",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Limits a vSwitch to namespaces, or lifts the limit. Running pods of other namespaces keep their addresses.
@@ -11416,11 +12072,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/SetNamespaces",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/SetNamespaces",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Stores the ranges of an imported network in its vSwitch, as its first ADD would. Needs cluster version 7.
@@ -11430,11 +12086,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::VSwitch> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/SetNetworkRanges",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/SetNetworkRanges",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Sets both limits of a namespace. One that is below its use takes nothing away.
@@ -11444,11 +12100,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::Quota> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/SetQuota",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/SetQuota",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn delete_quota(
@@ -11457,11 +12113,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::DeleteResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/DeleteQuota",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/DeleteQuota",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn get_quota(
@@ -11470,11 +12126,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::Quota> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/GetQuota",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/GetQuota",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         pub async fn list_quotas(
@@ -11483,11 +12139,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ListQuotasResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ListQuotas",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ListQuotas",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Records the addresses that a running pod has from another IPAM, whatever rules and quotas say. A repeat changes nothing.
@@ -11497,11 +12153,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::AdoptAllocationResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/AdoptAllocation",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/AdoptAllocation",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// Registers a node, and adopts the ENIs, pods and fixed addresses that Terway has left on it: all or none. A repeat only adds missing tags.
@@ -11512,11 +12168,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::ImportEnisResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ImportEnis",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ImportEnis",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
         /// An agent says what it finds of Terway on its node. The leader keeps that in memory, for ImportEnis and ListTroubles.
@@ -11526,11 +12182,11 @@ pub mod usage_client {
         ) -> rpc::Reply<super::TerwayReportResponse> {
             rpc::decode_response(
                 rpc::call_unary(
-                    &mut self.0,
-                    "/berth.v1.Usage/ReportTerway",
-                    request.into_request().map(rpc::encode),
-                )
-                .await?,
+                        &mut self.0,
+                        "/berth.v1.Usage/ReportTerway",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
             )
         }
     }
@@ -11674,331 +12330,481 @@ pub mod usage_server {
         fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
             let Self(service, limits) = self.clone();
             match request.uri().path() {
-                "/berth.v1.Usage/GetAddressMap" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_address_map(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListForecasts" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_forecasts(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListConsumers" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_consumers(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListMatches" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_matches(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListHints" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_hints(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListWarnings" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_warnings(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/AcknowledgeFinding" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .acknowledge_finding(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/UnacknowledgeFinding" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .unacknowledge_finding(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListHolders" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_holders(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListHoldings" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_holdings(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListRefusedPods" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_refused_pods(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/SetDescription" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_description(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ImportRows" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .import_rows(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/Reserve" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .reserve(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/Unreserve" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .unreserve(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/SetTags" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_tags(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/SetNamespaces" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_namespaces(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/SetNetworkRanges" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_network_ranges(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/SetQuota" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .set_quota(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/DeleteQuota" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .delete_quota(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/GetQuota" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .get_quota(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ListQuotas" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .list_quotas(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/AdoptAllocation" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .adopt_allocation(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ImportEnis" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .import_enis(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
-                "/berth.v1.Usage/ReportTerway" => rpc::serve_unary(
-                    limits,
-                    request,
-                    rpc::Handler(Box::new(move |request| {
-                        let service = Arc::clone(&service);
-                        Box::pin(async move {
-                            Ok(service
-                                .report_terway(rpc::decode_request(request)?)
-                                .await?
-                                .map(rpc::encode))
-                        })
-                    })),
-                ),
+                "/berth.v1.Usage/GetAddressMap" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_address_map(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListForecasts" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_forecasts(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListConsumers" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_consumers(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListMatches" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_matches(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListHints" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_hints(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListWarnings" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_warnings(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/AcknowledgeFinding" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .acknowledge_finding(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/UnacknowledgeFinding" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .unacknowledge_finding(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListHolders" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_holders(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListHoldings" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_holdings(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListRefusedPods" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_refused_pods(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/SetDescription" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_description(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ImportRows" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .import_rows(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/Reserve" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .reserve(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/Unreserve" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .unreserve(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/SetTags" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_tags(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/SetNamespaces" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_namespaces(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/SetNetworkRanges" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_network_ranges(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/SetQuota" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_quota(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/DeleteQuota" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_quota(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/GetQuota" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_quota(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListQuotas" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_quotas(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/AdoptAllocation" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .adopt_allocation(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ImportEnis" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .import_enis(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ReportTerway" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .report_terway(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
