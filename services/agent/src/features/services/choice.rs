@@ -19,10 +19,10 @@ const STOPPED_REPORTED_AFTER_MS: u64 = 60_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KubeProxy {
     Absent,
-    /// It runs, but has not written its rules yet.
+    /// kube-proxy runs, but has not written its rules yet.
     Starting,
     Present,
-    /// Its rules are in the kernel, but it does not run.
+    /// kube-proxy's rules are in the kernel, but it does not run.
     Stopped,
 }
 

@@ -43,7 +43,7 @@ pub const CALLERS: [Host; 6] = [
 ];
 /// Without these limits, every refusal is sent.
 const NO_RATE_LIMITS: &str = "ipv4/icmp_ratemask=0 ipv6/icmp/ratemask=\n";
-/// For each family, the Service CIDR, and the network of the external IPs and load balancers.
+/// The Service CIDR and the network of the external addresses, first for IPv4 and then for IPv6.
 const SERVICE_NETWORKS: [[&str; 2]; 2] = [
     ["172.16.0.0/16", "198.18.0.0/16"],
     ["fd00:16::/112", "fd00:18::/64"],

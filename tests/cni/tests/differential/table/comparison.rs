@@ -25,7 +25,7 @@ const TARGETS: [Target; 6] = [
     Target::NodePort(1),
 ];
 
-/// What a caller dials. It also dials addresses that the Service does not have in this round.
+/// The destination of a call. It may be an address that the Service does not have in this round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     ClusterIp,

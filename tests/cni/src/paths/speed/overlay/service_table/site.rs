@@ -29,7 +29,7 @@ const LOADED_WITHIN: Duration = Duration::from_secs(600);
 const IDLE_FOR: Duration = Duration::from_secs(5);
 const TABLE_OPTION: &str = "--replace-kube-proxy=auto";
 
-/// What translates the Services on a node. The value is also that node's index.
+/// The program that translates the Services on a node. The value is also that node's index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Translator {
     Iptables,
@@ -52,7 +52,7 @@ pub struct Site {
     /// The processes of the first two nodes.
     proxies: Vec<KubeProxy>,
     kubernetes: Kubernetes,
-    /// For each translator, a pod on its node and a pod on the far node.
+    /// The two backends of each translator: a pod on its node, and a pod on the far node.
     pods: [[Running; 2]; FAR],
     /// These take turns as the backend of the changing Service.
     changing: [Backend; 2],
