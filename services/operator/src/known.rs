@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use berth_proto::v1::facts_report::Report;
 
+use crate::key::Key;
 use crate::objects::{Name, Node, Object, Quantities};
 
 /// The objects of one kind that are known to exist. It stores only names, uids and node capacities;
@@ -17,7 +18,7 @@ pub struct KnownObjects {
     lists: u64,
 }
 
-type Shared = Arc<Mutex<HashMap<Name, KnownObject>>>;
+type Shared = Arc<Mutex<HashMap<Key, KnownObject>>>;
 
 /// An index of the watched objects of all kinds, keyed by the Kubernetes kind name, such as "Pod".
 #[derive(Clone, Debug, Default)]
@@ -27,8 +28,10 @@ pub struct Directory {
 
 #[derive(Debug)]
 struct KnownObject {
-    uid: String,
-    capacity: Quantities,
+    uid: Box<str>,
+    /// The capacity of Berth's extended resources, or `None` if the object has none. Only Nodes
+    /// have a capacity, so it is boxed to keep the entries of pods small.
+    capacity: Option<Box<Quantities>>,
     /// The value of `KnownObjects::lists` when this object was last seen. If it is out of date at
     /// the end of a list, the object has been deleted.
     list: u64,
@@ -49,25 +52,23 @@ impl Directory {
     /// known.
     pub fn find(&self, kind: &str, name: &Name) -> Option<(&'static str, String)> {
         let (version, objects) = self.kinds.get(kind)?;
-        let seen = lock(objects).get(name).map(|seen| seen.uid.clone());
-        Some((version, seen?))
+        let key = Key::new(&name.namespace, &name.name);
+        Some((version, lock(objects).get(&key)?.uid.to_string()))
     }
 
     /// Returns the capacity of Berth's extended resources on a Node, or `None` if there is no such
     /// Node.
     pub fn capacity(&self, node: &str) -> Option<Quantities> {
         let (_, objects) = self.kinds.get(Node::TYPE.1)?;
-        let name = Name {
-            namespace: String::new(),
-            name: node.to_owned(),
-        };
-        lock(objects).get(&name).map(|seen| seen.capacity.clone())
+        let objects = lock(objects);
+        let capacity = objects.get(&Key::new("", node))?.capacity.as_deref();
+        Some(capacity.cloned().unwrap_or_default())
     }
 }
 
 /// Locks the map and ignores poisoning. That is safe because no code that holds the lock can leave
 /// the map half updated.
-fn lock(objects: &Shared) -> MutexGuard<'_, HashMap<Name, KnownObject>> {
+fn lock(objects: &Shared) -> MutexGuard<'_, HashMap<Key, KnownObject>> {
     objects.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -85,43 +86,51 @@ impl KnownObjects {
         let lists = self.lists;
         let mut objects = lock(&self.objects);
         let went = objects.extract_if(|_, seen| seen.list != lists);
-        went.map(|(name, seen)| K::gone(name, seen.uid)).collect()
+        went.map(|(key, seen)| deletion_report::<K>(&key, seen))
+            .collect()
     }
 
     /// Records that the object exists, and returns the reports to send to the servers. The object
     /// may replace an older one with the same name but another uid. In that case, the first report
     /// is the older object's deletion.
     pub fn upsert<K: Object>(&mut self, object: K) -> Vec<Report> {
-        let name = object.metadata().key();
-        let uid = object.metadata().uid.clone();
-        let list = self.lists;
+        let metadata = object.metadata();
+        let key = Key::new(&metadata.namespace, &metadata.name);
+        let capacity = object.capacity();
         let seen = KnownObject {
-            uid,
-            capacity: object.capacity(),
-            list,
+            uid: metadata.uid.as_str().into(),
+            capacity: (!capacity.0.is_empty()).then(|| Box::new(capacity)),
+            list: self.lists,
         };
-        let before = lock(&self.objects).insert(name.clone(), seen);
-        let other = before.filter(|before| before.uid != object.metadata().uid);
-        let gone = other.map(|other| K::gone(name, other.uid));
+        let before = lock(&self.objects).insert(key.clone(), seen);
+        let other = before.filter(|before| *before.uid != metadata.uid);
+        let gone = other.map(|other| deletion_report::<K>(&key, other));
         gone.into_iter().chain([object.fact()]).collect()
     }
 
     /// Removes a deleted object, and returns its deletion report. Returns `None` if the object is
     /// unknown, or if its name now belongs to an object with another uid.
     pub fn remove<K: Object>(&mut self, object: &K) -> Option<Report> {
-        let name = object.metadata().key();
-        let uid = &object.metadata().uid;
+        let metadata = object.metadata();
+        let key = Key::new(&metadata.namespace, &metadata.name);
         let mut objects = lock(&self.objects);
-        if objects.get(&name).is_none_or(|seen| seen.uid != *uid) {
+        if *objects.get(&key)?.uid != metadata.uid {
             return None;
         }
-        let seen = objects.remove(&name)?;
-        Some(K::gone(name, seen.uid))
+        Some(deletion_report::<K>(&key, objects.remove(&key)?))
     }
 
     pub fn count(&self) -> usize {
         lock(&self.objects).len()
     }
+}
+
+fn deletion_report<K: Object>(key: &Key, object: KnownObject) -> Report {
+    let name = Name {
+        namespace: key.namespace().to_owned(),
+        name: key.name().to_owned(),
+    };
+    K::gone(name, object.uid.into())
 }
 
 #[cfg(test)]

@@ -39,6 +39,7 @@ mod feed;
 mod follower;
 mod former_holders;
 mod health;
+mod key;
 mod known;
 mod lease;
 mod network;

@@ -5,6 +5,7 @@ mod api;
 mod bgp_peer;
 mod claim;
 mod claim_template;
+mod compact;
 mod condition;
 mod controller;
 mod declared;
@@ -23,6 +24,9 @@ mod vswitch;
 pub(crate) use api::{FIELD_MANAGER, Kind, Resources};
 pub(crate) use controller::is_paused;
 pub(crate) use outside::is_announced;
+// These are exported so that a test can run them against a real server.
+pub use claim::changes::update as update_claims;
+pub use spec::Versions;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -81,10 +85,15 @@ pub(crate) async fn run(
         resync: Duration::from_secs(arguments.objects.resync_seconds.into()),
         finalizer_limit: Duration::from_secs(arguments.objects.finalizer_seconds.into()),
     };
+    // User-written and generated IPClaims have separate controllers, which share one cache.
+    let (to_queue, queue_changes) = mpsc::unbounded_channel();
+    let (to_generator, generator_changes) = mpsc::unbounded_channel();
+    let claims =
+        Resources::new(kubernetes, Kind::CLAIM).cache(runner, vec![to_queue, to_generator]);
     tokio::select! {
         never = Queue::<vswitch::VSwitch>::run(context) => never,
-        never = Queue::<claim::IpClaim>::run(context) => never,
-        never = claim::generated::run(context) => never,
+        never = Queue::<claim::IpClaim>::run_with_cache(context, &claims, queue_changes) => never,
+        never = claim::generated::run(context, &claims, generator_changes) => never,
         never = Queue::<claim_template::IpClaimTemplate>::run(context) => never,
         never = Queue::<node_pool::NodePool>::run(context) => never,
         never = Queue::<pod_networking::PodNetworking>::run(context) => never,

@@ -12,11 +12,12 @@ fn pod(name: &str, version: &str, node: &str) -> Pod {
     serde_json::from_value(pod).expect("a pod")
 }
 
-/// Promise: a change is announced, also if a list of a restored etcd shows it. A trimmed field's is not (the control).
+/// Promise: a change is announced, also if a list of a restored etcd shows it. A trimmed field's is
+/// not (the control).
 #[test]
 fn only_changes_of_kept_fields_are_announced() {
     let (sender, mut queue) = mpsc::unbounded_channel();
-    let mut reflector = Reflector::<Pod>::new((), |pod| pod.status = None, Some(sender));
+    let mut reflector = Reflector::new(vec![sender]);
     let mut trigger = reflector.listed.subscribe();
     for (event, expected) in [
         (Event::Apply(pod("a", "1", "one")), "a"),
@@ -30,12 +31,36 @@ fn only_changes_of_kept_fields_are_announced() {
         (Event::InitDone, "bc"),
         (Event::Delete(pod("a", "3", "one")), "a"),
     ] {
-        reflector.apply(event);
-        let names = std::iter::from_fn(|| Some(queue.try_recv().ok()?.name));
+        reflector.apply(event, |pod| Pod {
+            status: None,
+            ..pod
+        });
+        let names = std::iter::from_fn(|| Some(queue.try_recv().ok()?.name().to_owned()));
         assert_eq!(String::from_iter(names), expected);
         assert_eq!(
             trigger.borrow_and_update().has_changed(),
             !expected.is_empty()
         );
     }
+}
+
+/// Promise: a new list stores no second copy of an unchanged object, and readers see nothing of the
+/// list until it is complete. A changed object is replaced (the control).
+#[test]
+fn a_list_shares_unchanged_objects() {
+    let mut reflector = Reflector::new(Vec::new());
+    let store = Arc::clone(&reflector.store);
+    let stored = |name| store.get(&Key::new("", name)).expect("a cached pod");
+    let mut apply = |event| reflector.apply(event, |pod: Pod| pod);
+    apply(Event::Apply(pod("same", "1", "one")));
+    apply(Event::Apply(pod("moved", "2", "one")));
+    let same = stored("same");
+    let moved = stored("moved");
+    apply(Event::Init);
+    apply(Event::InitApply(pod("same", "1", "one")));
+    apply(Event::InitApply(pod("moved", "3", "two")));
+    assert_eq!(stored("moved"), moved);
+    apply(Event::InitDone);
+    assert!(Arc::ptr_eq(&stored("same"), &same));
+    assert_eq!(*stored("moved"), pod("moved", "3", "two"));
 }

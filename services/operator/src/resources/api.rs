@@ -3,12 +3,12 @@
 use k8s_openapi::api::core::v1::{Namespace, ObjectReference};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::core::{ApiResource, DynamicObject, GroupVersionKind, ObjectMeta};
-use kube::runtime::reflector::ObjectRef;
+use kube::core::{ApiResource, DynamicObject, GroupVersionKind, ObjectMeta, TypeMeta};
 use kube::runtime::watcher::Config;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::{Value, json};
 
+use super::compact::{CompactObject, Received};
 use super::condition::Ready;
 use crate::cache::{Cache, ChangeQueue, Reflector};
 use crate::chain;
@@ -35,9 +35,6 @@ pub struct Kind {
     pub name: &'static str,
     pub plural: &'static str,
 }
-
-/// The key (namespace and name) of a custom resource in a cache.
-pub type Key = ObjectRef<DynamicObject>;
 
 /// A client for the custom resources of one kind, across all namespaces.
 pub struct Resources {
@@ -146,10 +143,6 @@ impl Resources {
         }
     }
 
-    pub fn key(&self, namespace: &str, name: &str) -> Key {
-        ObjectRef::new_with(name, self.resource.clone()).within(namespace)
-    }
-
     /// Lists all objects of this kind. Returns `None` if the kind's CRD is not installed.
     pub async fn list(&self) -> Result<Option<Vec<DynamicObject>>, Failure> {
         let mut parameters = ListParams::default().limit(PAGE_SIZE);
@@ -171,18 +164,11 @@ impl Resources {
         }
     }
 
-    /// Starts a cache of all objects of this kind. If `queue` is given, it receives the key of each
+    /// Starts a cache of all objects of this kind. Each of the `queues` receives the key of every
     /// changed object.
-    pub fn cache(
-        &self,
-        runner: &Runner,
-        queue: Option<ChangeQueue<DynamicObject>>,
-    ) -> Cache<DynamicObject> {
-        Reflector::new(self.resource.clone(), |_| {}, queue).start(
-            runner,
-            self.api(None),
-            Config::default(),
-        )
+    pub fn cache(&self, runner: &Runner, queues: Vec<ChangeQueue>) -> Cache<CompactObject> {
+        let api = Api::<Received>::all_with(self.kubernetes.clone(), &self.resource);
+        Reflector::new(queues).start(runner, api, Config::default(), |received| received.object)
     }
 
     /// Returns true if `object` is still the latest version on the API server. It uses a list
@@ -322,6 +308,11 @@ impl Resources {
     ) -> Result<(), Failure> {
         if object.data["status"] != status {
             object.data["status"] = status;
+            // The API server requires the kind, which the cache does not store.
+            object.types = Some(TypeMeta {
+                api_version: self.resource.api_version.clone(),
+                kind: self.resource.kind.clone(),
+            });
             let api = self.api(object.namespace());
             let name = object.name_any();
             *object =

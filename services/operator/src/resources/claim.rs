@@ -4,9 +4,10 @@
 //! An object normally does not replace an existing claim. The exception is a claim that a pod has
 //! just created, before the operator could apply the object.
 
-mod changes;
+pub(super) mod changes;
 mod egress;
 pub(super) mod generated;
+mod keyed;
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -150,7 +151,7 @@ impl Spec for IpClaim {
     }
 
     async fn versions(berth: &Client, last: Versions) -> Result<Versions, Error> {
-        changes::update(berth, last, |claim| Row::from(claim).version()).await
+        changes::update(berth, last, |claim| Some(Row::from(claim).version())).await
     }
 
     /// Returns the reasons why pods are waiting for an address, keyed by the name of each pod's

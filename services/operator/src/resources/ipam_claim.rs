@@ -2,20 +2,23 @@
 //! create and delete the corresponding claims in Berth themselves. This module only writes the
 //! results back. It does not touch IPAMClaims that another IPAM plugin serves.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use berth_address::parse;
-use berth_client::Client;
-use berth_proto::v1::{Claim, GetVSwitchRequest, ListClaimsRequest, ListTroublesRequest, Trouble};
+use berth_proto::v1::{Claim, GetVSwitchRequest, ListTroublesRequest, Trouble};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt;
-use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
+use super::claim::changes;
+use super::compact::CompactObject;
+use super::spec::Versions;
 use super::{Context, DEBOUNCE, Kind, Resources};
+use crate::cache::{Cached, Store};
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
+use crate::key::Key;
 use crate::runner::TaskError;
 
 /// The type of the status condition. The type and its reasons match those that OVN-Kubernetes
@@ -31,18 +34,22 @@ enum Outcome {
 }
 
 /// Maps the namespace and name of each IPAMClaim to its result.
-type Outcomes = HashMap<(String, String), Outcome>;
+type Outcomes = HashMap<Key, Outcome>;
 
 /// Runs forever, updating the status of the IPAMClaims that Berth serves.
 pub(super) async fn run(context: &Context<'_>) -> Infallible {
     let resources = Resources::new(context.kubernetes, Kind::IPAM_CLAIM);
-    let cache = resources.cache(context.runner, None);
+    let cache = resources.cache(context.runner, Vec::new());
+    let mut claims = Versions::default();
     let round = async || -> Result<(), TaskError> {
         // Ignore a failed list here. The `Follower` that reports IPAMClaims to the servers handles
         // that error.
-        let objects = cache.list().await.unwrap_or_default();
+        let objects = cache.store().await.map(Store::state).unwrap_or_default();
+        let last = std::mem::take(&mut claims);
         if !objects.is_empty() {
-            let outcomes = outcomes(context, &objects).await?;
+            let keep = |claim: Claim| Some((object_key(context.cluster, &claim)?, Box::new(claim)));
+            claims = changes::update(context.berth, last, keep).await?;
+            let outcomes = outcomes(context, &claims).await?;
             write(&resources, objects, &outcomes).await?;
         }
         Ok(())
@@ -57,15 +64,15 @@ pub(super) async fn run(context: &Context<'_>) -> Infallible {
 
 async fn write(
     resources: &Resources,
-    objects: Vec<DynamicObject>,
+    objects: Vec<Arc<CompactObject>>,
     outcomes: &Outcomes,
 ) -> Result<(), Failure> {
     let mut written = Ok(());
-    for mut object in objects {
-        let name = (object.namespace().unwrap_or_default(), object.name_any());
-        let Some(outcome) = outcomes.get(&name) else {
+    for object in objects {
+        let Some(outcome) = outcomes.get(&object.key()) else {
             continue;
         };
+        let mut object = object.expand();
         let status = status(&object.data["status"], outcome, Time(Timestamp::now()));
         if let Err(failure) = resources.set_status(&mut object, status).await
             && !failure.has_status(CONFLICT)
@@ -79,7 +86,7 @@ async fn write(
 
 async fn outcomes(
     context: &Context<'_>,
-    objects: &[DynamicObject],
+    claims: &Versions<(Key, Box<Claim>)>,
 ) -> Result<Outcomes, berth_client::Error> {
     let berth = context.berth;
     let cluster = context.cluster.to_owned();
@@ -91,43 +98,39 @@ async fn outcomes(
         .filter(|trouble| trouble.kind == Kind::IPAM_CLAIM.name);
     let refused = |trouble: Trouble| {
         (
-            (trouble.namespace.clone(), trouble.name.clone()),
+            Key::new(&trouble.namespace, &trouble.name),
             Outcome::Refused(trouble.into()),
         )
     };
     let mut outcomes: Outcomes = troubles.map(refused).collect();
     let mut cidrs = HashMap::new();
-    for namespace in BTreeSet::from_iter(objects.iter().filter_map(ResourceExt::namespace)) {
-        let prefix = format!("{}/{namespace}/ipamclaim=", context.cluster);
-        for claim in claims(berth, &namespace).await? {
-            let Some(name) = claim.name.strip_prefix(&prefix) else {
-                continue;
+    for (key, claim) in claims.rows.values() {
+        if !cidrs.contains_key(&claim.vswitch) {
+            let request = GetVSwitchRequest {
+                name: claim.vswitch.clone(),
+                ..GetVSwitchRequest::default()
             };
-            if !cidrs.contains_key(&claim.vswitch) {
-                let request = GetVSwitchRequest {
-                    name: claim.vswitch.clone(),
-                    ..GetVSwitchRequest::default()
-                };
-                let row = berth.get_vswitch(request).await?;
-                cidrs.insert(claim.vswitch.clone(), [row.ipv4_cidr, row.ipv6_cidr]);
-            }
-            let ips = claim
-                .addresses
-                .iter()
-                .filter_map(|address| with_prefix(address, &cidrs[&claim.vswitch]));
-            let outcome = Outcome::Allocated(ips.collect(), claim.holder_pod.clone());
-            outcomes.insert((namespace.clone(), name.to_owned()), outcome);
+            let row = berth.get_vswitch(request).await?;
+            cidrs.insert(claim.vswitch.clone(), [row.ipv4_cidr, row.ipv6_cidr]);
         }
+        let ips = claim
+            .addresses
+            .iter()
+            .filter_map(|address| with_prefix(address, &cidrs[&claim.vswitch]));
+        let outcome = Outcome::Allocated(ips.collect(), claim.holder_pod.clone());
+        outcomes.insert(key.clone(), outcome);
     }
     Ok(outcomes)
 }
 
-async fn claims(berth: &Client, namespace: &str) -> Result<Vec<Claim>, berth_client::Error> {
-    let request = ListClaimsRequest {
-        namespace: namespace.to_owned(),
-        ..ListClaimsRequest::default()
-    };
-    Ok(berth.list_all(request).await?.items)
+/// Returns the key of the IPAMClaim for which the servers created `claim`. Returns `None` if the
+/// claim has another origin, or belongs to another cluster.
+fn object_key(cluster: &str, claim: &Claim) -> Option<Key> {
+    let prefix = format!("{cluster}/{}/ipamclaim=", claim.namespace);
+    Some(Key::new(
+        &claim.namespace,
+        claim.name.strip_prefix(&prefix)?,
+    ))
 }
 
 fn with_prefix(address: &str, cidrs: &[String; 2]) -> Option<String> {

@@ -9,19 +9,20 @@ use std::time::Duration;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::{FutureExt, StreamExt};
 use kube::ResourceExt;
-use kube::core::DynamicObject;
-use kube::runtime::reflector::Store;
 use kube::runtime::scheduler::{ScheduleRequest, scheduler};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::api::{Key, explain_failed_write, has_finalizer};
+use super::api::{Resources, explain_failed_write, has_finalizer};
+use super::compact::CompactObject;
 use super::controller::{Controller, ObjectState, Round, is_deleted};
 use super::outside::is_announced;
 use super::spec::{Spec, Versions};
 use super::{Context, DEBOUNCE, Kind};
+use crate::cache::{Cache, Cached, Store};
 use crate::chain;
 use crate::failure::{Failure, NOT_FOUND};
+use crate::key::Key;
 
 /// The work queue of one kind's controller. It is keyed by the name of the ledger row, because
 /// objects that declare the same row must be reconciled together.
@@ -40,14 +41,26 @@ pub struct Queue<'a, S> {
 }
 
 struct Entry {
-    key: Key,
-    /// The object as the controller last read or wrote it.
-    object: Arc<DynamicObject>,
+    /// The object as the controller last read or wrote it. Once the cache has that version, both
+    /// share one copy.
+    object: Arc<CompactObject>,
     memory: ObjectState,
 }
 
 impl<'a, S: Spec> Queue<'a, S> {
     pub async fn run(context: &'a Context<'a>) -> Infallible {
+        let (sender, changes) = mpsc::unbounded_channel();
+        let cache = Resources::new(context.kubernetes, S::KIND).cache(context.runner, vec![sender]);
+        Self::run_with_cache(context, &cache, changes).await
+    }
+
+    /// Runs the controller on an existing cache, which sends the keys of changed objects to
+    /// `changes`.
+    pub async fn run_with_cache(
+        context: &'a Context<'a>,
+        cache: &Cache<CompactObject>,
+        mut changes: mpsc::UnboundedReceiver<Key>,
+    ) -> Infallible {
         let (retries, requests) = unbounded();
         let mut queue = Self {
             context,
@@ -60,11 +73,6 @@ impl<'a, S: Spec> Queue<'a, S> {
             failures: BTreeMap::new(),
         };
         let mut retries = scheduler(requests);
-        let (sender, mut changes) = mpsc::unbounded_channel();
-        let cache = queue
-            .controller
-            .resources
-            .cache(context.runner, Some(sender));
         let mut task = context
             .runner
             .task(format!("apply {} objects", S::KIND.name));
@@ -86,7 +94,9 @@ impl<'a, S: Spec> Queue<'a, S> {
                     queue
                         .due
                         .extend(std::iter::from_fn(|| retries.next().now_or_never()?));
-                    if is_resync && !queue.rows.is_empty() {
+                    if queue.rows.is_empty() {
+                        queue.versions = Versions::default();
+                    } else if is_resync {
                         Box::pin(queue.resync()).await;
                     }
                     Box::pin(queue.reconcile_due()).await;
@@ -131,25 +141,32 @@ impl<'a, S: Spec> Queue<'a, S> {
 
     /// Updates the queue with an object's new version from the cache. The object is not queued
     /// again if that version is just the controller's own write.
-    fn update(&mut self, key: Key, store: &Store<DynamicObject>) {
-        let object = store.get(&key).filter(|object| !S::is_generated(object));
+    fn update(&mut self, key: Key, store: &Store<CompactObject>) {
+        let current = store.get(&key).and_then(|object| {
+            let expanded = object.expand();
+            (!S::is_generated(&expanded)).then(|| (self.controller.row_name(&expanded), object))
+        });
         let row = self.row_names.remove(&key);
         let entries = row.as_ref().and_then(|row| self.rows.get_mut(row));
-        let before = entries.and_then(|all| all.extract_if(.., |entry| entry.key == key).next());
-        let is_echo = before.as_ref().map(|entry| &entry.object) == object.as_ref();
-        if let Some(object) = object {
-            let row = self.controller.row_name(&object);
+        let before =
+            entries.and_then(|all| all.extract_if(.., |entry| entry.object.key() == key).next());
+        let is_echo = before.as_ref().map(|entry| &entry.object)
+            == current.as_ref().map(|(_, object)| object);
+        if let Some((row, object)) = current {
             let same = before.filter(|entry| entry.object.uid() == object.uid());
             let memory = same.map(|entry| entry.memory).unwrap_or_default();
-            self.row_names.insert(key.clone(), row.clone());
+            self.row_names.insert(key, row.clone());
             self.due.extend((!is_echo).then(|| row.clone()));
-            self.rows.entry(row).or_default().push(Entry {
-                key,
-                object,
-                memory,
-            });
+            self.insert(row, Entry { object, memory });
         }
         self.due.extend(row.filter(|_| !is_echo));
+    }
+
+    fn insert(&mut self, row: String, entry: Entry) {
+        let entries = self.rows.entry(row).or_default();
+        // Most rows have one object, and `push` alone would allocate room for four.
+        entries.reserve_exact(1);
+        entries.push(entry);
     }
 
     /// Queues the objects whose ledger rows may have changed, or for which the servers now report a
@@ -203,7 +220,8 @@ impl<'a, S: Spec> Queue<'a, S> {
         // the same row, the one that already owns it comes first, and otherwise the older one.
         // Deleted objects come last, so that a new object can take over the row before it is
         // deleted.
-        entries.sort_by_cached_key(|(_, Entry { object, .. })| {
+        entries.sort_by_cached_key(|(_, entry)| {
+            let object = &entry.object.expand();
             (
                 is_deleted(object),
                 !has_finalizer(object),
@@ -213,24 +231,25 @@ impl<'a, S: Spec> Queue<'a, S> {
                 object.name_any(),
             )
         });
-        self.controller.round = Round::default();
         for (row, mut entry) in entries {
             self.reconcile(&row, &mut entry).await;
-            self.rows.entry(row).or_default().push(entry);
+            self.insert(row, entry);
         }
+        self.controller.round = Round::default();
     }
 
     async fn reconcile(&mut self, row: &str, entry: &mut Entry) {
-        let mut object = DynamicObject::clone(&entry.object);
+        let mut object = entry.object.expand();
         match self
             .controller
             .reconcile(&mut object, &mut entry.memory)
             .await
         {
-            Ok(()) if object == *entry.object => {}
             Ok(()) => {
-                object.metadata.managed_fields = None;
-                entry.object = Arc::new(object);
+                let written = CompactObject::new(&object);
+                if written != *entry.object {
+                    entry.object = Arc::new(written);
+                }
             }
             Err(failure) => {
                 if let Some(cause) = explain_failed_write(&failure) {

@@ -23,7 +23,7 @@ const DEFINITION: &str = "berth.io/terway-definition";
 pub async fn run(context: &Context<'_>) -> Infallible {
     let terway = Resources::new(context.kubernetes, Kind::TERWAY);
     let copies = Resources::new(context.kubernetes, Kind::POD_NETWORKING);
-    let originals = terway.cache(context.runner, None);
+    let originals = terway.cache(context.runner, Vec::new());
     let task = context.runner.task("copy PodNetworkings from Terway");
     task.on(originals.changes())
         .every(context.resync)

@@ -65,7 +65,12 @@ impl<'a> Controller<'a> {
             runner,
             may_rebuild,
             restores,
-            nodes: Cache::start(runner, apis.nodes.clone(), Config::default(), nodes::trim),
+            nodes: Cache::start(
+                runner,
+                apis.nodes.clone(),
+                Config::default().page_size(nodes::PAGE_SIZE),
+                nodes::trim,
+            ),
             operators: follow_pods(apis, runner, OPERATORS),
             survey: Survey::default(),
             ages: Ages::default(),

@@ -25,8 +25,9 @@ const IMPLIED_TAINTS: [&str; 2] = [
     "node.kubernetes.io/unschedulable",
     "node.kubernetes.io/unreachable",
 ];
-/// The number of Nodes to request per page of a list.
-const PAGE_SIZE: u32 = 200;
+/// The number of Nodes to request per page of a list. It is small because a page stays in memory
+/// untrimmed, and a Node lists all its container images.
+pub const PAGE_SIZE: u32 = 200;
 
 /// Removes the Node's fields that are not needed for managing the servers.
 pub fn trim(node: &mut Node) {

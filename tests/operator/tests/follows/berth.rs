@@ -9,11 +9,11 @@ use berth_proto::v1::*;
 use berth_testkit::process::Cluster;
 use serde_json::json;
 
-async fn prepare(berth: &Client) {
+pub async fn prepare(berth: &Client, cidr: &str) {
     let vswitch = CreateVSwitchRequest {
         name: "pods".to_owned(),
         zone: "a".to_owned(),
-        ipv4_cidr: "10.0.3.0/24".to_owned(),
+        ipv4_cidr: cidr.to_owned(),
         ..CreateVSwitchRequest::default()
     };
     berth.create_vswitch(vswitch).await.expect("a vSwitch");
@@ -33,7 +33,7 @@ async fn begun() -> (Cluster, Client, Kubernetes, Operator) {
     let cluster = cluster.expect("no panic").expect("berthd --dev");
     let endpoint = cluster.endpoints().remove(0);
     let berth = Client::new(Options::endpoints([&endpoint])).expect("an endpoint");
-    prepare(&berth).await;
+    prepare(&berth, "10.0.3.0/24").await;
 
     let kubernetes = Kubernetes::any().await;
     history::begin(&kubernetes).await;

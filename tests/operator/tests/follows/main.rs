@@ -2,6 +2,7 @@
 
 mod berth;
 mod certificates;
+mod claims;
 mod events;
 mod facts;
 mod former_holders;

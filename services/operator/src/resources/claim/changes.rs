@@ -8,23 +8,37 @@ use berth_proto::v1::{Claim, GetClaimRequest, ListClaimsRequest, ListHistoryRequ
 
 use crate::resources::spec::Versions;
 
-/// The maximum number of history events to read, which is one page. If the ledger's revision has
-/// advanced by more than that, all claims are read instead. A disaster recovery causes this too,
-/// because it makes the revision jump.
-const EVENTS_MAX: u32 = 500;
+/// The most history events to search. If the ledger's revision has advanced by more than that, all
+/// claims are read instead. A disaster recovery causes this too, because it makes the revision
+/// jump.
+const EVENTS_MAX: u64 = 100_000;
+/// The most changed claims to fetch one by one. If more have changed, listing all claims is
+/// cheaper.
+const CHANGED_CLAIMS_MAX: usize = 500;
+/// The number of events to request per page of the history.
+const PAGE_SIZE: u32 = 500;
 
 /// Brings `versions` up to date with the claims in the ledger. Instead of the whole claim, it
-/// stores the value that `summarize` computes from the claim.
+/// stores the value that `summarize` computes from the claim. If `summarize` returns `None`, the
+/// claim is left out.
 pub async fn update<T>(
     berth: &Client,
     mut versions: Versions<T>,
-    summarize: impl Fn(Claim) -> T,
+    summarize: impl Fn(Claim) -> Option<T>,
 ) -> Result<Versions<T>, Error> {
     let first = ListClaimsRequest {
         page_size: 1,
         ..ListClaimsRequest::default()
     };
-    let revision = berth.list_claims(first).await?.revision;
+    let first = berth.list_claims(first).await?;
+    let revision = first.revision;
+    if first.claims.is_empty() && first.next_page_token.is_empty() {
+        // The ledger has no claims, so there is no need to search the history.
+        return Ok(Versions {
+            revision: Some(revision),
+            ..Versions::default()
+        });
+    }
     let last = versions.revision.replace(revision);
     let Versions {
         rows,
@@ -36,10 +50,12 @@ pub async fn update<T>(
         // Some claims change without a history event, so read them again at the next resync. A
         // claim that is being handed over to a new pod leaves that state by itself. An egress
         // claim's lists of pods and announcing nodes can change at any time.
-        if claim.state == "handover" || claim.egress.is_some() {
-            passing.push(claim.name.clone());
+        let is_volatile = claim.state == "handover" || claim.egress.is_some();
+        let name = claim.name.clone();
+        if let Some(summary) = summarize(claim) {
+            passing.extend(is_volatile.then(|| name.clone()));
+            rows.insert(name, summary);
         }
-        rows.insert(claim.name.clone(), summarize(claim));
     };
     if let Some(mut names) = changed_claims(berth, last, revision).await {
         names.extend(were_passing);
@@ -72,7 +88,7 @@ pub async fn find(berth: &Client, name: String) -> Result<Option<Claim>, Error> 
 }
 
 /// Returns the names of the claims that changed between the revisions `last` and `revision`.
-/// Returns `None` if one page of the history cannot answer that.
+/// Returns `None` if the history cannot answer that, or if too many claims have changed.
 async fn changed_claims(
     berth: &Client,
     last: Option<u64>,
@@ -80,33 +96,45 @@ async fn changed_claims(
 ) -> Option<BTreeSet<String>> {
     let events = revision
         .checked_sub(last?)
-        .filter(|count| *count < EVENTS_MAX.into())?;
+        .filter(|count| *count <= EVENTS_MAX)?;
+    let mut names = BTreeSet::new();
     if events == 0 {
-        return Some(BTreeSet::new());
+        return Some(names);
     }
-    let request = ListHistoryRequest {
+    let mut request = ListHistoryRequest {
         after_revision: last?,
-        page_size: EVENTS_MAX,
+        page_size: PAGE_SIZE,
         conditions: vec!["kind=claim".to_owned()],
+        // This only saves the server's time, because it then formats fewer events. A change of a
+        // claim never counts as bookkeeping.
+        hide_bookkeeping: true,
         ..ListHistoryRequest::default()
     };
-    let page = berth.list_history(request).await.ok()?;
-    // Give up if the page is incomplete or contains a transfer. A transfer renames a claim, and its
-    // event has only one of the two names.
-    if page.more
-        || page.revision < revision
-        || page
-            .groups
-            .iter()
-            .any(|event| event.cause.starts_with("transfer"))
-    {
-        return None;
+    loop {
+        let page = berth.list_history(request.clone()).await.ok()?;
+        for event in page.groups {
+            // A transfer renames a claim, and its event has only one of the two names.
+            if event.cause.starts_with("transfer") {
+                return None;
+            }
+            let changes = event.changes.into_iter();
+            let of_claims = changes.filter(|change| change.kind == "claim");
+            names.extend(of_claims.map(|change| change.key));
+            if names.len() > CHANGED_CLAIMS_MAX {
+                return None;
+            }
+            if event.revision >= revision {
+                return Some(names);
+            }
+        }
+        if !page.more {
+            return (page.revision >= revision).then_some(names);
+        }
+        // Give up if the history grows faster than we read it.
+        if page.revision > request.after_revision + EVENTS_MAX {
+            return None;
+        }
+        // The oldest servers send no page token.
+        request.page_token = Some(page.next_page_token).filter(|token| !token.is_empty())?;
     }
-    let changes = page.groups.into_iter().flat_map(|event| event.changes);
-    Some(
-        changes
-            .filter(|change| change.kind == "claim")
-            .map(|change| change.key)
-            .collect(),
-    )
 }

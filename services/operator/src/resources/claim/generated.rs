@@ -19,18 +19,21 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::core::{DynamicObject, ObjectMeta};
-use kube::runtime::reflector::Store;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::keyed::{KeyedClaim, identity};
 use super::{IpClaim, changes};
+use crate::cache::{Cache, Store};
 use crate::chain;
 use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND};
+use crate::key::Key;
 use crate::resources::api::{
-    Key, Resources, created_wall_ms, explain_failed_write, has_finalizer, is_observed,
+    Resources, created_wall_ms, explain_failed_write, has_finalizer, is_observed,
 };
+use crate::resources::compact::CompactObject;
 use crate::resources::condition::Ready;
 use crate::resources::controller::{is_deleted, is_paused};
 use crate::resources::deletion::{Cause, find_cause};
@@ -58,14 +61,15 @@ const UNDO_WITHIN: Duration = Duration::from_secs(5 * 60);
 struct Generator<'a> {
     context: &'a Context<'a>,
     resources: Resources,
+    /// The claims that can have a generated IPClaim, by their names.
     claims: Versions<Arc<KeyedClaim>>,
     /// This cluster's claims, indexed by the key of each claim's generated IPClaim. The entries may
     /// be outdated while `claims.revision` is `None`.
     claims_by_key: HashMap<Key, Arc<KeyedClaim>>,
     /// Maps each user-written IPClaim to the name of the claim that it declares. `declarers` is the
     /// reverse map.
-    declared: HashMap<Key, String>,
-    declarers: HashMap<String, HashSet<Key>>,
+    declared: HashMap<Key, Arc<str>>,
+    declarers: HashMap<Arc<str>, Vec<Key>>,
     /// The keys of the generated IPClaims that may be affected by a change in Kubernetes since
     /// `claims` was read. Either the generated object itself has changed, or a user-written IPClaim
     /// for the same claim has.
@@ -86,13 +90,6 @@ struct Refusal {
     message: Option<String>,
 }
 
-/// A claim, together with the key of the IPClaim object that would be generated for it.
-#[derive(PartialEq)]
-struct KeyedClaim {
-    key: Key,
-    claim: Claim,
-}
-
 #[derive(Debug, thiserror::Error)]
 enum Trouble {
     #[error(transparent)]
@@ -104,7 +101,12 @@ enum Trouble {
     Refused(String),
 }
 
-pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
+/// Runs the generator forever. `cache` sends the keys of changed IPClaims to `changes`.
+pub(in crate::resources) async fn run(
+    context: &Context<'_>,
+    cache: &Cache<CompactObject>,
+    mut changes: mpsc::UnboundedReceiver<Key>,
+) -> Infallible {
     let mut generator = Generator {
         context,
         resources: Resources::new(context.kubernetes, Kind::CLAIM),
@@ -118,8 +120,6 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
         refusing_namespaces: HashMap::new(),
         freed: HashMap::new(),
     };
-    let (sender, mut changes) = mpsc::unbounded_channel();
-    let cache = generator.resources.cache(context.runner, Some(sender));
     let mut task = context
         .runner
         .task("show static addresses as IPClaim objects");
@@ -171,9 +171,10 @@ impl Generator<'_> {
         let quiet_revision = last.revision.filter(|_| last.volatile.is_empty());
         if self.is_allowed().await {
             let keep = |claim: Claim| {
-                let name = generated_claim::name(identity(&claim), claim.id);
-                let key = self.resources.key(&claim.namespace, &name);
-                Arc::new(KeyedClaim { key, claim })
+                let is_ours = claim.cluster == self.context.cluster
+                    && !claim.namespace.is_empty()
+                    && !is_egress_claim(&claim.name);
+                is_ours.then(|| Arc::new(KeyedClaim::new(claim)))
             };
             let claims = changes::update(self.context.berth, last, keep).await;
             self.claims = claims.unwrap_or_default();
@@ -183,9 +184,15 @@ impl Generator<'_> {
         }
         let current = &self.claims.rows;
         let is_outdated = |_: &Key, old: &mut Arc<KeyedClaim>| {
-            current
-                .get(&old.claim.name)
-                .is_none_or(|new| !Arc::ptr_eq(old, new) && new != old)
+            let Some(new) = current
+                .get(&*old.name)
+                .filter(|new| Arc::ptr_eq(old, new) || *new == old)
+            else {
+                return true;
+            };
+            // The claim may have been read again. Keep only one copy of it.
+            *old = Arc::clone(new);
+            false
         };
         self.due.extend(
             self.claims_by_key
@@ -193,10 +200,7 @@ impl Generator<'_> {
                 .map(|(key, _)| key),
         );
         for new in current.values() {
-            let is_ours = new.claim.cluster == self.context.cluster
-                && !new.claim.namespace.is_empty()
-                && !is_egress_claim(&new.claim.name);
-            if is_ours && !self.claims_by_key.contains_key(&new.key) {
+            if !self.claims_by_key.contains_key(&new.key) {
                 self.claims_by_key.insert(new.key.clone(), Arc::clone(new));
                 self.due.insert(new.key.clone());
             }
@@ -212,26 +216,27 @@ impl Generator<'_> {
         page.is_ok_and(|page| page.cluster_version >= CLUSTER_VERSION_MIN)
     }
 
-    fn note_change(&mut self, key: Key, store: &Store<DynamicObject>) {
+    fn note_change(&mut self, key: Key, store: &Store<CompactObject>) {
         let before = self.declared.remove(&key);
         if let Some(name) = &before
             && let Some(declarers) = self.declarers.get_mut(name)
         {
-            declarers.remove(&key);
+            declarers.retain(|declarer| *declarer != key);
             if declarers.is_empty() {
                 self.declarers.remove(name);
             }
         }
         let object = store
             .get(&key)
+            .map(|object| object.expand())
             .filter(|object| !IpClaim::is_generated(object));
-        let after = object.and_then(|object| self.claim_name(&object));
+        let after = object
+            .and_then(|object| self.claim_name(&object))
+            .map(Arc::from);
         if let Some(name) = &after {
-            self.declared.insert(key.clone(), name.clone());
-            self.declarers
-                .entry(name.clone())
-                .or_default()
-                .insert(key.clone());
+            self.declared.insert(key.clone(), Arc::clone(name));
+            let declarers = self.declarers.entry(Arc::clone(name));
+            declarers.or_insert_with(|| Vec::with_capacity(1)).push(key);
         } else {
             self.changed.insert(key.clone());
             self.due.insert(key);
@@ -239,7 +244,7 @@ impl Generator<'_> {
         let claims = before
             .iter()
             .chain(&after)
-            .filter_map(|name| self.claims.rows.get(name));
+            .filter_map(|name| self.claims.rows.get(&**name));
         for shown in claims {
             self.changed.insert(shown.key.clone());
             self.due.insert(shown.key.clone());
@@ -260,7 +265,7 @@ impl Generator<'_> {
     /// Reconciles all queued objects, continuing after a failure. Errors from Berth's servers are
     /// not returned, because other tasks report an outage. Of several errors it returns the first
     /// in alphabetical order, so that the message stays the same from round to round.
-    async fn reconcile_due(&mut self, store: &Store<DynamicObject>) -> Result<(), String> {
+    async fn reconcile_due(&mut self, store: &Store<CompactObject>) -> Result<(), String> {
         let mut messages = Vec::new();
         for key in std::mem::take(&mut self.due) {
             let Err(trouble) = self.reconcile(&key, store).await else {
@@ -276,23 +281,27 @@ impl Generator<'_> {
         messages.into_iter().min().map_or(Ok(()), Err)
     }
 
-    async fn reconcile(&mut self, key: &Key, store: &Store<DynamicObject>) -> Result<(), Trouble> {
+    async fn reconcile(&mut self, key: &Key, store: &Store<CompactObject>) -> Result<(), Trouble> {
         let object = store
             .get(key)
-            .filter(|object| IpClaim::is_generated(object));
-        let claim = self.claims_by_key.get(key).map(|shown| shown.claim.clone());
+            .map(|object| object.expand())
+            .filter(IpClaim::is_generated);
+        let claim = self.claims_by_key.get(key).map(|shown| shown.claim());
         let declarers = claim
             .iter()
-            .filter_map(|claim| self.declarers.get(&claim.name));
-        let declarers = Vec::from_iter(declarers.flatten().filter_map(|key| store.get(key)));
-        let claim = claim.filter(|_| !declarers.iter().any(|object| has_finalizer(object)));
+            .filter_map(|claim| self.declarers.get(claim.name.as_str()));
+        let declarers = Vec::from_iter(
+            declarers
+                .flatten()
+                .filter_map(|key| Some(store.get(key)?.expand())),
+        );
+        let claim = claim.filter(|_| !declarers.iter().any(has_finalizer));
         let is_outage = self.claims.revision.is_none();
         match (object, claim) {
             (Some(object), claim) if is_deleted(&object) => {
                 let is_wanted = declarers.iter().any(|object| !is_deleted(object));
                 let claim = claim.filter(|_| !is_wanted && !is_outage);
-                self.finalize(key, Arc::unwrap_or_clone(object), claim, is_outage)
-                    .await
+                self.finalize(key, object, claim, is_outage).await
             }
             _ if is_outage => {
                 self.failed.insert(key.clone());
@@ -303,7 +312,7 @@ impl Generator<'_> {
             // Generate an object only after all user-written IPClaims for this claim have been
             // processed. One of them may have just created the claim and be about to become its
             // owner. A generated object would then be unnecessary.
-            (None, Some(claim)) if declarers.iter().all(|object| is_observed(object)) => {
+            (None, Some(claim)) if declarers.iter().all(is_observed) => {
                 self.create(key, claim).await
             }
             (None, _) => Ok(()),
@@ -317,7 +326,7 @@ impl Generator<'_> {
     /// lookup is done only if a related object has changed, or if a user-written IPClaim declares
     /// the claim.
     async fn has_just_ended(&self, key: &Key, claim: &Claim) -> Result<bool, Trouble> {
-        if !self.changed.contains(key) && !self.declarers.contains_key(&claim.name) {
+        if !self.changed.contains(key) && !self.declarers.contains_key(claim.name.as_str()) {
             return Ok(false);
         }
         let current = changes::find(self.context.berth, claim.name.clone()).await?;
@@ -336,7 +345,7 @@ impl Generator<'_> {
         }
         let labels = [generated_claim::LABEL, "velero.io/exclude-from-backup"];
         let metadata = ObjectMeta {
-            name: Some(key.name.clone()),
+            name: Some(key.name().to_owned()),
             namespace: Some(claim.namespace.clone()),
             labels: Some(labels.map(|key| (key.to_owned(), "true".to_owned())).into()),
             annotations: Some(
@@ -542,11 +551,6 @@ fn describe_change(object: &DynamicObject, what: &str) -> Change {
         reason: format!("Kubernetes object IPClaim {namespace}/{name} {what}"),
         ..Change::default()
     }
-}
-
-/// Returns the claim's name without its cluster and namespace.
-fn identity(claim: &Claim) -> &str {
-    claim.name.splitn(3, '/').last().unwrap_or_default()
 }
 
 /// Builds the spec of a generated IPClaim. It is the same spec that a user would have to write to
