@@ -113,6 +113,11 @@ impl ApiServer {
         lock(&self.inner.lists).insert(resource.to_owned(), objects.collect());
     }
 
+    /// Returns the number of stored objects of a resource, such as "ipclaims".
+    pub fn count(&self, resource: &str) -> usize {
+        lock(&self.inner.store).count(resource)
+    }
+
     /// From now on it does not fail any more.
     pub fn calm(&self) {
         self.inner.plan.calm();

@@ -53,6 +53,10 @@ impl Store {
         self.version
     }
 
+    pub fn count(&self, resource: &str) -> usize {
+        self.objects.keys().filter(|key| key.0 == resource).count()
+    }
+
     pub fn get(&self, target: &Target) -> Result<Arc<Value>, Refusal> {
         let found = self.objects.get(&key(target)).cloned();
         found.ok_or_else(|| (404, "NotFound", format!("{} not found", target.name)))

@@ -63,6 +63,10 @@ async fn main() {
     let is_synced = async || operator.log().contains("in sync with Kubernetes");
     let synced = eventually_within(LISTED_WITHIN, is_synced).await;
     synced.expect("the operator reports its list");
+    // The leader is not quiet until the operator has generated an IPClaim for each claim.
+    let is_generated = async || kubernetes.count("ipclaims") == objects.claims();
+    let generated = eventually_within(LISTED_WITHIN, is_generated).await;
+    generated.expect("the operator generates the IPClaims");
 
     if arguments.match_all {
         objects::create_rule(&kubernetes).await;
@@ -146,12 +150,12 @@ impl Run<'_> {
         let (renewed, found) = beside(callers::renew(self.berth, self.objects), renewing).await;
 
         let rows = [
-            Row::single("the leader", "% of a core", quiet).target(AtMost(10.0)),
+            Row::single("the leader", "% of a core", quiet).target(AtMost(5.0)),
             Row::single("with all agents' renewals", "% of a core", renewed),
             Row::single("a scrape", "ms", median(scrapes_ms)),
             Row::single("fresh findings", "ms", median(checks_ms)),
             Row::single("the leader's peak", "MB", peak_mb(self.server)),
-            Row::single("the operator's peak", "MB", peak_mb(self.operator)),
+            Row::single("the operator's peak", "MB", peak_mb(self.operator)).target(AtMost(200.0)),
             latency("ADD, p50", 50),
             latency("ADD, p99", 99).ratio(CASES[1], CASES[0], AtMost(2.0)),
             latency("ADD, slowest", 100),

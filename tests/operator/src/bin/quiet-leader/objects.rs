@@ -77,6 +77,10 @@ impl Objects {
         self.nodes * PODS_PER_NODE
     }
 
+    pub fn claims(&self) -> usize {
+        self.running() / 10
+    }
+
     pub fn pod(&self, number: usize) -> PodFact {
         let workload = Workload(number / REPLICAS);
         let mut annotations = HashMap::new();
@@ -174,7 +178,7 @@ impl fmt::Display for Objects {
             formatter,
             "{} nodes, {pods} pods and {} claims",
             self.nodes,
-            pods / 10
+            self.claims()
         )
     }
 }
