@@ -16,6 +16,8 @@ struct Named<'a> {
     /// The number of further pods that may have made the connection from a node's address. They are
     /// only counted, because listing them would make the line too long.
     unlisted: usize,
+    /// True if the event's times lead to different holders.
+    times_disagree: bool,
 }
 
 /// Describes the result of annotating a log record: whether any names were added, and how certain
@@ -25,6 +27,8 @@ pub enum Outcome {
     NoHolder,
     Certain,
     Uncertain,
+    /// The record has several times, which lead to different holders.
+    TimesDisagree,
     /// The record has a node's address, and several of the node's masqueraded pods may have made
     /// the connection.
     Masqueraded,
@@ -49,11 +53,13 @@ impl<W: Write> Writer<'_, W> {
                 address, period, ..
             } = mention;
             let mut candidates = cache.candidates(address, period?);
+            let times_disagree = cache.add_other_candidates(mention, &mut candidates);
             let unlisted = callers.resolve(record, place, &mut candidates);
             (!candidates.is_empty()).then_some(Named {
                 mention,
                 candidates,
                 unlisted,
+                times_disagree,
             })
         };
         let named: Vec<Named> = record
@@ -106,6 +112,8 @@ impl<W: Write> Writer<'_, W> {
             .any(|candidate| candidate.is_masqueraded && !candidate.is_certain)
         {
             Outcome::Masqueraded
+        } else if named.iter().any(|entry| entry.times_disagree) {
+            Outcome::TimesDisagree
         } else {
             Outcome::Uncertain
         })

@@ -11,7 +11,7 @@ use berth_proto::v1;
 
 use super::calendar::AHEAD_MS;
 use super::holder::Holder;
-use super::parser::Record;
+use super::parser::{Mention, Record};
 use super::session::LAG_MS_MAX;
 use super::stamp::Period;
 
@@ -24,7 +24,8 @@ const HOLDER_BYTES: usize = 72;
 /// A pod, node, claim or reservation that may have had an address at the time of a log line.
 pub struct Candidate<'a> {
     pub holder: &'a Holder,
-    /// True if the candidate definitely had the address at that time. It is false in three cases:
+    /// True if the candidate definitely had the address at that time. It is false in four cases:
+    /// - the line has several times, which lead to different holders,
     /// - the candidate only had the address shortly before or after,
     /// - the history of that time was lost, or
     /// - a server's clock was wrong.
@@ -93,11 +94,10 @@ impl HolderCache {
         let mut needs =
             Vec::with_capacity(records.iter().map(|record| record.mentions.len()).sum());
         for mention in records.iter().flat_map(|record| &record.mentions) {
-            needs.extend(
-                mention
-                    .period
-                    .map(|period| (mention.address, self.search_period(period))),
-            );
+            if let Some(period) = &mention.period {
+                let periods = mention.other_periods.iter().chain([period]);
+                needs.extend(periods.map(|period| (mention.address, self.search_period(*period))));
+            }
         }
         needs.sort_unstable();
         let groups = needs.chunk_by(|left, right| left.0 == right.0);
@@ -291,6 +291,32 @@ impl HolderCache {
             candidates.extend(pods.last().map(candidate));
         }
         candidates
+    }
+
+    /// Adds the pods and nodes that had the address at the mention's other times to `candidates`.
+    /// If any of them was not a candidate yet, marks all candidates as uncertain, and returns true.
+    pub fn add_other_candidates<'a>(
+        &'a self,
+        mention: &Mention,
+        candidates: &mut Vec<Candidate<'a>>,
+    ) -> bool {
+        let count = candidates.len();
+        for period in &mention.other_periods {
+            for other in self.candidates(mention.address, *period) {
+                let is_same = |known: &Candidate| known.holder.name() == other.holder.name();
+                if other.holder.uses_address() && !candidates.iter().any(is_same) {
+                    candidates.push(other);
+                }
+            }
+        }
+        if candidates.len() == count {
+            return false;
+        }
+        candidates.sort_by_key(|candidate| candidate.holder.period);
+        for candidate in candidates {
+            candidate.is_certain = false;
+        }
+        true
     }
 
     /// Returns the gap in the servers' history that overlaps `period`, if any.

@@ -107,6 +107,50 @@ impl Calendar {
         })
     }
 
+    /// Converts a further timestamp of an event whose main time is `near`. Unlike `period`, it
+    /// records no warning, and does not affect how later lines are read.
+    ///
+    /// A missing year, and the order of day and month, are chosen so that the result is closest to
+    /// `near`. A missing zone is taken from `--time-zone`, or else from `line_zone`.
+    pub fn period_near(
+        &mut self,
+        stamp: Stamp,
+        near: Period,
+        line_zone: Option<Zone>,
+    ) -> Option<Period> {
+        let Stamp::Civil(civil) = stamp else {
+            return self.period(stamp);
+        };
+        let day = civil.day?;
+        let near = Timestamp::from_millisecond(near.from_ms.try_into().ok()?).ok()?;
+        let near_date = Offset::UTC.to_datetime(near).date();
+        let mut dates = Vec::new();
+        for year in day
+            .year
+            .map_or(near_date.year() - 1..=near_date.year() + 1, |year| {
+                year..=year
+            })
+        {
+            dates.extend(Date::new(year, day.month, day.day));
+            dates.extend(
+                Date::new(year, day.day, day.month)
+                    .ok()
+                    .filter(|_| day.may_be_swapped),
+            );
+        }
+        let date = dates
+            .into_iter()
+            .min_by_key(|date| date.duration_since(near_date).abs())?;
+        let warnings = self.doubts.len();
+        let period = self.period(Stamp::Civil(Civil {
+            day: Some(Day::new(Some(date.year()), date.month(), date.day())),
+            zone: civil.zone.or(line_zone.filter(|_| !self.is_zone_given)),
+            ..civil
+        }));
+        self.doubts.truncate(warnings);
+        period
+    }
+
     fn date_of(&mut self, mut day: Day) -> Option<Date> {
         if day.may_be_swapped {
             match self.date_order {

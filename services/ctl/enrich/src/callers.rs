@@ -178,12 +178,16 @@ fn sighting(
         .as_ref()
         .map(|table| table.fields(event))
         .unwrap_or_default();
-    let period = mention.period?;
+    // If the event has several times, ask for the pods that made such a call at any time between
+    // them.
+    let other_periods = mention.other_periods.iter().copied();
+    let period = other_periods.fold(mention.period?, Period::hull);
+    let start = mention.start.filter(|_| mention.other_periods.is_empty());
     let other_end = other_end(event, &columns, mention.address, peer);
     Some(Sighting {
         address: mention.address,
-        period: mention.start.map_or(period, |start| start.period),
-        is_start: mention.start.is_some_and(|start| start.is_handshake),
+        period: start.map_or(period, |start| start.period),
+        is_start: start.is_some_and(|start| start.is_handshake),
         // An egress claim's address is only used for outgoing connections. So look it up even if
         // the log line makes it look like the server side.
         other_end: other_end.or_else(|| is_egress.then(OtherEnd::default))?,

@@ -3,6 +3,7 @@
 
 use super::calendar::{Calendar, LogWarning};
 use super::fields::{self, Field};
+use super::known_formats;
 use super::stamp::{Civil, Period, Stamp};
 use super::times;
 
@@ -10,6 +11,31 @@ use super::times;
 /// most ten minutes long.
 const FLOW_MS_MAX: u64 = 60 * 60 * 1_000;
 const YEAR_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
+
+/// The main time of a log event.
+#[derive(Debug, Clone, Copy)]
+pub struct Logged {
+    pub period: Period,
+    /// True if this is known to be the event's time, because the format is known or the user named
+    /// the field. The event's other timestamps are then ignored.
+    pub is_known: bool,
+}
+
+impl Logged {
+    pub fn known(period: Period) -> Self {
+        Self {
+            period,
+            is_known: true,
+        }
+    }
+
+    pub fn guessed(period: Period) -> Self {
+        Self {
+            period,
+            is_known: false,
+        }
+    }
+}
 
 /// The meaning of a log field, as inferred from its name. The first four variants are timestamps,
 /// in order of preference.
@@ -61,7 +87,7 @@ pub fn role(name: &[u8]) -> Option<Role> {
 /// Returns a record's time from the fields that the user named with `--time-field`. Those fields
 /// hold either a start and an end, or the parts of a single timestamp, such as a date and a time of
 /// day.
-pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) -> Option<Period> {
+pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) -> Option<Logged> {
     let values: Vec<&[u8]> = wanted
         .iter()
         .map(|name| fields::select(fields, name))
@@ -69,30 +95,38 @@ pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) ->
     if let [start, end] = values[..]
         && let Some(period) = between(start, end, calendar)
     {
-        return Some(period);
+        return Some(Logged::known(period));
     }
-    calendar.period(times::find(&values.join(&b' '))?)
+    calendar
+        .period(times::find(&values.join(&b' '))?)
+        .map(Logged::known)
 }
 
 /// Detects the time of a table row or a JSON object from its fields.
-pub fn from_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
+pub fn from_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Logged> {
+    if let Some(period) = known_formats::event_period(record, fields, calendar) {
+        return Some(Logged::known(period));
+    }
     let known = RecognizedFields::new(fields);
     let start = known.field(Role::Start);
     // Use the "start" and "end" fields only if the record describes a network flow. In other logs
     // they may be the parameters of a query. Suricata's flow records have these fields inside an
     // object named "flow".
     let is_flow = known.field(Role::FlowAddress).is_some()
-        || known.0.iter().all(|(role, _)| *role >= Role::Start)
         || start
             .and_then(|start| start.parent)
             .is_some_and(|parent| fields[parent].name == b"flow");
-    if is_flow
+    let has_only_start = known.0.iter().all(|(role, _)| *role >= Role::Start);
+    if (is_flow || has_only_start)
         && let Some(period) = between(known.value(Role::Start), known.value(Role::End), calendar)
     {
-        return Some(period);
+        return Some(Logged {
+            period,
+            is_known: is_flow,
+        });
     }
     if let Some(period) = flow_of_eni(record) {
-        return Some(period);
+        return Some(Logged::known(period));
     }
     let dated = |field: &Field| {
         times::find(field.value)
@@ -102,15 +136,17 @@ pub fn from_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> 
         .stamp()
         .or_else(|| fields.iter().find_map(dated))
         .or_else(|| times::find(record));
-    match stamp {
+    let period = match stamp {
         Some(stamp) => calendar.period(stamp),
         None => bare_numbers(record, calendar),
-    }
+    };
+    period.map(Logged::guessed)
 }
 
-pub fn from_text(line: &[u8], calendar: &mut Calendar) -> Option<Period> {
-    if let Some(period) = flow_of_eni(line) {
-        return Some(period);
+pub fn from_text(line: &[u8], calendar: &mut Calendar) -> Option<Logged> {
+    let known = known_formats::event_period(line, &[], calendar);
+    if let Some(period) = known.or_else(|| flow_of_eni(line)) {
+        return Some(Logged::known(period));
     }
     let mut stamp = times::find(line);
     if !stamp.is_some_and(|stamp| stamp.is_complete()) && line.contains(&b'=') {
@@ -118,10 +154,11 @@ pub fn from_text(line: &[u8], calendar: &mut Calendar) -> Option<Period> {
         known.0.retain(|(role, _)| *role != Role::Start);
         stamp = known.stamp().filter(Stamp::has_year).or(stamp);
     }
-    match stamp {
+    let period = match stamp {
         Some(stamp) => calendar.period(stamp),
         None => bare_numbers(line, calendar),
-    }
+    };
+    period.map(Logged::guessed)
 }
 
 /// The fields of a record whose names have a recognized meaning. Top-level fields come first, and

@@ -4,11 +4,11 @@
 use std::ops::Range;
 
 use super::calendar::Calendar;
-use super::event_time::{self, Role, role};
+use super::event_time::{self, Logged, Role, role};
 use super::fields::{self, Field};
 use super::session::Start;
 use super::stamp::Period;
-use super::{session, times};
+use super::{known_formats, other_times, session, times};
 use berthctl_common::addresses;
 
 /// The maximum nesting depth of JSON arrays that are split into separate events. Deeper arrays are
@@ -24,6 +24,10 @@ pub struct Part {
     pub event: Range<usize>,
     pub period: Option<Period>,
     pub start: Option<Start>,
+    /// The event's other times, at which its addresses may have been in use instead.
+    pub other_periods: Vec<Period>,
+    /// The event's main timestamp, before it was extended to a whole session.
+    logged: Option<Logged>,
 }
 
 pub struct Splitter<'a> {
@@ -47,7 +51,7 @@ impl Splitter<'_> {
         &mut self,
         line: &[u8],
         columns: &[Field],
-        logged: Option<Period>,
+        logged: Option<Logged>,
     ) -> Option<Period> {
         let part = self.part(subslice_range(self.text, line), line, columns, logged);
         let period = part.period;
@@ -61,7 +65,7 @@ impl Splitter<'_> {
         &mut self,
         object: &[u8],
         members: &[Field],
-        logged: Option<Period>,
+        logged: Option<Logged>,
         depth: usize,
     ) -> Option<Period> {
         let lists = lists(members, depth);
@@ -88,16 +92,51 @@ impl Splitter<'_> {
         bytes: Range<usize>,
         event: &[u8],
         columns: &[Field],
-        logged: Option<Period>,
+        logged: Option<Logged>,
     ) -> Part {
-        let span = logged
-            .filter(|_| self.time_fields.is_empty())
-            .and_then(|logged| session::span(event, columns, logged, self.calendar));
-        Part {
+        let mut part = Part {
             event: bytes.clone(),
             bytes,
-            period: span.map(|span| span.period).or(logged),
-            start: span.and_then(|span| span.start),
+            period: logged.map(|logged| logged.period),
+            start: None,
+            other_periods: Vec::new(),
+            logged,
+        };
+        let Some(logged) = logged.filter(|_| self.time_fields.is_empty()) else {
+            return part;
+        };
+        let span = session::span(event, columns, logged.period, self.calendar);
+        if let Some(span) = span {
+            part.period = Some(span.period);
+            part.start = span.start;
+        }
+        let duration_ms = span.map_or(0, |span| span.duration_ms);
+        self.add_other_times(&mut part, event, columns, duration_ms);
+        part
+    }
+
+    /// Adds the times in `event` that `part` does not cover yet, unless the event's time is known.
+    /// A session that lasted `duration_ms` may have ended at any of these times.
+    fn add_other_times(
+        &mut self,
+        part: &mut Part,
+        event: &[u8],
+        columns: &[Field],
+        duration_ms: u64,
+    ) {
+        let Some(logged) = part.logged.filter(|logged| !logged.is_known) else {
+            return;
+        };
+        // Allow one second, because a line's times are often rounded differently.
+        let covered = part.period.unwrap_or(logged.period).widened(1_000);
+        let mut periods = other_times::find(event, columns, logged.period, self.calendar);
+        for period in &mut periods {
+            period.from_ms = period.from_ms.saturating_sub(duration_ms);
+        }
+        periods.retain(|period| !covered.contains(*period));
+        if !periods.is_empty() && !session::is_palo_alto_row(event) {
+            part.other_periods.extend(periods);
+            other_times::limit(&mut part.other_periods);
         }
     }
 
@@ -112,11 +151,34 @@ impl Splitter<'_> {
         let mut own = self.around(object, lists).into_iter();
         self.parts.extend(own.next().map(inherited));
         for list in lists {
-            for item in fields::items(list).filter(|item| addresses::has_any(item)) {
-                self.add_item(item, outer, depth + 1);
+            let mut previous: &[u8] = &[];
+            for item in fields::items(list) {
+                // Loki writes each entry as a pair of strings: a Unix time in nanoseconds, and a
+                // line.
+                let entry_time = times::unix(previous).filter(|_| previous.len() == 19);
+                previous = item;
+                if !addresses::has_any(item) {
+                    continue;
+                }
+                match entry_time.filter(|_| self.time_fields.is_empty()) {
+                    Some(period) => self.add_loki_entry(item, period),
+                    None => self.add_item(item, outer, depth + 1),
+                }
             }
             self.parts.extend(own.next().map(inherited));
         }
+    }
+
+    /// Adds a line that Loki has stored with the time `stored`. If the line has a time of its own,
+    /// and its format is unknown, both times are looked up.
+    fn add_loki_entry(&mut self, line: &[u8], stored: Period) {
+        let own = event_time::from_text(line, self.calendar);
+        let logged = own.unwrap_or(Logged::guessed(stored));
+        let mut part = self.part(subslice_range(self.text, line), line, &[], Some(logged));
+        if !logged.is_known && !logged.period.widened(1_000).contains(stored) {
+            part.other_periods.push(stored);
+        }
+        self.parts.push(part);
     }
 
     fn add_item(&mut self, item: &[u8], outer: &Part, depth: usize) {
@@ -127,7 +189,14 @@ impl Splitter<'_> {
         if let Some(members) = members {
             match self.time_of(item, &members) {
                 Some(logged) => drop(self.add_event(item, &members, Some(logged), depth)),
-                None => self.add_object(item, &lists(&members, depth), outer, depth),
+                None => {
+                    let lists = lists(&members, depth);
+                    let mut outer = outer.clone();
+                    for bytes in self.around(item, &lists) {
+                        self.add_other_times(&mut outer, &self.text[bytes], &[], 0);
+                    }
+                    self.add_object(item, &lists, &outer, depth);
+                }
             }
         } else if self.time_fields.is_empty() && times::find(item).is_some() {
             let logged = event_time::from_text(item, self.calendar);
@@ -139,9 +208,9 @@ impl Splitter<'_> {
 
     /// Returns the time of a JSON array item, or `None` if the item is not an event of its own.
     ///
-    /// Only a field with a typical timestamp name counts. Other dates, such as a certificate's
-    /// expiry, say nothing about when the addresses were used.
-    fn time_of(&mut self, item: &[u8], members: &[Field]) -> Option<Period> {
+    /// Only a known format, or a field with a typical timestamp name, counts. Other dates, such as
+    /// a certificate's expiry, may say nothing about when the addresses were used.
+    fn time_of(&mut self, item: &[u8], members: &[Field]) -> Option<Logged> {
         if !self.time_fields.is_empty() {
             let leaves = self
                 .time_fields
@@ -158,10 +227,10 @@ impl Splitter<'_> {
                 && !is_in_list(members, member)
                 && times::find(member.value).is_some()
         };
-        members
-            .iter()
-            .any(is_time)
-            .then(|| event_time::from_fields(item, members, self.calendar))?
+        if members.iter().any(is_time) {
+            return event_time::from_fields(item, members, self.calendar);
+        }
+        known_formats::event_period(item, members, self.calendar).map(Logged::known)
     }
 
     /// Returns the byte ranges of `object` that lie before, between and after its arrays `lists`.

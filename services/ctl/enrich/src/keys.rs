@@ -55,6 +55,15 @@ pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key
         {
             found(key, Field::new(&text[start..at], value));
         }
+        // PostgreSQL's key has two words, as in `disconnection: session time: 0:02:14.250`.
+        if &text[start..at] == b"session"
+            && let Some(value) = text[at..].strip_prefix(b" time: ")
+        {
+            found(
+                Key::Duration(Some(1_000_000_000)),
+                Field::new(b"session time", value),
+            );
+        }
         // Skip a URL's query parameters. The client chooses them freely, so they do not describe
         // the connection.
         if matches!(text.get(at), Some(b'?' | b'&')) {
@@ -130,6 +139,7 @@ fn by_letters(name: &[u8]) -> Option<Key> {
         | b"firstswitched"
         | b"firstpacketsecond"
         | b"firstpackettime"
+        | b"tlsconnectioncreationtime"
         | b"requestcreationtime" => Key::Start,
         b"end"
         | b"endtime"

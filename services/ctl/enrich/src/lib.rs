@@ -31,6 +31,8 @@ mod fields;
 mod holder;
 mod input;
 mod keys;
+mod known_formats;
+mod other_times;
 mod parser;
 mod servers;
 mod session;
@@ -78,6 +80,7 @@ Examples:
 
 Text gets a suffix such as [berth 10.0.3.7=shop/web-0], a table gets a column, and JSON the member \"berth\". Nothing else
 changes. Near a hand-over, shop/web-0?|shop/web-1 names both holders; ? marks one that is only within the margin.
+If a line has several times that lead to different pods, all are named with ?.
 A node's address stands for the pod that made the line's call, as far as the node's flows tell, and else for all that may have.
 Assumptions and counts go to stderr.";
 

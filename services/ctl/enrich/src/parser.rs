@@ -10,7 +10,7 @@ use std::sync::Arc;
 use clap::ValueEnum;
 
 use super::calendar::{AHEAD_MS, Calendar, LogWarning};
-use super::event_time;
+use super::event_time::{self, Logged};
 use super::events::{Part, Splitter, subslice_range};
 use super::fields::{self, Field};
 use super::session::Start;
@@ -78,6 +78,8 @@ pub struct Mention {
     /// The time period of the event in which the address appears.
     pub period: Option<Period>,
     pub start: Option<Start>,
+    /// The event's other times, at which the address may have been in use instead.
+    pub other_periods: Vec<Period>,
     /// The byte range of the address's event within the record's [`content`].
     pub event: Range<usize>,
 }
@@ -108,7 +110,7 @@ pub struct Parser {
     lines: u64,
     has_seen_address: bool,
     is_in_long_line: bool,
-    previous: Option<Period>,
+    previous: Option<Logged>,
 }
 
 impl Parser {
@@ -303,7 +305,7 @@ impl Parser {
         &mut self,
         text: &[u8],
         fields: &[Field],
-        logged: Option<Period>,
+        logged: Option<Logged>,
         record: &mut Record,
     ) {
         let latest_ms = self.calendar.now.as_millisecond().unsigned_abs() + AHEAD_MS;
@@ -322,7 +324,7 @@ impl Parser {
         // start of the connection. The start is earlier, so it could lie in the past and hide the
         // mistake.
         record.future_ms = logged
-            .map(|logged| logged.from_ms)
+            .map(|logged| logged.period.from_ms)
             .filter(|from_ms| *from_ms > latest_ms);
         record.period.take_if(|_| record.future_ms.is_some());
         for part in &mut splitter.parts {
@@ -366,6 +368,7 @@ fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) ->
                     field,
                     period: part.period,
                     start: part.start,
+                    other_periods: part.other_periods.clone(),
                     event: part.event.clone(),
                 };
                 if !mentions[..mentions.len().min(COMPARED_MENTIONS_MAX)].contains(&mention) {

@@ -4,6 +4,7 @@
 use super::calendar::{Calendar, LogWarning};
 use super::fields::Field;
 use super::keys::{self, Key};
+use super::known_formats;
 use super::stamp::{Period, Stamp};
 use super::times;
 use berthctl_common::addresses;
@@ -11,7 +12,7 @@ use berthctl_common::addresses;
 const SECOND_NS: u64 = 1_000_000_000;
 /// The longest plausible session. A start time or duration that implies a longer session is assumed
 /// to mean something else, and is ignored.
-const SESSION_MS_MAX: u64 = 31 * 24 * 3_600_000;
+pub const SESSION_MS_MAX: u64 = 31 * 24 * 3_600_000;
 /// The longest expected delay between the end of a session and the time at which a firewall or
 /// cloud logs it.
 pub const LAG_MS_MAX: u64 = 10 * 60_000;
@@ -35,6 +36,8 @@ const TCP_MARKS: [&str; 4] = ["Teardown TCP", "protocol-id=\"6\"", "proto=6 ", "
 pub struct Span {
     pub period: Period,
     pub start: Option<Start>,
+    /// The session's duration, if the event gives that instead of a start time. Otherwise 0.
+    pub duration_ms: u64,
 }
 
 /// The start time of a logged session. It is only set if we recognize the log's format.
@@ -90,6 +93,9 @@ fn by_position(
     logged: Period,
     calendar: &mut Calendar,
 ) -> Option<Span> {
+    if let Some(start_ms) = known_formats::load_balancer_start_ms(event, calendar) {
+        return Span::before(logged, logged.from_ms.saturating_sub(start_ms));
+    }
     let start = bracketed_start(event, calendar).filter(|start| start.from_ms < logged.from_ms);
     let request_ms = start.map(|start| logged.from_ms - start.from_ms);
     if let Some(lag_ms) = request_ms.or_else(|| squid_ms(event)) {
@@ -191,7 +197,10 @@ impl<'a> Session<'a> {
         };
         let end = self.end.filter(|_| self.is_connection());
         let end = end.and_then(|end| calendar.period(end)).unwrap_or(logged);
-        let span = Span::before(end, lasted_ms)?;
+        let span = Span {
+            duration_ms: lasted_ms,
+            ..Span::before(end, lasted_ms)?
+        };
         if lasted_ms > 0 {
             calendar.doubt(LogWarning::SessionKey(name(key)));
         }
@@ -207,6 +216,7 @@ impl Span {
         (by_ms <= SESSION_MS_MAX).then_some(Self {
             period,
             start: None,
+            duration_ms: 0,
         })
     }
 
@@ -235,6 +245,12 @@ impl Span {
         }
         self.with_start(end, has_mark(event, &TCP_MARKS))
     }
+}
+
+/// Returns true if `event` is a row of a Palo Alto firewall's traffic log. `span` already covers
+/// the times in such a row, without needing to know their zone.
+pub fn is_palo_alto_row(event: &[u8]) -> bool {
+    !event.starts_with(b"{") && has_mark(event, &PALO_ALTO_MARKS)
 }
 
 fn has_mark(event: &[u8], marks: &[&str]) -> bool {

@@ -27,6 +27,10 @@ impl Period {
         }
     }
 
+    pub fn contains(self, other: Self) -> bool {
+        self.hull(other) == self
+    }
+
     pub fn overlaps(self, other: Self) -> bool {
         self.from_ms <= other.until_ms && other.from_ms <= self.until_ms
     }

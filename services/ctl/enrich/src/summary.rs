@@ -29,6 +29,8 @@ pub struct Summary {
     first_unreadable_line: Option<u64>,
     is_peer_given: bool,
     has_noted_missing_time: bool,
+    #[serde(skip)]
+    has_noted_several_times: bool,
     noted_gaps: BTreeSet<u64>,
     noted_flow_gaps: BTreeSet<[String; 2]>,
 }
@@ -77,9 +79,15 @@ impl Summary {
                 self.outside_history += 1
             }
             Outcome::NoHolder => self.without_holder += 1,
-            Outcome::Certain | Outcome::Uncertain | Outcome::Masqueraded => self.named += 1,
+            Outcome::Certain
+            | Outcome::Uncertain
+            | Outcome::TimesDisagree
+            | Outcome::Masqueraded => self.named += 1,
         }
-        self.uncertain += u64::from(outcome == Outcome::Uncertain);
+        self.uncertain += u64::from(matches!(
+            outcome,
+            Outcome::Uncertain | Outcome::TimesDisagree
+        ));
         self.masqueraded += u64::from(outcome == Outcome::Masqueraded);
         if outcome == Outcome::Masqueraded && self.masqueraded == 1 {
             let advice = if self.is_peer_given {
@@ -90,6 +98,15 @@ impl Summary {
             return Some(format!(
                 "it has the address of a node or an egress claim, which pods share, and several of them may have made this call. {advice}"
             ));
+        }
+        if outcome == Outcome::TimesDisagree
+            && !std::mem::replace(&mut self.has_noted_several_times, true)
+        {
+            return Some(
+                "it has several times, at which different pods had the address, so all are named with \"?\". Choose \
+                one with --time-field; if a time has no zone, give that with --time-zone"
+                    .to_owned(),
+            );
         }
         let gap = gap.filter(|gap| self.noted_gaps.insert(gap.from_wall_ms))?;
         if gap.cause == "clock" {
@@ -169,7 +186,7 @@ pub fn explain(doubt: &LogWarning, used: &TimeZone, address_fields: &[String]) -
         LogWarning::ClockChange => "daylight saving time began or ended then, so the time has two meanings; naming all holders between them. To choose one, give an offset with --time-zone".into(),
         LogWarning::MissingField(index) => format!("it has an address, but no field {:?}; check --address-field", address_fields[*index]),
         LogWarning::SessionKey(key) => format!("assuming that {key:?} tells when its session began; if it does not, name the line's time with --time-field"),
-        LogWarning::UnusedStart(key) => format!("{key:?} does not count, because this layout is unknown; if the session began then, name it with --time-field"),
+        LogWarning::UnusedStart(key) => format!("{key:?} is not taken as the session's start, because this layout is unknown; if the session began then, name it with --time-field"),
         LogWarning::UnusedDuration(key) => format!("{key:?} does not count, because this layout is unknown; if the session lasted that long, give its unit with --duration-unit"),
         LogWarning::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
         LogWarning::JsonDocument => "this JSON is not one whole object on one line, so it gets no names; split a document first, as with `jq -c .` or `jq -c '.[]'`".into(),

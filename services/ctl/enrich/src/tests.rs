@@ -2,6 +2,7 @@
 
 mod formats;
 mod sessions;
+mod several_times;
 
 use berth_proto::v1;
 use jiff::Timestamp;
@@ -122,7 +123,8 @@ impl Run {
     }
 }
 
-/// Promise: near a hand-over both holders are named, and elsewhere one (control). Lost events make a name uncertain.
+/// Promise: near a hand-over both holders are named, and elsewhere one (control). Lost events make
+/// a name uncertain.
 #[test]
 fn a_hand_over_names_both() {
     let mut run = Run::new(Layout::default());
@@ -147,7 +149,8 @@ fn a_hand_over_names_both() {
     assert!(flow.ends_with("=shop/web|shop/new]"), "{flow}");
 }
 
-/// Promise: a followed log sees a hand-over that comes after its first question, and a line of the future gets no name.
+/// Promise: a followed log sees a hand-over that comes after its first question, and a line of the
+/// future gets no name.
 #[test]
 fn the_present_is_not_cached() {
     let mut run = Run::new(Layout::default());
@@ -157,7 +160,8 @@ fn the_present_is_not_cached() {
     assert_eq!(run.names_at(NOW_MS + 3_600_000), "");
 }
 
-/// Promise: a node is named as a node, also inside a reservation, and an owner's text cannot break the log's format.
+/// Promise: a node is named as a node, also inside a reservation, and an owner's text cannot break
+/// the log's format.
 #[test]
 fn other_holders_say_their_kind() {
     let mut run = Run::new(Layout::default());
@@ -178,7 +182,8 @@ fn other_holders_say_their_kind() {
     assert_eq!(run.names_at(THEN_MS + 5_000), "reservation:a_b__c");
 }
 
-/// Promise: bad UTF-8 and a line that is too long to keep pass as they are, and the next line is read.
+/// Promise: bad UTF-8 and a line that is too long to keep pass as they are, and the next line is
+/// read.
 #[test]
 fn odd_lines_pass() {
     let mut log = vec![b'x'; 2 * RECORD_BYTES_MAX];

@@ -67,6 +67,14 @@ pub fn leading(text: &[u8]) -> Option<Stamp> {
         .or_else(|| Cursor(text).dated().map(Stamp::Civil))
 }
 
+/// Parses a date and a time of day at the very start of `text`. Returns the timestamp and its
+/// length in bytes.
+pub fn leading_dated(text: &[u8]) -> Option<(Stamp, usize)> {
+    let mut rest = Cursor(text);
+    let civil = rest.dated()?;
+    Some((Stamp::Civil(civil), text.len() - rest.0.len()))
+}
+
 /// Returns true if `text` holds a timestamp with no other text after it.
 pub fn is_whole(text: &[u8]) -> bool {
     let mut rest = Cursor(text);

@@ -35,7 +35,7 @@ type=USER_LOGIN msg=audit(1769868131.250:7): addr=10.0.3.7
 const OBJECTS: &str = r#"{"__time__":"1769869000","end":"1769868132","srcaddr":"10.0.3.7","start":"1769868130"}
 {"timestamp":1769869000000,"message":"2 1 eni-1 10.0.3.7 192.0.2.1 1 2 6 9 9 1769868130 1769868132 ACCEPT OK"}
 {"timestamp":"2026-01-31T14:09:00+0000","src_ip":"10.0.3.7","flow":{"start":"2026-01-31T14:02:10+0000","end":"2026-01-31T14:02:12+0000"}}
-{"query":{"time":1769860000},"start":1769860000,"end":1769860060,"ts":1769868131.25,"peers":["10.0.3.7"]}
+{"query":{"time":1769860000,"start":1769860000,"end":1769860060},"ts":1769868131.25,"peers":["10.0.3.7"]}
 { "MESSAGE" : "a \"}\" -\u003e10.0.3.7", "__REALTIME_TIMESTAMP" : "1769868131250000" }
 {"ts":1.76986813125e+09,"peer":"10.0.3.7"}
 {"seen":"31\/Jan\/2026:14:02:11 +0000","peer":"::ffff:10.0.3.7"}"#;
@@ -89,7 +89,8 @@ fn tables_get_a_column() {
     }
 }
 
-/// Promise: named fields outrank detection, and a column that is not there is refused with those that are.
+/// Promise: named fields outrank detection, and a column that is not there is refused with those
+/// that are.
 #[test]
 fn fields_can_be_named() {
     let layout = |time: &str, address: &str| Layout {
@@ -124,7 +125,8 @@ fn fields_can_be_named() {
     assert!(refused.contains("time, src"), "{refused}");
 }
 
-/// Promise: an address is found in each of its spellings, and nothing that only contains one (control).
+/// Promise: an address is found in each of its spellings, and nothing that only contains one
+/// (control).
 #[test]
 fn addresses_have_many_spellings() {
     for (wanted, spellings) in [
@@ -151,12 +153,13 @@ fn addresses_have_many_spellings() {
 
 fn read(calendar: &mut Calendar, line: &str) -> String {
     let period = event_time::from_text(line.as_bytes(), calendar);
-    period.map_or_else(String::new, |period| {
-        Moment(period.from_ms).rfc3339()[..16].to_owned()
+    period.map_or_else(String::new, |logged| {
+        Moment(logged.period.from_ms).rfc3339()[..16].to_owned()
     })
 }
 
-/// Promise: nothing that a time lacks is guessed in silence; a complete time raises no doubt (control).
+/// Promise: nothing that a time lacks is guessed in silence; a complete time raises no doubt
+/// (control).
 #[test]
 fn every_assumption_is_recorded() {
     let yesterday = jiff::civil::date(2026, 1, 30);
@@ -191,7 +194,8 @@ fn every_assumption_is_recorded() {
     }
 }
 
-/// Promise: what the user gives is used without a doubt, and goes on over midnight and New Year in both directions.
+/// Promise: what the user gives is used without a doubt, and goes on over midnight and New Year in
+/// both directions.
 #[test]
 fn a_given_date_rolls_over() {
     let mut calendar = Calendar {

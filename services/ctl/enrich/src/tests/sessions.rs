@@ -1,4 +1,5 @@
-//! Made-up lines about sessions, in the layouts of real programs: when they began, and whom they called.
+//! Made-up lines about sessions, in the layouts of real programs: when they began, and whom they
+//! called.
 
 use berth_proto::v1;
 
@@ -6,7 +7,8 @@ use super::super::calendar::LogWarning;
 use super::super::parser::Layout;
 use super::{Run, THEN_MS, pod};
 
-/// Each session began at 2026-01-31T14:02:11Z, when `web` had the address, and was logged five minutes later.
+/// Each session began at 2026-01-31T14:02:11Z, when `web` had the address, and was logged five
+/// minutes later.
 const LATE: &str = r#"date=2026-01-31 time=14:07:11 tz="+0000" srcip=10.0.3.7 dstip=192.0.2.1 action="timeout" duration=300
 Jan 31 2026 14:07:11 fw : %ASA-6-302014: Teardown TCP connection 7 for outside:192.0.2.1/443 to inside:10.0.3.7/40000 duration 0:05:00 bytes 0
 Jan 31 2026 14:07:11 %ASA-4-113019: IP = 10.0.3.7, Session disconnected. Duration: 0h:05m:00s, Bytes xmt: 1
@@ -18,24 +20,31 @@ CEF:0|a|b|1|2|end|5|rt=1769868431000 src=10.0.3.7 dst=192.0.2.1 start=Jan 31 202
 Jan 31 14:07:11 lb haproxy[7]: 10.0.3.7:40000 [31/Jan/2026:14:02:11.250] in out/db 0/0/300000 212 --
 1769868431.250 300000 10.0.3.7 TCP_TUNNEL/200 4512 CONNECT example.org:443 - HIER_DIRECT/192.0.2.1 -
 2026-01-31T14:07:11Z level=info peer=10.0.3.7 duration=4m59.5s
+2026-01-31 14:07:11.250 UTC [77] LOG:  disconnection: session time: 0:05:00.000 user=a database=b host=10.0.3.7 port=5512
+{"timestamp":"2026-01-31 14:07:11.250 UTC","remote_host":"10.0.3.7","message":"disconnection: session time: 0:05:00.000 user=a"}
+{"time":"2026-01-31T14:09:00Z","log":"2026-01-31 14:07:11 UTC [77] LOG:  disconnection: session time: 0:05:00.000 host=10.0.3.7"}
+tls 2.0 2026-01-31T14:07:11 net/lb/c6e7 g3d4 10.0.3.7:5512 192.0.2.1:443 300000 2 98 246 - - - - tlsv12 - - h2 h2 "h2","http/1.1" 2026-01-31T14:02:11
+tls 1.0 2026-01-31T14:07:11 net/lb/c6e7 g3d4 10.0.3.7:5512 192.0.2.1:443 300000 2 98 246 - - - - tlsv12 - -
+wss 2026-01-31T14:07:11.2Z app/lb/50dc 10.0.3.7:5512 192.0.2.1:80 0.0 0.0 0.0 101 101 2 7 "GET / HTTP/1.1" "-" - - - "-" "-" "-" 1 2026-01-31T14:02:11.2Z "forward"
 {"jsonPayload":{"connection":{"dest_ip":"192.0.2.1","src_ip":"10.0.3.7"},"end_time":"2026-01-31T14:02:12Z","start_time":"2026-01-31T14:02:11Z"},"timestamp":"2026-01-31T14:07:11Z"}
 {"@timestamp":"2026-01-31T14:07:11Z","event":{"duration":300000000000},"source":{"ip":"10.0.3.7"}}
 {"time":"2026-01-31T14:07:11Z","log":"{\"src_addr\":\"10.0.3.7\",\"dst_addr\":\"192.0.2.1\",\"time_flow_start_ns\":1769868131000000000}"}
 {"time":"2026-01-31T14:07:11Z","flowRecords":{"flows":[{"flowGroups":[{"flowTuples":["1769868131000,10.0.3.7,192.0.2.1,40000,443,6,O,B"]}]}]}}"#;
 
-/// Each was logged five minutes after `web` had gone, and its other times and numbers say nothing about its address.
+/// Each was logged five minutes after `web` had gone, and its other times and numbers say nothing
+/// about its address.
 const ON_TIME: &str = r#"2026-01-31T14:07:11Z level=info peer=10.0.3.7 duration=300
 2026-01-31T14:07:11Z srcip=10.0.3.7 dstip=192.0.2.1 duration=300ms
 2026-01-31T14:07:11Z src=10.0.3.7 dst=192.0.2.1 duration=300
 2026-01-31T14:07:11Z msg=ban ip=10.0.3.7 duration=4h
 2026-01-31T14:07:11Z 192.0.2.1 "GET /q?start_time=1769868131&duration=299s" 10.0.3.7:9090
 {"time":"2026-01-31T14:07:11Z","client":"10.0.3.7","host":"192.0.2.1","params":{"start":1769868131}}
-{"time":"2026-01-31T14:07:11Z","client":"10.0.3.7","agent":"Chrome/131.0.0.0","startTime":1769868131}
 {"ts":1769868431.2,"id.orig_h":"10.0.3.7","id.resp_h":"192.0.2.1","duration":300}
 {"time":"2026-01-31T14:07:11Z","client":"10.0.3.7","object":{"startTime":"2026-01-31T14:02:11Z"}}
 {"time":"2026-01-31T14:07:11Z","certificates":[{"address":"10.0.3.7","issued":"2026-01-31T14:02:11Z"}]}"#;
 
-/// Promise: a session that was logged after its pod had gone names that pod. A line that is about no session does not (control).
+/// Promise: a session that was logged after its pod had gone names that pod. A line that is about
+/// no session does not (control).
 #[test]
 fn a_late_line_names_the_pod_that_began_its_session() {
     let table = "Receive Time,Source address,Destination address,Elapsed Time (sec)\n2026/01/31 14:07:11,10.0.3.7,192.0.2.1,300";
@@ -55,7 +64,8 @@ fn a_late_line_names_the_pod_that_began_its_session() {
     }
 }
 
-/// Promise: an unknown layout's duration counts in the unit that the user gives. Without one, a note names its key (control).
+/// Promise: an unknown layout's duration counts in the unit that the user gives. Without one, a
+/// note names its key (control).
 #[test]
 fn the_user_gives_an_unknown_unit() {
     for (unit_ns, doubt) in [
@@ -102,7 +112,8 @@ fn packed_events_have_their_own_times() {
     }
 }
 
-/// Promise: an address without a holder names its last pod, as uncertain. After ten minutes it names nobody (control).
+/// Promise: an address without a holder names its last pod, as uncertain. After ten minutes it
+/// names nobody (control).
 #[test]
 fn the_last_holder_is_named_for_a_while() {
     let mut run = Run::new(Layout::default());
@@ -121,7 +132,8 @@ fn behind_a_node() -> Run {
     run
 }
 
-/// Promise: the servers are asked about a node's address with the other end that the line names, and not at all if the node is the server.
+/// Promise: the servers are asked about a node's address with the other end that the line names,
+/// and not at all if the node is the server.
 #[test]
 fn the_other_end_is_found() {
     for (line, expected) in [
@@ -183,7 +195,8 @@ fn asked_end(mut run: Run, line: &str) -> String {
     format!("{} {}", one.peers.join(","), ports.join(","))
 }
 
-/// Promise: `--peer` wins over a line's addresses and ports. A node that was called stays the server (control).
+/// Promise: `--peer` wins over a line's addresses and ports. A node that was called stays the
+/// server (control).
 #[test]
 fn the_given_peer_wins() {
     let proxy = "10.0.3.7 GET / upstream 10.7.0.4:8080";
@@ -201,8 +214,9 @@ fn the_given_peer_wins() {
     }
 }
 
-/// Promise: flows are asked only about a known start, and only a firewall's TCP session rules out older connections.
-/// A flow log's window and an unknown layout's duration are asked about as a whole (control).
+/// Promise: flows are asked only about a known start, and only a firewall's TCP session rules out
+/// older connections. A flow log's window and an unknown layout's duration are asked about as a
+/// whole (control).
 #[test]
 fn a_session_is_asked_about_by_its_start() {
     for (keys, expected) in [
@@ -253,7 +267,8 @@ fn each_call_has_its_own_answer() {
     assert_eq!(run.sightings.len(), 4);
 }
 
-/// Promise: a line shows how many candidates are behind a node's address, also those that it does not list.
+/// Promise: a line shows how many candidates are behind a node's address, also those that it does
+/// not list.
 #[test]
 fn candidates_behind_a_node_are_counted() {
     let mut run = behind_a_node();

@@ -1,0 +1,227 @@
+//! Finds all the timestamps in a log event, together with the keys that they belong to.
+//!
+//! A line can have several times, for example when the event happened and when it was delivered. If
+//! we do not know the log's format, we cannot tell at which of these times the addresses were in
+//! use. So we look up all of them.
+
+use super::calendar::Calendar;
+use super::fields::Field;
+use super::session::SESSION_MS_MAX;
+use super::stamp::{Civil, Period, Stamp, Zone};
+use super::times;
+use berthctl_common::addresses::separator_length;
+
+/// The most periods to look up for one event, besides its main time. Further times are merged into
+/// the last period.
+const PERIODS_MAX: usize = 8;
+/// The maximum distance from the start of a date to the first colon of its time of day.
+const DATE_BYTES_MAX: usize = 28;
+/// A timestamp that begins within this many bytes is at the start of its line. A syslog priority
+/// such as `<134>` may come before it.
+const LINE_START_BYTES: usize = 8;
+
+/// If a key contains one of these words, its time is not when the addresses were used. It describes
+/// an object such as a certificate or an instance, or it is when a collector received the log.
+const UNRELATED_WORDS: [&str; 14] = [
+    "expir",
+    "valid",
+    "until",
+    "notbefore",
+    "notafter",
+    "issued",
+    "launch",
+    "build",
+    "modified",
+    "creationtimestamp",
+    "creationdate",
+    "ingest",
+    "observedtime",
+    "writets",
+];
+/// The keys of JSON objects that hold a request's parameters or content. The client chooses the
+/// times in these objects freely.
+const CONTENT_KEYS: [&str; 7] = [
+    "query",
+    "params",
+    "parameters",
+    "requestparameters",
+    "object",
+    "requestobject",
+    "responseobject",
+];
+/// A number can be a size or an ID, so it counts as a Unix time only if its key contains one of
+/// `TIME_WORDS` or ends with one of `TIME_ENDINGS`.
+const TIME_WORDS: [&str; 6] = ["time", "date", "seen", "epoch", "start", "created"];
+const TIME_ENDINGS: [&str; 8] = [
+    "edat", "end", "begin", "audit", "message", "msg", "log", "line",
+];
+
+/// A timestamp in a log event.
+pub struct KeyedStamp {
+    /// The letters of the key or word before the timestamp, in lowercase.
+    pub key: String,
+    pub stamp: Stamp,
+    position: usize,
+}
+
+/// Returns the timestamps in `text` that have a date. It works for any syntax, including JSON
+/// inside a string. Times in a URL's parameters or in a request's content are left out.
+pub fn scan(text: &[u8]) -> Vec<KeyedStamp> {
+    let mut found = Vec::new();
+    let mut at = 0;
+    let mut clock_at = find_clock(text, 0);
+    while let Some(&byte) = text.get(at) {
+        let rest = &text[at..];
+        if byte == b'{' && CONTENT_KEYS.contains(&key_before(&text[..at]).as_str()) {
+            at += object_length(rest);
+        } else if matches!(byte, b'?' | b'&') {
+            let is_in_url = |byte: &&u8| !b" \t\",|".contains(byte);
+            at += rest.iter().take_while(is_in_url).count();
+        } else if byte.is_ascii_alphanumeric() {
+            if clock_at < at {
+                clock_at = find_clock(text, at);
+            }
+            // Parsing a date is slow, so try it only shortly before a time of day.
+            let dated = (clock_at - at <= DATE_BYTES_MAX)
+                .then(|| times::leading_dated(rest))
+                .flatten();
+            let stamp = dated.map(|(stamp, _)| stamp);
+            found.extend(
+                stamp
+                    .or_else(|| times::unix(rest).map(Stamp::Unix))
+                    .map(|stamp| KeyedStamp {
+                        key: key_before(&text[..at]),
+                        stamp,
+                        position: at,
+                    }),
+            );
+            let word = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric());
+            at += dated.map_or_else(|| word.count(), |(_, length)| length);
+        } else {
+            at += separator_length(rest);
+        }
+    }
+    found
+}
+
+/// Returns the times in `event` at which its addresses may also have been in use. `logged` is the
+/// event's main timestamp. `columns` holds the event's cells if it is a table row.
+pub fn find(
+    event: &[u8],
+    columns: &[Field],
+    logged: Period,
+    calendar: &mut Calendar,
+) -> Vec<Period> {
+    let mut stamps = if columns.is_empty() {
+        scan(event)
+    } else {
+        columns.iter().flat_map(scan_cell).collect()
+    };
+    // A line's leading timestamp is normally its main time. If that timestamp has no zone, a more
+    // complete one may have replaced it. Do not bring it back, read in a zone that may be wrong.
+    stamps.retain(|found| {
+        let is_leading = found.position < LINE_START_BYTES && found.key.is_empty();
+        let is_header = columns.is_empty() && is_leading && !found.stamp.is_complete();
+        !is_header && is_relevant(found)
+    });
+    let zone = stamps.iter().find_map(|found| local_offset(found.stamp));
+    let now_ms = calendar.now.as_millisecond().unsigned_abs();
+    let periods = stamps
+        .iter()
+        .filter_map(|found| calendar.period_near(found.stamp, logged, zone))
+        .filter(|period| {
+            period.from_ms <= now_ms
+                && period.overlaps(logged.widened(SESSION_MS_MAX))
+                && !logged.widened(1_000).contains(*period)
+        });
+    let mut periods = Vec::from_iter(periods);
+    limit(&mut periods);
+    periods
+}
+
+/// Sorts `periods`, removes duplicates, and merges the last ones if there are too many.
+pub fn limit(periods: &mut Vec<Period>) {
+    periods.sort_unstable();
+    periods.dedup();
+    let excess = periods.drain(periods.len().min(PERIODS_MAX - 1)..);
+    let merged = excess.reduce(Period::hull);
+    periods.extend(merged);
+}
+
+/// Returns the timestamp's offset from UTC, unless it is 0. Many programs convert times to UTC, so
+/// an offset of 0 says nothing about the zone of the line's other times.
+pub fn local_offset(stamp: Stamp) -> Option<Zone> {
+    match stamp {
+        Stamp::Civil(Civil { zone, .. }) => {
+            zone.filter(|zone| !matches!(zone, Zone::Offset { minutes: 0 }))
+        }
+        Stamp::Unix(_) => None,
+    }
+}
+
+/// Returns the timestamps in a table's cell. The column's name is the key of a leading timestamp.
+fn scan_cell(cell: &Field) -> Vec<KeyedStamp> {
+    let mut stamps = scan(cell.value);
+    if let Some(first) = stamps.first_mut().filter(|first| first.key.is_empty()) {
+        first.key = letters(cell.name);
+    }
+    stamps
+}
+
+/// Returns true if the timestamp may be the time at which the event's addresses were in use.
+pub fn is_relevant(found: &KeyedStamp) -> bool {
+    let key = found.key.as_str();
+    let is_time = matches!(found.stamp, Stamp::Civil(_))
+        || matches!(key, "ts" | "at" | "rt")
+        || TIME_WORDS.iter().any(|word| key.contains(word))
+        || TIME_ENDINGS.iter().any(|ending| key.ends_with(ending));
+    is_time && !UNRELATED_WORDS.iter().any(|word| key.contains(word))
+}
+
+/// Returns the letters of the last key or word in `text`. If that word is "at" or "on", as in
+/// "expires at", the word before it is included.
+fn key_before(text: &[u8]) -> String {
+    let is_separator = |byte: &&u8| b" \t\\\"':=([".contains(byte);
+    let is_in_key = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_-.".contains(byte);
+    let end = text.len() - text.iter().rev().take(8).take_while(is_separator).count();
+    let start = end
+        - text[..end]
+            .iter()
+            .rev()
+            .take(40)
+            .take_while(is_in_key)
+            .count();
+    match &text[start..end] {
+        b"at" | b"on" => {
+            let word = text[..start].trim_ascii_end().iter().rev().take(40);
+            let length = word.take_while(is_in_key).count();
+            letters(&text[start.saturating_sub(length + 1)..end])
+        }
+        key => letters(key),
+    }
+}
+
+fn letters(name: &[u8]) -> String {
+    let letters = name.iter().filter(|byte| byte.is_ascii_alphabetic());
+    letters
+        .map(|byte| char::from(byte.to_ascii_lowercase()))
+        .collect()
+}
+
+/// Returns the position of the next time of day such as `4:02`, or `usize::MAX` if there is none.
+fn find_clock(text: &[u8], from: usize) -> usize {
+    let is_clock = |bytes: &[u8]| matches!(bytes, [b'0'..=b'9', b':', b'0'..=b'5', b'0'..=b'9']);
+    let position = text[from..].windows(4).position(is_clock);
+    position.map_or(usize::MAX, |position| from + position)
+}
+
+/// Returns the length of the JSON object at the start of `text`, by counting braces. An object that
+/// never ends takes the rest of the text.
+fn object_length(text: &[u8]) -> usize {
+    let mut depth = 0_i32;
+    let end = text.iter().position(|byte| {
+        depth += i32::from(*byte == b'{') - i32::from(*byte == b'}');
+        depth == 0
+    });
+    end.map_or(text.len(), |end| end + 1)
+}
