@@ -46,7 +46,8 @@ fn reading_stops_at_the_limit() {
     }
 }
 
-/// Promise: a character or a line end may lie across two pieces, and the first letter beyond ASCII may come late.
+/// Promise: a character or a line end may lie across two pieces, and the first letter beyond ASCII
+/// may come late.
 #[test]
 fn pieces_join() {
     for (end, before) in [
@@ -105,7 +106,8 @@ fn saved_forms_give_the_same_rows() {
     }
 }
 
-/// Promise: a row that cannot be read is named as a spreadsheet numbers it, with its cause; a file that would lose rows is refused.
+/// Promise: a row that cannot be read is named as a spreadsheet numbers it, with its cause; a file
+/// that would lose rows is refused.
 #[test]
 fn causes_name_their_rows() {
     let all = read(
@@ -139,7 +141,8 @@ fn causes_name_their_rows() {
     }
 }
 
-/// Promise: NetBox's prefixes become subnets with tags, its containers do not, and unused columns are named.
+/// Promise: NetBox's prefixes become subnets with tags, its containers do not, and unused columns
+/// are named.
 #[test]
 fn netbox_prefixes_and_ranges() {
     let all = read(
@@ -161,4 +164,6 @@ fn netbox_prefixes_and_ranges() {
     );
     let ranges = read("Start address,End address,Size,Tenant\n10.0.3.10/24,10.0.3.20/24,11,shop\n");
     assert_eq!(ranges.request.reservations[0].range, "10.0.3.10-10.0.3.20");
+    let ranges = read("Start address,End address,Size,Tenant\n10.0.3.0/24,10.0.3.20/24,21,shop\n");
+    assert_eq!(ranges.request.reservations[0].range, "10.0.3.0-10.0.3.20");
 }

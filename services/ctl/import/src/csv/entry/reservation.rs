@@ -134,14 +134,23 @@ fn reservation(cells: &mut Cells) -> Result<v1::ImportReservationRequest, String
     })
 }
 
-/// Parses an address range from the cells with its start and its optional end. A single address may
+/// Parses an address range from the cells with its start and its optional end. Each address may
 /// have its subnet's prefix length attached, as in NetBox exports.
 fn range(first: &str, last: &str) -> Result<AddressRange, String> {
-    let text = if last.is_empty() {
-        first.to_owned()
-    } else {
-        format!("{first}-{last}")
+    // Remove the prefix length from both ends of a range. Otherwise a start such as 10.0.3.0/24
+    // would be read as a whole network.
+    let without_prefix = |end: &str| {
+        parse::network(end).map_or_else(|_| end.to_owned(), |net| net.addr().to_string())
     };
+    let ends = if last.is_empty() {
+        first.split_once('-')
+    } else {
+        Some((first, last))
+    };
+    let text = ends.map_or_else(
+        || first.to_owned(),
+        |(first, last)| format!("{}-{}", without_prefix(first), without_prefix(last)),
+    );
     if let Ok(single) = parse::address(&text) {
         return Ok(AddressRange {
             first: single,
