@@ -35,15 +35,23 @@ pub struct Correction {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rule {
-    /// After these events, the leader saw its clock jump by `by_ms`. If `is_likely` is true, the
-    /// clock was probably wrong before the jump, so `by_ms` is added to the events' times.
-    Shift { by_ms: i64, is_likely: bool },
+    /// After these events, the leader saw its clock jump one or more times.
+    Shift(Shift),
     /// These events have timestamps that are too early: earlier than those of preceding events.
     /// They really happened within this period.
     After(Period),
     /// These events have timestamps that are too late: later than those of subsequent events. They
     /// really happened within this period.
     Before(Period),
+}
+
+/// The amount that must be added to a clock's times to get the true times. If the clock jumped
+/// several times later on, each later reading of the clock that may be right gives another amount.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Shift {
+    likely_ms: i64,
+    lowest_ms: i64,
+    highest_ms: i64,
 }
 
 /// The likely, earliest and latest time at which an event happened, in milliseconds since 1970.
@@ -59,40 +67,60 @@ impl Corrections {
     /// leader's clock jumped several times in one raft term, the time after the last jump is
     /// assumed to be right.
     pub(super) fn from_steps(steps: &[ClockStep]) -> Self {
-        let mut shifts = Vec::new();
-        let mut by_ms = 0_i64;
+        let mut corrections = Vec::new();
+        // We go back in time. This is the shift of the clock that was in use after the current
+        // step.
+        let mut shift = Shift::default();
         let mut next_since = None;
-        for step in steps.iter().rev() {
+        for (index, step) in steps.iter().enumerate().rev() {
             if std::mem::replace(&mut next_since, step.since) != Some(step.revision) {
-                by_ms = 0;
+                shift = Shift::default();
             }
             let Some(since) = step.since else {
                 continue;
             };
-            let step_ms = step.to_wall_ms.wrapping_sub(step.from_wall_ms);
-            by_ms = by_ms.saturating_add(step_ms.cast_signed());
-            let is_likely = step.lasted_ms < LIKELY_WRONG_MS && !is_repeated(step, steps);
-            let began_ms = step.from_wall_ms.saturating_sub(step.lasted_ms);
-            if by_ms.unsigned_abs() > CLOCKS_DIFFER_MS
-                && step.lasted_ms < SURELY_RIGHT_MS
-                && since < step.revision
-            {
-                shifts.push(Correction {
+            let lasted_ms = lasted_ms(&steps[..=index]);
+            if lasted_ms >= SURELY_RIGHT_MS {
+                shift = Shift::default();
+                continue;
+            }
+            shift = shift.plus(jump_ms(step));
+            let error_ms = shift
+                .lowest_ms
+                .unsigned_abs()
+                .max(shift.highest_ms.unsigned_abs());
+            let is_likely_wrong = lasted_ms < LIKELY_WRONG_MS && !is_repeated(step, steps);
+            if !is_likely_wrong {
+                shift.likely_ms = 0;
+            }
+            // The clock before this jump may have been right. In particular, a forward jump may
+            // only mean that the machine was paused.
+            if !is_likely_wrong || is_forward(step) {
+                shift.lowest_ms = shift.lowest_ms.min(0);
+                shift.highest_ms = shift.highest_ms.max(0);
+            }
+            if error_ms > CLOCKS_DIFFER_MS && since < step.revision {
+                let began_ms = step.from_wall_ms.saturating_sub(step.lasted_ms);
+                corrections.push(Correction {
                     revisions: since.0..step.revision.0,
                     uncertain_period: Period {
-                        from_wall_ms: began_ms.saturating_add_signed(by_ms.min(0)),
-                        until_wall_ms: step.from_wall_ms.saturating_add_signed(by_ms.max(0)),
+                        from_wall_ms: began_ms.saturating_add_signed(shift.lowest_ms.min(0)),
+                        until_wall_ms: step
+                            .from_wall_ms
+                            .saturating_add_signed(shift.highest_ms.max(0)),
                     },
-                    error_ms: by_ms.unsigned_abs(),
-                    rule: Rule::Shift { by_ms, is_likely },
+                    error_ms,
+                    rule: Rule::Shift(shift),
                 });
             }
-            if !is_likely {
-                by_ms = 0;
+            // Forward jumps in a row are pauses. Do not add them up, or the times of a machine that
+            // is often paused would become ever more uncertain.
+            if is_forward(step) && previous(&steps[..=index]).is_some_and(is_forward) {
+                shift = Shift::default();
             }
         }
-        shifts.reverse();
-        Self(shifts)
+        corrections.reverse();
+        Self(corrections)
     }
 
     pub(super) fn estimate(&self, revision: Revision, stored_ms: u64) -> Estimate {
@@ -106,12 +134,12 @@ impl Corrections {
                 continue;
             }
             let possible = match correction.rule {
-                Rule::Shift { by_ms, is_likely } => {
-                    let shifted_ms = stored_ms.saturating_add_signed(by_ms);
-                    if is_likely {
-                        time.likely_ms = shifted_ms;
+                Rule::Shift(shift) => {
+                    time.likely_ms = stored_ms.saturating_add_signed(shift.likely_ms);
+                    Period {
+                        from_wall_ms: stored_ms.saturating_add_signed(shift.lowest_ms),
+                        until_wall_ms: stored_ms.saturating_add_signed(shift.highest_ms),
                     }
-                    Period::at(shifted_ms)
                 }
                 Rule::After(bounds) => {
                     time.likely_ms = time.likely_ms.max(bounds.from_wall_ms);
@@ -161,14 +189,128 @@ impl Corrections {
     }
 }
 
+impl Shift {
+    fn plus(self, by_ms: i64) -> Self {
+        Self {
+            likely_ms: self.likely_ms.saturating_add(by_ms),
+            lowest_ms: self.lowest_ms.saturating_add(by_ms),
+            highest_ms: self.highest_ms.saturating_add(by_ms),
+        }
+    }
+}
+
+fn jump_ms(step: &ClockStep) -> i64 {
+    step.to_wall_ms
+        .wrapping_sub(step.from_wall_ms)
+        .cast_signed()
+}
+
+fn is_forward(step: &ClockStep) -> bool {
+    step.since.is_some() && jump_ms(step) > 0
+}
+
+/// Returns the jump before the last of `steps`, if the same leader saw both jumps.
+fn previous(steps: &[ClockStep]) -> Option<&ClockStep> {
+    let [.., previous, last] = steps else {
+        return None;
+    };
+    (last.since == Some(previous.revision) && previous.since.is_some()).then_some(previous)
+}
+
+/// Returns how long the clock had run before the last of `steps`. If the clock jumped into the
+/// future and back in between, it is still the same clock, so the time before those jumps counts
+/// too.
+fn lasted_ms(mut steps: &[ClockStep]) -> u64 {
+    let mut lasted_ms = steps.last().map_or(0, |step| step.lasted_ms);
+    while let Some(back) = previous(steps)
+        && let Some(forward) = previous(&steps[..steps.len() - 1])
+        && is_forward(forward)
+        && jump_ms(forward)
+            .saturating_add(jump_ms(back))
+            .unsigned_abs()
+            <= CLOCKS_DIFFER_MS
+    {
+        lasted_ms = lasted_ms.saturating_add(forward.lasted_ms.saturating_add(back.lasted_ms));
+        steps = &steps[..steps.len() - 2];
+    }
+    lasted_ms
+}
+
 /// Returns true if this is a forward clock jump that directly precedes or follows another one. A
 /// wrong clock is corrected only once, so several jumps in a row are more likely pauses of the
 /// machine.
 fn is_repeated(step: &ClockStep, steps: &[ClockStep]) -> bool {
-    let is_forward = |jump: &ClockStep| jump.since.is_some() && jump.to_wall_ms > jump.from_wall_ms;
     let is_next = |other: &ClockStep| {
         other.since == Some(step.revision) || step.since == Some(other.revision)
     };
     let mut others = steps.iter().filter(|other| other.revision != step.revision);
     is_forward(step) && others.any(|other| is_forward(other) && is_next(other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE_MS: u64 = 60_000;
+    const START_MS: u64 = 1_769_868_131_000;
+
+    /// Returns a leader's jumps, one every ten revisions. Each is given as the minutes that the clock
+    /// had run since the previous jump, and the minutes by which it jumped.
+    fn steps(jumps: &[(u64, i64)]) -> Vec<ClockStep> {
+        let mut wall_ms = START_MS;
+        let mut steps = Vec::new();
+        for (since, (lasted, by)) in (0..).step_by(10).zip(jumps) {
+            let from_wall_ms = wall_ms + lasted * MINUTE_MS;
+            wall_ms = from_wall_ms.saturating_add_signed(by * MINUTE_MS.cast_signed());
+            steps.push(ClockStep {
+                revision: Revision(since + 10),
+                since: Some(Revision(since)),
+                from_wall_ms,
+                to_wall_ms: wall_ms,
+                lasted_ms: lasted * MINUTE_MS,
+            });
+        }
+        steps
+    }
+
+    /// Promise: after the clock jumped into the future and back, and later jumped forward, every event
+    /// is found at its true time. That holds whether the last jump was a pause or a correction.
+    /// Without the last jump, the events outside the blip are not in doubt (the control).
+    #[test]
+    fn a_blip_and_a_later_jump_hide_no_event() {
+        for (before, after) in [(1, 1), (1, 60), (60, 1), (60, 60)] {
+            for last in [30, 120, 480] {
+                let steps = steps(&[(before, 120), (1, -120), (after, last)]);
+                let corrections = Corrections::from_steps(&steps);
+                for (step, ahead) in steps.iter().zip([0, 120, 0]) {
+                    let stored_ms = step.from_wall_ms - 1_000;
+                    let time = corrections.estimate(Revision(step.revision.0 - 1), stored_ms);
+                    for behind in [0, last.unsigned_abs()] {
+                        let true_ms = stored_ms + behind * MINUTE_MS - ahead * MINUTE_MS;
+                        let searched = corrections.widen(Period::at(true_ms));
+                        assert!(
+                            (time.earliest_ms..=time.latest_ms).contains(&true_ms)
+                                && searched.spanning(Period::at(stored_ms)) == searched,
+                            "{step:?}, {behind} min behind: {time:?}"
+                        );
+                    }
+                }
+            }
+            let blip = Corrections::from_steps(&steps(&[(before, 120), (1, -120)]));
+            assert_eq!(blip.0.len(), 1);
+        }
+    }
+
+    /// Promise: a blip does not lower the trust in a clock that has run for a day.
+    #[test]
+    fn a_blip_does_not_restart_the_clock() {
+        let corrections = Corrections::from_steps(&steps(&[(2_000, 120), (1, -120), (1, 30)]));
+        let doubted = Vec::from_iter(
+            corrections
+                .0
+                .iter()
+                .map(|correction| correction.revisions.start),
+        );
+        assert_eq!(doubted, [10]);
+    }
 }
