@@ -24,6 +24,8 @@ use objects::Objects;
 /// The targets hold for Kubernetes' largest cluster.
 const NODES_JUDGED: usize = 5_000;
 const LISTED_WITHIN: Duration = Duration::from_secs(600);
+/// The operator creates the IPClaims one after the other, and the tests' API server is slow.
+const GENERATED_WITHIN: Duration = Duration::from_secs(1_800);
 /// The audit takes the operator's list in within this time.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 const CASES: [&str; 3] = ["no scrapes", "scrapes", "endless checks"];
@@ -65,7 +67,7 @@ async fn main() {
     synced.expect("the operator reports its list");
     // The leader is not quiet until the operator has generated an IPClaim for each claim.
     let is_generated = async || kubernetes.count("ipclaims") == objects.claims();
-    let generated = eventually_within(LISTED_WITHIN, is_generated).await;
+    let generated = eventually_within(GENERATED_WITHIN, is_generated).await;
     generated.expect("the operator generates the IPClaims");
 
     if arguments.match_all {

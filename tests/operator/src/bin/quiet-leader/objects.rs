@@ -77,8 +77,9 @@ impl Objects {
         self.nodes * PODS_PER_NODE
     }
 
+    /// Returns the number of claims, which belong to the pods of every tenth workload.
     pub fn claims(&self) -> usize {
-        self.running() / 10
+        self.running() / REPLICAS / 10 * REPLICAS
     }
 
     pub fn pod(&self, number: usize) -> PodFact {
