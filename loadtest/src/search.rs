@@ -85,8 +85,11 @@ fn first_factor(base: &Churn) -> Result<f64, Error> {
     for halvings in 0..20 {
         let factor = 0.5_f64.powi(halvings);
         let trial = scaled(base, factor);
-        let verdicts = churn::forecast(&trial)?.verdicts(&trial.thresholds);
-        if verdicts.iter().all(|verdict| verdict.met) {
+        let forecast = churn::forecast(&trial)?;
+        let verdicts = forecast.verdicts(&trial.thresholds);
+        // If the forecast stopped early, fewer pods would not help, because they take as many
+        // steps.
+        if forecast.stopped_at_seconds.is_some() || verdicts.iter().all(|verdict| verdict.met) {
             return Ok(factor);
         }
     }

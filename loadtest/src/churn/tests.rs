@@ -1,5 +1,6 @@
 //! Scenarios on a driver in memory, in simulated time.
 
+mod schedules;
 mod sizing;
 
 use std::cell::{Cell, RefCell};
@@ -165,7 +166,8 @@ fn a_surge_may_be_a_percentage() {
     assert_eq!(read.scenario, update);
 }
 
-/// Promise: a search that is interrupted, in a trial or between two, reports its best whole trial and does not pass.
+/// Promise: a search that is interrupted, in a trial or between two, reports its best whole trial
+/// and does not pass.
 #[test]
 fn an_interrupted_search_keeps_its_trials() {
     for is_between in [false, true] {
@@ -225,7 +227,8 @@ fn the_built_in_scenarios_pass() {
     }
 }
 
-/// Promise: a rolling update needs exactly its surge in spare addresses. With one less it fails, and the old pods stay.
+/// Promise: a rolling update needs exactly its surge in spare addresses. With one less it fails,
+/// and the old pods stay.
 #[test]
 fn a_rolling_update_needs_its_surge() {
     let update =
@@ -249,7 +252,8 @@ fn a_rolling_update_needs_its_surge() {
     assert!(slow.notes[0].contains("before 10 of"), "{:?}", slow.notes);
 }
 
-/// Promise: a static pod moves to another node of its zone, and a slow hand-over misses its threshold.
+/// Promise: a static pod moves to another node of its zone, and a slow hand-over misses its
+/// threshold.
 #[test]
 fn static_pods_move_within_their_zone() {
     let moves = scenario(
@@ -264,7 +268,8 @@ fn static_pods_move_within_their_zone() {
     assert!(!played(moves, 110, None).0.passed);
 }
 
-/// Promise: a drain passes if the other nodes have room for its pods, and names the nodes' room if not.
+/// Promise: a drain passes if the other nodes have room for its pods, and names the nodes' room if
+/// not.
 #[test]
 fn a_drain_needs_room() {
     let drained = |replicas| {
@@ -282,7 +287,8 @@ fn a_drain_needs_room() {
     assert_eq!(drained(31).limit.unwrap().kind, "node room");
 }
 
-/// Promise: a search ends within a tenth below the real limit, from above and from below, and says if it found none.
+/// Promise: a search ends within a tenth below the real limit, from above and from below, and says
+/// if it found none.
 #[test]
 fn a_search_finds_the_limit() {
     let burst = scenario("jobs = [{ pods = 100, run_seconds = 1 }]");
@@ -319,7 +325,8 @@ fn the_last_open_node_is_not_drained() {
     assert!(scheduler.cordon().is_some());
 }
 
-/// Promise: a run that drops much of its load fails, unless it allows that, drops only a few pods, or has only short forms.
+/// Promise: a run that drops much of its load fails, unless it allows that, drops only a few pods,
+/// or has only short forms.
 #[test]
 fn skipped_pods_miss_a_threshold() {
     let slow = |workloads: &str| played(scenario(workloads), 5_000, None).0;
@@ -352,7 +359,8 @@ fn the_fuller_family_counts() {
     }
 }
 
-/// Promise: a burst between two samples shows in the next one only, and its cooling addresses do not count twice.
+/// Promise: a burst between two samples shows in the next one only, and its cooling addresses do
+/// not count twice.
 #[test]
 fn a_burst_between_samples_counts() {
     let mut occupancy = usage::Occupancy::default();

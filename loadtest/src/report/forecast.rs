@@ -4,9 +4,12 @@
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::thresholds::{FORECAST_NODE_USED_PERCENT, FORECAST_USED_PERCENT};
+use super::thresholds::{FORECAST_COMPLETE, FORECAST_NODE_USED_PERCENT, FORECAST_USED_PERCENT};
 use super::{Report, Verdict, limit};
 use crate::scenario::Thresholds;
+
+/// The default of the kubelet's `maxPods`.
+const KUBELET_PODS_MAX: f64 = 110.0;
 
 /// The estimated peak use of the subnets if the scenario keeps running and every pod gets its
 /// address immediately.
@@ -16,8 +19,15 @@ pub struct Forecast {
     /// The peak number of pods as a percentage of all nodes' capacity. `None` if the scenario does
     /// not limit the pods per node.
     pub node_used_percent: Option<f64>,
+    /// The peak number of pods divided by the number of nodes. `None` in reports from older
+    /// releases.
+    pub pods_per_node: Option<f64>,
+    /// True if some Jobs or rollouts were counted at their peak all the time, because simulating
+    /// their schedules together would take too long. The forecast may then be too high.
+    #[serde(default)]
+    pub assumes_peaks_coincide: bool,
     /// The simulated time at which the forecast stopped, if the scenario had too many steps to
-    /// simulate.
+    /// simulate. The forecast may then be too low, so the run fails.
     pub stopped_at_seconds: Option<u64>,
 }
 
@@ -38,7 +48,7 @@ pub struct Family {
     pub cidr: String,
     pub usable_addresses: u64,
     /// The prefix length of the smallest subnet that could hold the needed addresses without
-    /// exceeding the thresholds.
+    /// exceeding the thresholds. `None` if no subnet could, or if the forecast stopped early.
     pub sufficient_prefix_length: Option<u8>,
 }
 
@@ -51,6 +61,7 @@ impl Report {
         let limit_percent = thresholds
             .forecast_limit_percent()
             .min(thresholds.subnet_used_percent.unwrap_or(100.0));
+        let is_complete = forecast.stopped_at_seconds.is_none();
         for (subnet, cidr) in forecast.subnets.iter_mut().zip(played_cidrs) {
             let samples = self
                 .timeline
@@ -63,7 +74,8 @@ impl Report {
             for family in &mut subnet.families {
                 let bits = if family.cidr.contains(':') { 128 } else { 32 };
                 family.sufficient_prefix_length = (0..=bits - 2)
-                    .rfind(|length| percent(needed, usable(bits, *length)) <= limit_percent);
+                    .rfind(|length| percent(needed, usable(bits, *length)) <= limit_percent)
+                    .filter(|_| is_complete);
             }
         }
         let verdicts = forecast.verdicts(thresholds);
@@ -84,6 +96,9 @@ impl Forecast {
                 self.node_used_percent,
             ));
         }
+        if self.stopped_at_seconds.is_some() {
+            verdicts.push(Verdict::new(FORECAST_COMPLETE, 0.0, None));
+        }
         verdicts
     }
 
@@ -103,21 +118,39 @@ impl Forecast {
 
     pub(crate) fn lines(&self) -> Vec<String> {
         let lines = self.families().map(|(subnet, family)| {
+            let cidr = &family.cidr;
+            let needed = subnet.needed_addresses;
+            let percent = percent(needed, family.usable_addresses);
+            if self.stopped_at_seconds.is_some() {
+                return format!("{cidr} needs {needed} addresses so far, {percent:.0} % of its size, and may need more later");
+            }
             let advice = family.sufficient_prefix_length.map_or_else(
                 || "no prefix is enough, so lower the load or raise the thresholds".to_owned(),
                 |length| format!("a /{length} is enough"),
             );
-            let needed = subnet.needed_addresses;
-            let percent = percent(needed, family.usable_addresses);
-            format!(
-                "{} needs up to {needed} addresses, {percent:.0} % of its size; {advice}",
-                family.cidr
-            )
+            format!("{cidr} needs up to {needed} addresses, {percent:.0} % of its size; {advice}")
         });
-        let warning = self.stopped_at_seconds.map(|seconds| {
-            format!("only the first {seconds} s of Jobs, updates and drains count; schedule later ones earlier")
-        });
-        lines.chain(warning).collect()
+        let mut lines = Vec::from_iter(lines);
+        if let Some(seconds) = self.stopped_at_seconds {
+            lines.push(format!(
+                "it stopped after {seconds} s of simulated time, because the scenario has too many steps; give all \
+                drains and node replacements the same every_seconds, raise that value, or let them begin earlier"
+            ));
+        } else if self.assumes_peaks_coincide {
+            lines.push(
+                "it may be too high: the schedules take too long to repeat, so it assumes that Jobs and updates with \
+                different every_seconds peak together. For an exact figure, use fewer schedules, whose intervals divide each other"
+                    .to_owned(),
+            );
+        }
+        let pods_per_node = self.pods_per_node.map(f64::ceil);
+        if let Some(pods) = pods_per_node.filter(|pods| *pods > KUBELET_PODS_MAX) {
+            lines.push(format!(
+                "a node would run {pods} pods at the peak, but a kubelet allows only {KUBELET_PODS_MAX} by default; \
+                raise nodes, unless your kubelets have a higher maxPods"
+            ));
+        }
+        lines
     }
 
     fn families(&self) -> impl Iterator<Item = (&SubnetForecast, &Family)> {

@@ -9,6 +9,9 @@ pub(super) const FAILED_PERCENT: &str = "failed_percent";
 pub(super) const SUBNET_USED_PERCENT: &str = "subnet_used_percent";
 pub(super) const FORECAST_USED_PERCENT: &str = "forecast_used_percent";
 pub(super) const FORECAST_NODE_USED_PERCENT: &str = "forecast_node_used_percent";
+/// The name of a check that appears only if the forecast stopped early. It has no measurement, so
+/// it is always missed, and no key of a scenario can turn it off.
+pub(super) const FORECAST_COMPLETE: &str = "forecast_complete";
 pub(super) const SKIPPED_PERCENT: &str = "skipped_percent";
 pub(super) const HAND_OVER_P99_MS: &str = "hand_over_p99_ms";
 /// The kinds of request that the ADD thresholds can apply to. The first kind that has a successful
@@ -110,6 +113,9 @@ impl Verdict {
     }
 
     pub fn line(&self) -> String {
+        if self.name == FORECAST_COMPLETE {
+            return format!("{FORECAST_COMPLETE}: MISSED, because the forecast stopped early");
+        }
         let result = match self.measured {
             None => {
                 "MISSED, because there was nothing to measure; run longer, or remove it".to_owned()

@@ -1,172 +1,289 @@
-//! Simulates a plan without servers, assuming that every request succeeds, and records when pods
-//! start and stop.
+//! Steps through a scenario without servers, and records the peak number of addresses in each zone.
+//! It assumes that every request succeeds.
+//!
+//! Some pods arrive one by one at random times; the code calls them single pods. Their number is
+//! computed with a formula.
 
-use std::collections::HashMap;
-use std::time::Duration;
+use std::collections::{BTreeSet, HashMap};
 
-use crate::churn::Pod;
-use crate::churn::agenda::Agenda;
+use super::bursts::{self, ChangeKey, Changes, Counter};
+use super::drains::Nodes;
+use super::period::Period;
+use super::to_ms;
 use crate::churn::plan::{Kind, Plan, Replica, Step};
-use crate::churn::scheduler::Scheduler;
 use crate::scenario::Churn;
 
-/// The assumed duration of the ADDs and DELs in one batch of a rollout.
-pub(super) const BATCH_CALLS: Duration = Duration::from_millis(10);
-/// The most steps to simulate. This limit keeps a forecast within about one second.
-pub(super) const STEPS_MAX: usize = 2_000_000;
+/// A safety margin for the pods that arrive at random times or run on random nodes, in standard
+/// deviations. At any one moment, their number exceeds this margin with a probability of about
+/// 0.2%.
+const STANDARD_DEVIATIONS: f64 = 3.0;
+/// A scenario can change its arrival rate in stages. To find the peak, the expected number of pods
+/// is computed at this many points in time across those stages.
+const STAGE_SAMPLES: u32 = 1_000;
 
-#[derive(Clone, Copy)]
-pub(super) struct Change {
-    pub(super) at_seconds: f64,
-    /// The change in the number of pods that hold an address. It is negative when pods release
-    /// their addresses.
-    pub(super) pods: f64,
+/// The highest numbers of addresses that were in use at one time.
+pub(super) struct Peaks {
+    pub(super) zones: Vec<u64>,
+    pub(super) cluster: f64,
+    pub(super) assumes_peaks_coincide: bool,
+    /// The simulated time at which the dry run gave up, if it had too many steps.
+    pub(super) stopped_at_ms: Option<u64>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Zone {
-    /// The zone's share of the nodes, which is also its share of the individually arriving pods.
-    pub(super) share: f64,
-    pub(super) changes: Vec<Change>,
+struct Zone {
+    /// The zone's share of the nodes, which is also its share of the single pods.
+    share: f64,
+    /// The zone's share of the pods of Jobs and rollouts. It is the highest share of the
+    /// schedulable nodes that the zone has had, so it rises when another zone's nodes are drained.
+    burst_share: f64,
+    /// The addresses that are known to be in this zone.
+    addresses: f64,
+    peak: f64,
 }
 
 pub(super) struct DryRun<'a> {
-    pub(super) zones: Vec<Zone>,
     churn: &'a Churn,
-    node_zones: Vec<usize>,
-    scheduler: Scheduler,
-    pods: HashMap<Replica, Pod>,
-    /// The drained nodes, each with the time at which it is uncordoned.
-    cordoned: Vec<(usize, Duration)>,
-    termination: Duration,
-    steps: usize,
+    cooling_ms: u64,
+    nodes: Nodes,
+    zones: Vec<Zone>,
+    changes: Changes,
+    job_addresses: f64,
+    surge_addresses: f64,
+    evictable_pods: f64,
+    /// The number of Deployments' pods that drains have moved to random nodes.
+    moved_pods: f64,
+    /// The zone of each replayed pod that has an address.
+    replayed: HashMap<Replica, usize>,
+    /// The time at which the last stage stops changing the arrival rate.
+    stages_seconds: f64,
+    /// The expected number of single pods long after the last stage.
+    settled_single_pods: f64,
+    cluster_peak: f64,
+    steps: u64,
 }
 
 impl<'a> DryRun<'a> {
-    pub(super) fn new(churn: &'a Churn) -> Self {
-        let node_zones = churn.zones();
-        let mut zones = vec![Zone::default(); churn.cidrs.len()];
-        for zone in &node_zones {
-            zones[*zone].share += 1.0 / f64::from(churn.nodes);
+    /// Simulates the scenario. A pod's address counts until `cooling_ms` after the pod has
+    /// terminated.
+    pub(super) fn play(churn: &'a Churn, cooling_ms: u64, steps_max: u64) -> Peaks {
+        let period = Period::new(churn, bursts::from_scenario(churn, cooling_ms), cooling_ms);
+        let mut run = Self::new(churn, cooling_ms, period.changes);
+        let stopped_at_ms = run.step_through(period.length_ms, steps_max);
+        Peaks {
+            zones: run.zone_peaks(),
+            cluster: run.cluster_peak.round(),
+            assumes_peaks_coincide: period.assumes_peaks_coincide,
+            stopped_at_ms,
         }
+    }
+
+    fn new(churn: &'a Churn, cooling_ms: u64, mut changes: Changes) -> Self {
+        let (nodes, zone_pods) = Nodes::new(churn);
+        let mut zones = vec![Zone::default(); churn.cidrs.len()];
+        for zone in &nodes.zones {
+            zones[*zone].share += 1.0;
+        }
+        for (zone, pods) in zones.iter_mut().zip(zone_pods) {
+            zone.share /= f64::from(churn.nodes);
+            zone.burst_share = zone.share;
+            zone.addresses = pods;
+        }
+        let stages_seconds = f64::from(churn.stages_seconds());
+        let linger_seconds = churn.termination_seconds + cooling_ms as f64 / 1_000.0;
+        for sample in 0..=STAGE_SAMPLES {
+            // Add an empty change, because the peaks are only updated when something changes.
+            let fraction = f64::from(sample) / f64::from(STAGE_SAMPLES);
+            let at_ms = to_ms((stages_seconds + linger_seconds) * fraction);
+            changes.add_once(at_ms, Counter::JobAddresses, 0.0);
+        }
+        let settled_seconds = stages_seconds + linger_seconds + 20.0 * churn.stay_seconds_mean;
         Self {
-            zones,
             churn,
-            node_zones,
-            scheduler: Scheduler::new(&Churn {
-                enis_per_node: 0,
-                ..churn.clone()
-            }),
-            pods: HashMap::new(),
-            cordoned: Vec::new(),
-            termination: Duration::from_secs_f64(churn.termination_seconds),
+            cooling_ms,
+            nodes,
+            zones,
+            changes,
+            job_addresses: 0.0,
+            surge_addresses: 0.0,
+            evictable_pods: 0.0,
+            moved_pods: 0.0,
+            replayed: HashMap::new(),
+            stages_seconds,
+            settled_single_pods: churn.mean_single_pods(settled_seconds, linger_seconds),
+            cluster_peak: 0.0,
             steps: 0,
         }
     }
 
-    /// Simulates the workloads. If that exceeds `STEPS_MAX`, it stops early and returns the
-    /// simulated second that it had reached.
-    pub(super) fn play(&mut self, workloads: &Churn) -> Option<u64> {
-        let mut plan = Plan::new(workloads);
+    /// Applies all changes, drains and replayed steps up to `length_ms`. If that takes more than
+    /// `steps_max` steps, it stops early and returns the simulated time that it had reached.
+    /// Replayed steps do not count, because the real run will take far longer to perform them.
+    fn step_through(&mut self, length_ms: u64, steps_max: u64) -> Option<u64> {
+        let churn = self.churn;
+        let only_replay = Churn {
+            seed: churn.seed,
+            nodes: churn.nodes,
+            cidrs: churn.cidrs.clone(),
+            seconds: churn.seconds,
+            replay: churn.replay.clone(),
+            ..Churn::default()
+        };
+        let plan = Plan::new(&only_replay);
         for (replica, node) in plan.initial {
-            self.start(replica, node, Duration::ZERO);
+            self.replay(&Step::Start { replica, node }, 0);
         }
-        while let Some((at, step)) = plan.steps.next() {
-            self.steps += 1;
-            if self.steps > STEPS_MAX {
-                return Some(at.as_secs());
+        let replay = plan.steps.map(|(at, step)| (at.as_millis() as u64, step));
+        let mut replay = replay.peekable();
+        let drains = Vec::from_iter(churn.drains());
+        let first_times_ms = drains.iter().map(|drain| to_ms(drain.at_seconds));
+        let mut due_drains = BTreeSet::from_iter(first_times_ms.zip(0..));
+        loop {
+            let next_times_ms = [
+                self.changes.0.first_key_value().map(|(key, _)| key.at_ms),
+                replay.peek().map(|(at_ms, _)| *at_ms),
+                due_drains.first().map(|(at_ms, _)| *at_ms),
+            ];
+            let next_ms = next_times_ms.into_iter().flatten().min();
+            let now_ms = next_ms.filter(|next_ms| *next_ms <= length_ms)?;
+            if self.steps > steps_max {
+                return Some(now_ms);
             }
-            for (node, _) in self.cordoned.extract_if(.., |(_, until)| *until <= at) {
-                self.scheduler.uncordon(node);
+            while let Some((_, step)) = replay.next_if(|(at_ms, _)| *at_ms == now_ms) {
+                self.replay(&step, now_ms);
             }
-            self.perform(step, at, &mut plan.steps);
-        }
-        None
-    }
-
-    fn perform(&mut self, step: Step, at: Duration, agenda: &mut Agenda<'_>) {
-        match step {
-            Step::Start { replica, node } => self.start(replica, node, at),
-            Step::Stop { replica } => self.stop(replica, at),
-            Step::Move { .. } => {}
-            Step::Roll {
-                mut replicas,
-                surge,
-                ready,
-            } => {
-                let next = at + ready + BATCH_CALLS;
-                for index in replicas.by_ref().take(surge as usize) {
-                    let replica = Replica {
-                        kind: Kind::Deployment,
-                        index,
-                    };
-                    self.stop(replica, next + self.termination);
-                    self.start(replica, index as usize + 1, at);
-                }
-                if !replicas.is_empty() {
-                    agenda.add_step(
-                        next,
-                        Step::Roll {
-                            replicas,
-                            surge,
-                            ready,
-                        },
-                    );
-                }
+            self.apply_changes(now_ms);
+            while let Some(&(at_ms, index)) = due_drains.first()
+                && at_ms == now_ms
+            {
+                due_drains.pop_first();
+                let drain = drains[index];
+                self.drain(drain.nodes.of(churn.nodes), drain.down_seconds, now_ms);
+                let every_ms = drain.every_seconds.map(to_ms);
+                let next_ms = every_ms.and_then(|every_ms| now_ms.checked_add(every_ms));
+                due_drains.extend(next_ms.map(|next_ms| (next_ms, index)));
             }
-            Step::Drain { nodes, down, .. } => self.drain(nodes, down, at),
+            // Apply the releases of evicted pods that need no time to terminate and to cool.
+            self.apply_changes(now_ms);
+            self.update_peaks(now_ms);
         }
     }
 
-    fn drain(&mut self, nodes: u32, down: Duration, at: Duration) {
-        let emptied = at + self.termination;
-        let drained: Vec<_> = (0..nodes).filter_map(|_| self.scheduler.cordon()).collect();
-        let single_pods = self
-            .churn
-            .mean_single_pods(at.as_secs_f64(), self.churn.termination_seconds);
-        let evicted = single_pods * drained.len() as f64 / f64::from(self.churn.nodes);
+    fn apply_changes(&mut self, now_ms: u64) {
+        while let Some(next) = self.changes.0.first_entry()
+            && next.key().at_ms <= now_ms
+        {
+            let (key, amount) = next.remove_entry();
+            match key.counter {
+                Counter::JobAddresses => self.job_addresses += amount,
+                Counter::EvictablePods => self.evictable_pods += amount,
+                Counter::SurgeAddresses => self.surge_addresses += amount,
+                Counter::ZoneAddresses(zone) => self.zones[zone].addresses += amount,
+            }
+            if let Some(at_ms) = key.every_ms.and_then(|ms| key.at_ms.checked_add(ms)) {
+                self.steps += 1;
+                self.changes.add(ChangeKey { at_ms, ..key }, amount);
+            }
+        }
+    }
+
+    /// Starts or stops a replayed pod. A static pod's claim keeps its address in use, so only the
+    /// pod's first start counts.
+    fn replay(&mut self, step: &Step, now_ms: u64) {
+        match *step {
+            Step::Start { replica, node } if !self.replayed.contains_key(&replica) => {
+                let zone = self.nodes.zones[node % self.nodes.zones.len()];
+                self.replayed.insert(replica, zone);
+                self.zones[zone].addresses += 1.0;
+                self.evictable_pods += f64::from(replica.kind != Kind::Static);
+            }
+            Step::Stop { replica } if replica.kind != Kind::Static => {
+                if let Some(zone) = self.replayed.remove(&replica) {
+                    self.evictable_pods -= 1.0;
+                    self.release(zone, 1.0, now_ms);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Drains nodes. The evicted pods' replacements get addresses at once, while the evicted pods
+    /// keep theirs until they have terminated.
+    fn drain(&mut self, count: u32, down_seconds: f64, now_ms: u64) {
+        let churn = self.churn;
+        self.steps += u64::from(count) + self.zones.len() as u64;
+        let emptied_ms = now_ms.saturating_add(to_ms(churn.termination_seconds));
+        let until_ms = emptied_ms.saturating_add(to_ms(down_seconds));
+        let evictions = self.nodes.drain(count as usize, now_ms, until_ms);
+        let replicas: f64 = evictions.iter().map(|eviction| eviction.pods).sum();
+        let drained: f64 = evictions
+            .iter()
+            .map(|eviction| eviction.drained_nodes)
+            .sum();
+        let single_pods = churn.mean_single_pods(now_ms as f64 / 1e3, churn.termination_seconds);
+        let others = (self.evictable_pods + single_pods) * drained / f64::from(churn.nodes);
+        self.moved_pods += replicas;
+        for (index, eviction) in evictions.into_iter().enumerate() {
+            let zone = &mut self.zones[index];
+            zone.burst_share = zone.burst_share.max(eviction.remaining_share);
+            zone.addresses += eviction.arriving_pods + others * eviction.remaining_share;
+            let released = eviction.pods + others * eviction.remaining_share;
+            self.release(index, released, emptied_ms);
+        }
+    }
+
+    fn release(&mut self, zone: usize, addresses: f64, at_ms: u64) {
+        let cooled_ms = at_ms.saturating_add(self.cooling_ms);
+        self.changes
+            .add_once(cooled_ms, Counter::ZoneAddresses(zone), -addresses);
+    }
+
+    fn update_peaks(&mut self, now_ms: u64) {
+        let single_pods = self.single_pods(now_ms as f64 / 1_000.0);
+        let burst_addresses = self.job_addresses + self.surge_addresses;
+        let known_addresses: f64 = self.zones.iter().map(|zone| zone.addresses).sum();
+        // The number of single pods has a Poisson distribution, whose variance equals its mean.
+        let cluster = known_addresses + burst_addresses + single_pods;
+        let cluster = cluster + STANDARD_DEVIATIONS * single_pods.sqrt();
+        self.cluster_peak = self.cluster_peak.max(cluster);
+        // If pods run on random nodes, their number in one zone has a binomial distribution.
+        let scattered = self.job_addresses + self.moved_pods.min(known_addresses);
         for zone in &mut self.zones {
-            zone.add(at, evicted * zone.share);
-            zone.add(emptied, -evicted * zone.share);
-        }
-        for (node, replicas) in drained {
-            self.cordoned.push((node, emptied + down));
-            for replica in replicas {
-                self.stop(replica, emptied);
-                self.start(replica, node + replica.eviction_offset(node), at);
-            }
+            let mean =
+                zone.addresses + burst_addresses * zone.burst_share + single_pods * zone.share;
+            let variance = single_pods * zone.share + scattered * zone.share * (1.0 - zone.share);
+            let addresses = mean + STANDARD_DEVIATIONS * variance.max(0.0).sqrt();
+            zone.peak = zone.peak.max(addresses.min(cluster));
         }
     }
 
-    fn start(&mut self, replica: Replica, node: usize, at: Duration) {
-        self.steps += 1;
-        if !self.pods.contains_key(&replica)
-            && let Some(pod) = self
-                .scheduler
-                .place(replica, node % self.node_zones.len(), 0)
-        {
-            self.pods.insert(replica, pod);
-            self.zones[self.node_zones[pod.node]].add(at, 1.0);
+    /// Returns the expected number of single pods that have an address. After the last stage, the
+    /// result is at least the number at which these pods will settle.
+    fn single_pods(&self, at_seconds: f64) -> f64 {
+        let churn = self.churn;
+        if churn.stages.is_empty() {
+            return self.settled_single_pods;
+        }
+        let linger_seconds = churn.termination_seconds + self.cooling_ms as f64 / 1_000.0;
+        let pods = churn.mean_single_pods(at_seconds, linger_seconds);
+        if at_seconds < self.stages_seconds {
+            pods
+        } else {
+            pods.max(self.settled_single_pods)
         }
     }
 
-    /// Stops the replica's pod at `at`. Static pods are ignored, because their claim keeps the
-    /// address in use.
-    fn stop(&mut self, replica: Replica, at: Duration) {
-        if replica.kind != Kind::Static
-            && let Some(pod) = self.pods.remove(&replica)
-        {
-            self.scheduler.remove(&pod);
-            self.zones[self.node_zones[pod.node]].add(at, -1.0);
-        }
-    }
-}
-
-impl Zone {
-    fn add(&mut self, at: Duration, pods: f64) {
-        self.changes.push(Change {
-            at_seconds: at.as_secs_f64(),
-            pods,
-        });
+    /// Returns each zone's peak.
+    ///
+    /// If two zones have the same number of nodes, their peaks differ only by chance, such as the
+    /// order of the drains. So all such zones get the highest of their peaks. A replay is the
+    /// exception: its zones were recorded, so each zone keeps its own peak.
+    fn zone_peaks(&self) -> Vec<u64> {
+        let highest = |zone: &Zone| {
+            let is_alike = |other: &&Zone| self.churn.replay.is_none() && other.share == zone.share;
+            let peaks = self.zones.iter().filter(is_alike).map(|other| other.peak);
+            peaks.fold(zone.peak, f64::max).round() as u64
+        };
+        self.zones.iter().map(highest).collect()
     }
 }

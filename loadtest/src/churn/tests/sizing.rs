@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Promise: a terminating pod keeps its address. A StatefulSet and a node's removal wait for it, and a Deployment does not.
+/// Promise: a terminating pod keeps its address. A StatefulSet and a node's removal wait for it,
+/// and a Deployment does not.
 #[test]
 fn terminating_pods_keep_their_addresses() {
     let update =
@@ -33,14 +34,15 @@ fn terminating_pods_keep_their_addresses() {
     }
 }
 
-fn churn(workloads: &str) -> Churn {
+pub(super) fn churn(workloads: &str) -> Churn {
     let Scenario::Churn(churn) = scenario(workloads) else {
         panic!("not churn")
     };
     churn
 }
 
-/// Promise: stages ramp the arrivals up and down or change them at once, follow a scale, and keep their last rate.
+/// Promise: stages ramp the arrivals up and down or change them at once, follow a scale, and keep
+/// their last rate.
 #[test]
 fn arrivals_follow_the_stages() {
     let mut ramps = churn(
@@ -58,7 +60,8 @@ fn arrivals_follow_the_stages() {
     }
 }
 
-/// The most addresses in use at once. Only the player runs, because a timeline would take most of the test's time.
+/// The most addresses in use at once. Only the player runs, because a timeline would take most of
+/// the test's time.
 async fn measured_peak(churn: &Churn) -> u64 {
     let driver = Rc::new(Memory::default());
     let player = Rc::new(Player::new(
@@ -72,8 +75,8 @@ async fn measured_peak(churn: &Churn) -> u64 {
     driver.peak_with_cooling.get() as u64
 }
 
-/// Promise: a minute with standing pods, and its forecast, are within a tenth of the peak of three lifetimes with
-/// another seed. A minute without standing pods is not.
+/// Promise: a minute with standing pods, and its forecast, are within a tenth of the peak of three
+/// lifetimes with another seed. A minute without standing pods is not.
 #[tokio::test(start_paused = true)]
 async fn a_minute_predicts_three_lifetimes() {
     for workloads in [
@@ -99,13 +102,15 @@ async fn a_minute_predicts_three_lifetimes() {
     }
 }
 
-/// Promise: the forecast counts a spike by its length, and a rollout that comes after the run's end.
+/// Promise: the forecast counts a spike by its length, and a rollout that comes after the
+/// run's end.
 #[tokio::test(start_paused = true)]
 async fn the_forecast_sees_beyond_the_run() {
     for workloads in [
         "stay_seconds_mean = 60
         stages = [{ seconds = 60, arrivals_per_second = 50 }, { seconds = 60, arrivals_per_second = 0 }]",
         "deployment = [{ replicas = 100, rolling_update = { at_seconds = 30, surge = 10, ready_seconds = 7 } }]",
+        "deployment = [{ replicas = 95, rolling_update = { at_seconds = 30, surge = 1, ready_seconds = 0.7 } }]",
     ] {
         let mut run = churn(workloads);
         run.cidrs.truncate(1);
@@ -113,6 +118,27 @@ async fn the_forecast_sees_beyond_the_run() {
         run.seconds = 120;
         let long = measured_peak(&run).await;
         assert!((long..=long + long / 8).contains(&predicted), "{predicted}, {long}");
+    }
+}
+
+/// Promise: the forecast of repeated drains is within a twentieth of their measured peak. The later
+/// drains evict more pods than the first, so the first drain's peak is not (the control).
+#[tokio::test(start_paused = true)]
+async fn the_forecast_follows_evicted_pods() {
+    let mut run = churn(
+        "deployment = [{ replicas = 800 }]
+        drain = [{ nodes = 1, at_seconds = 5, every_seconds = 20, down_seconds = 5 }]",
+    );
+    run.cidrs.truncate(1);
+    let predicted = forecast(&run).unwrap().subnets[0].needed_addresses;
+    for (seconds, is_close) in [(10, false), (120, true)] {
+        run.seconds = seconds;
+        let measured = measured_peak(&run).await;
+        assert_eq!(
+            predicted.abs_diff(measured) <= measured / 20,
+            is_close,
+            "{predicted}, {measured}"
+        );
     }
 }
 
@@ -137,7 +163,8 @@ fn judged(churn: Churn) -> Report {
     report
 }
 
-/// Promise: a short run passes on the prefixes that it names, but neither on longer ones nor on too few nodes.
+/// Promise: a short run passes on the prefixes that it names, but neither on longer ones nor on too
+/// few nodes.
 #[test]
 fn a_load_that_cannot_last_fails() {
     let mut run = churn("arrivals_per_second = 10\nstay_seconds_mean = 600");
@@ -162,7 +189,8 @@ fn a_load_that_cannot_last_fails() {
     assert_eq!(judged(run).limit.unwrap().kind, "node room");
 }
 
-/// Promise: a search with short trials begins with standing pods, and finds the rate that a subnet carries for good.
+/// Promise: a search with short trials begins with standing pods, and finds the rate that a subnet
+/// carries for good.
 #[test]
 fn a_search_finds_the_lasting_rate() {
     let mut base = churn("arrivals_per_second = 10\nstay_seconds_mean = 600");
