@@ -178,7 +178,7 @@ pub fn services(
     let flows = FlowsServer::new(admin.clone());
     let admin = AdminServer::new(admin);
     Routes::default()
-        .add_service(allocator.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(allocator.max_decoding_message_size(COLLECT_BYTES_MAX))
         .add_service(sessions.max_decoding_message_size(RENEWAL_BYTES_MAX))
         .add_service(facts.max_decoding_message_size(FACT_BYTES_MAX))
         .add_service(admin.max_decoding_message_size(MESSAGE_BYTES_MAX))

@@ -3,7 +3,8 @@
 use crate::harness::*;
 use berth_proto::v1::{self, AddressState, list_history_request::Subject};
 
-/// Promise: an ADD gets an address of the vSwitch, a repeat the same one, a DEL gives it back, and the history says who had it.
+/// Promise: an ADD gets an address of the vSwitch, a repeat the same one, a DEL gives it back, and
+/// the history says who had it.
 #[tokio::test]
 async fn an_address_is_given_kept_and_given_back() {
     let directory = directory();
@@ -172,17 +173,21 @@ async fn a_collection_keeps_what_is_valid() {
             .await
             .expect("an address");
     }
-    let valid = v1::ValidAttachment {
-        container_id: "two".into(),
-        interface: "eth0".into(),
-    };
+    // List as many sandboxes as the API allows, with container IDs of the usual length.
+    let others = (1..1_024).map(|number| format!("{number:064x}"));
+    let valid = others
+        .chain(["two".into()])
+        .map(|container_id| v1::ValidAttachment {
+            container_id,
+            interface: "eth0".into(),
+        });
     let request = v1::CollectRequest {
         cluster: "main".into(),
         network: "pods".into(),
         node: "worker-1".into(),
         boot_id: "boot-1".into(),
         invoked_at_ms: 5_000,
-        valid: vec![valid],
+        valid: valid.collect(),
         machine_id: String::new(),
     };
     let collected = allocator
@@ -204,7 +209,8 @@ async fn a_collection_keeps_what_is_valid() {
     assert_eq!(left, ["two"]);
 }
 
-/// Promise: a static pod's address stays its own: held after the DEL, and given to its next sandbox on another node.
+/// Promise: a static pod's address stays its own: held after the DEL, and given to its next sandbox
+/// on another node.
 #[tokio::test]
 async fn a_claim_keeps_its_address() {
     let directory = directory();
