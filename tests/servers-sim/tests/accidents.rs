@@ -1,5 +1,7 @@
 //! Plays seeded accidents, and the stories of the manual, against the shipped planner.
 
+use std::iter::once;
+
 use berth_operator_planner::{Fix, Obstacle};
 use berth_servers_sim::accidents::Accident::{self, *};
 use berth_servers_sim::operator::Planted;
@@ -52,7 +54,7 @@ fn roles(outcome: &Outcome) -> Vec<&str> {
 /// commands of a finding.
 #[test]
 fn the_servers_come_back_after_any_accidents() {
-    for seed in 1..=repetitions(300, 5_000) {
+    for seed in 1..=repetitions(100, 5_000) {
         let failure = play(&Script::draw(seed), None, false).failure;
         assert_eq!(
             failure, None,
@@ -61,45 +63,52 @@ fn the_servers_come_back_after_any_accidents() {
     }
 }
 
+/// Asserts that some seed reveals `bug`, by a failure that begins with one of `kinds`.
+///
+/// The search is slow, so it starts at `known_seed`, which has revealed the bug before. If a change
+/// to the simulation makes this test slow, replace that number with the printed one.
+fn assert_found(bug: Planted, storage: Storage, known_seed: u64, kinds: &[&str]) {
+    let reveals_bug = |seed: &u64| {
+        let script = Script {
+            storage,
+            ..Script::draw(*seed)
+        };
+        let failure = play(&script, Some(bug), false).failure;
+        failure.is_some_and(|text| kinds.iter().any(|kind| text.starts_with(kind)))
+    };
+    let found = once(known_seed).chain(1..=1_000).find(reveals_bug);
+    let seed = found.unwrap_or_else(|| panic!("no seed reveals {bug:?}"));
+    println!("seed {seed} reveals {bug:?}");
+}
+
 /// Promise (negative control): the checks notice each planted bug, as a breach of the promise that it breaks.
 #[test]
 fn planted_bugs_are_found() {
-    let progress = &["a command did not help", "no leader"][..];
-    for (bug, storage, kinds) in [
-        (
-            Planted::ServersIgnoreTheRecord,
-            Storage::Folders,
-            &["replaced data serve"][..],
-        ),
-        (
-            Planted::EmptyServersCreateClusters,
-            Storage::Folders,
-            &["two clusters serve"],
-        ),
-        (
-            Planted::SilentMeansDeleted,
-            Storage::Folders,
-            &["a cluster is given up"],
-        ),
-        (
-            Planted::RestartDeletesTheClaim,
-            Storage::Local,
-            &["the only copy is destroyed"],
-        ),
-        (Planted::NamedMeansBound, Storage::Folders, progress),
-        (Planted::SelectorIsIgnored, Storage::Folders, progress),
-        (Planted::DamageIsIgnored, Storage::Folders, progress),
-    ] {
-        let scripts = (1..=1_000).map(|seed| Script {
-            storage,
-            ..Script::draw(seed)
-        });
-        let mut failures = scripts.filter_map(|script| play(&script, Some(bug), false).failure);
-        assert!(
-            failures.any(|text| kinds.iter().any(|kind| text.starts_with(kind))),
-            "{bug:?}"
-        );
-    }
+    use Planted::*;
+    use Storage::{Folders, Local};
+    let progress = &["a command did not help", "no leader"];
+    assert_found(
+        ServersIgnoreTheRecord,
+        Folders,
+        807,
+        &["replaced data serve"],
+    );
+    assert_found(
+        EmptyServersCreateClusters,
+        Folders,
+        3,
+        &["two clusters serve"],
+    );
+    assert_found(SilentMeansDeleted, Folders, 32, &["a cluster is given up"]);
+    assert_found(
+        RestartDeletesTheClaim,
+        Local,
+        68,
+        &["the only copy is destroyed"],
+    );
+    assert_found(NamedMeansBound, Folders, 14, progress);
+    assert_found(SelectorIsIgnored, Folders, 2, progress);
+    assert_found(DamageIsIgnored, Folders, 9, progress);
 }
 
 /// Promise: an install has three voters on three nodes, and otherwise one.

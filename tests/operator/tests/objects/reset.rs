@@ -1,7 +1,8 @@
 //! Empties an API server that has no controllers. An untouched install of the chart can stay.
 //!
-//! Namespaces stay, without their labels. So do Berth's definitions and its admission policy, as after `helm uninstall`: the
-//! definitions are costly to load, and the policy does not work again once its binding was deleted.
+//! Namespaces stay, without their labels. So do Berth's definitions and its admission policy, as
+//! after `helm uninstall`: the definitions are costly to load, and the policy does not work again
+//! once its binding was deleted.
 
 use std::collections::BTreeSet;
 
@@ -34,10 +35,19 @@ struct Object {
     metadata: Value,
 }
 
+/// Kinds of objects, each as the path of its API group and its plural name.
+type Kinds = BTreeSet<(String, String)>;
+
+impl Object {
+    fn kind(&self) -> (String, String) {
+        (self.group.clone(), self.plural.clone())
+    }
+}
+
 impl Install {
     /// Call it right after the install.
     pub async fn record(kubernetes: &Kubernetes) -> Self {
-        let objects = eventually("all is listed", async || list(kubernetes).await).await;
+        let objects = list_all(kubernetes).await;
         let namespace = kubernetes.get("/api/v1/namespaces/berth").await;
         let namespace = namespace.expect("Helm has made it");
         let all = objects.iter().map(|object| &object.metadata);
@@ -58,23 +68,26 @@ impl Install {
 
 /// Deletes what tests have made. If `install` is unchanged, it stays and is returned.
 pub async fn reset(kubernetes: &Kubernetes, install: Option<Install>) -> Option<Install> {
-    // A deleted definition goes a little later, and calls for its kind may fail meanwhile.
-    let objects = eventually("all is listed", async || list(kubernetes).await).await;
+    let objects = list_all(kubernetes).await;
     let namespaces = kubernetes.list("/api/v1/namespaces").await;
     let install = install.filter(|install| install.is_intact(&objects, &namespaces));
     let is_installed = |metadata: &Value| install.as_ref().is_some_and(|kept| kept.has(metadata));
+    let is_leftover =
+        |object: &Object| !is_installed(&object.metadata) && !outlives_uninstall(&object.metadata);
     let sweep = async |objects: Vec<Object>| {
         let mut result = Ok(());
-        for object in objects {
-            if !is_installed(&object.metadata) && !outlives_uninstall(&object.metadata) {
-                delete(kubernetes, &object).await?;
-                result = Err(format!("{} had {}", object.plural, object.metadata["name"]));
-            }
+        for object in objects.into_iter().filter(is_leftover) {
+            delete(kubernetes, &object).await?;
+            result = Err(format!("{} had {}", object.plural, object.metadata["name"]));
         }
         result
     };
+    // Listing every kind takes about 80 calls, so later rounds list only the kinds that had
+    // leftovers.
+    let leftovers = objects.iter().filter(|object| is_leftover(object));
+    let kinds = Kinds::from_iter(leftovers.map(Object::kind));
     if sweep(objects).await.is_err() {
-        let again = async || sweep(list(kubernetes).await?).await;
+        let again = async || sweep(list(kubernetes, Some(&kinds)).await?).await;
         eventually("the API server is empty", again).await;
     }
     for metadata in namespaces.iter().map(|namespace| &namespace["metadata"]) {
@@ -87,8 +100,14 @@ pub async fn reset(kubernetes: &Kubernetes, install: Option<Install>) -> Option<
     install
 }
 
-/// Lists all objects except namespaces and those that the API server has made by itself.
-async fn list(kubernetes: &Kubernetes) -> Result<Vec<Object>, String> {
+async fn list_all(kubernetes: &Kubernetes) -> Vec<Object> {
+    // A deleted definition goes a little later, and calls for its kind may fail meanwhile.
+    eventually("all is listed", async || list(kubernetes, None).await).await
+}
+
+/// Lists the objects of the kinds in `only`, or of all kinds. It leaves out namespaces, and the
+/// objects that the API server has made by itself.
+async fn list(kubernetes: &Kubernetes, only: Option<&Kinds>) -> Result<Vec<Object>, String> {
     let get = async |path: &str| kubernetes.call(Method::GET, path, None).await;
     let mut groups = vec!["/api/v1".to_owned()];
     for group in items(&get("/apis").await?["groups"]) {
@@ -97,6 +116,7 @@ async fn list(kubernetes: &Kubernetes) -> Result<Vec<Object>, String> {
             text(&group["preferredVersion"]["groupVersion"])
         ));
     }
+    groups.retain(|group| only.is_none_or(|kinds| kinds.iter().any(|(own, _)| own == group)));
     let mut objects = Vec::new();
     for group in groups {
         for resource in items(&get(&group).await?["resources"]) {
@@ -104,6 +124,7 @@ async fn list(kubernetes: &Kubernetes) -> Result<Vec<Object>, String> {
             // Namespaces and subresources lack this verb.
             if !items(&resource["verbs"]).contains(&json!("deletecollection"))
                 || BUILT_IN.contains(&plural)
+                || only.is_some_and(|kinds| !kinds.contains(&(group.clone(), plural.to_owned())))
             {
                 continue;
             }

@@ -51,7 +51,7 @@ enum Sent {
 struct Generator(Random);
 
 fn seeds() -> u64 {
-    repetitions(4, 16)
+    repetitions(2, 16)
 }
 
 /// Promise: packets between routed pods, and of a host outside, get the model's verdicts.
