@@ -730,7 +730,7 @@ pub struct CollectRequest {
     /// keep their addresses. 0 is refused if the ADD of an attachment that is not listed had a time and the same `boot_id`.
     #[prost(uint64, tag = "5")]
     pub invoked_at_ms: u64,
-    /// The attachments to keep, from cni.dev/valid-attachments; at most 1,024, within the request's 64 KiB. Empty = release all, as in
+    /// The attachments to keep, from cni.dev/valid-attachments; at most 1,024, within the request's 128 KiB. Empty = release all, as in
     /// CNI.
     #[prost(message, repeated, tag = "6")]
     pub valid: ::prost::alloc::vec::Vec<ValidAttachment>,
@@ -4013,6 +4013,10 @@ pub struct EventGroup {
     /// Hex: hash of the chain up to and with this group.
     #[prost(string, tag = "10")]
     pub chain: ::prost::alloc::string::String,
+    /// True if the event is too large for one message, and more of its changes follow in the next group, which has the same revision. Do not
+    /// resume after this revision until its last part has arrived.
+    #[prost(bool, tag = "11")]
+    pub continues: bool,
 }
 /// One row of the ledger, before and after; an absent side means that the row is not there.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]

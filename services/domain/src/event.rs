@@ -2,8 +2,10 @@
 //! replaying all groups reproduces the ledger.
 
 mod canonical;
+mod trim;
 
 pub(crate) use canonical::Writer;
+pub(crate) use trim::trim;
 
 use crate::id::*;
 use crate::row::Change;
@@ -40,12 +42,17 @@ stored! {
         pub changes: Vec<Change> = 9,
         /// The hash of the history up to and including this group.
         pub chain: Chain = 10 => unhashed,
+        /// True if the group is hashed and stored without the reservations that it does not change.
+        /// When such a group is read from the history, its vSwitch rows have only the changed
+        /// reservations. Needs cluster version 12.
+        pub is_trimmed: bool = 11 => late,
     }
 }
 
 /// Encodes an event group for the history, with BGP passwords removed. Passwords are not hashed, so
 /// the hash chain stays valid.
 pub fn encode_group(group: &EventGroup) -> Vec<u8> {
+    let group = &*trim::stored_form(group);
     if !group
         .changes
         .iter()
@@ -100,6 +107,6 @@ impl EventGroup {
 pub(crate) fn next_chain_hash(before: &Chain, group: &EventGroup, scratch: &mut Vec<u8>) -> Chain {
     scratch.clear();
     scratch.extend_from_slice(&before.0);
-    Writer { bytes: scratch }.put(group);
+    Writer { bytes: scratch }.put(&*trim::stored_form(group));
     Chain(*blake3::hash(scratch).as_bytes())
 }

@@ -23,16 +23,19 @@ mod page;
 pub(crate) mod pod_networkings;
 pub(crate) mod pools;
 mod position;
+mod prefixes;
 mod quotas;
 mod read;
 mod rebase;
 mod record;
 mod recovery;
 pub(crate) mod requests;
+mod rows_read;
 mod sessions;
 mod slab;
 pub(crate) mod sorted;
 mod strays;
+mod trimmed;
 pub(crate) mod vswitches;
 mod warm;
 
@@ -47,6 +50,7 @@ pub use read::{Located, Phases, Sizes};
 pub use record::{
     Chunk, Record, Records, STATE_VERSION, SnapshotHeader, UPGRADES, Upgrade, state_version,
 };
+pub use rows_read::rows_read;
 
 use crate::apply::{self, Context};
 use crate::command::{Command, Header, Proposal};
@@ -280,6 +284,7 @@ impl Ledger {
         mut changes: Vec<crate::row::Change>,
     ) -> EventGroup {
         self.number_handovers(&mut changes);
+        let is_trimmed = trimmed::can_trim(self, &changes);
         self.install(&changes);
         self.revision = revision;
         let mut group = EventGroup {
@@ -293,6 +298,7 @@ impl Ledger {
             reason: proposal.reason,
             changes,
             chain: Chain::default(),
+            is_trimmed,
         };
         group.chain = next_chain_hash(&self.chain, &group, &mut self.scratch);
         self.chain = group.chain;
@@ -311,7 +317,12 @@ impl Ledger {
             return Err(Error::Chain(group.revision));
         }
         self.set_time(group.ledger_time_ms, group.wall_time_ms);
-        self.install(&group.changes);
+        if group.is_trimmed {
+            let restore = |change| trimmed::restore(self, change);
+            self.install(&Vec::from_iter(group.changes.iter().map(restore)));
+        } else {
+            self.install(&group.changes);
+        }
         self.revision = group.revision;
         self.chain = group.chain;
         Ok(())

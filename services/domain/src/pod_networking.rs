@@ -16,6 +16,18 @@ use std::fmt;
 /// The labels of a Kubernetes object.
 pub type Labels = BTreeMap<String, String>;
 
+/// An object whose labels can be matched against a selector, however it stores them.
+pub trait Labelled: fmt::Debug + Sync {
+    /// Returns the value of the label `key`, or `None` if the object does not have that label.
+    fn label(&self, key: &str) -> Option<&str>;
+}
+
+impl Labelled for Labels {
+    fn label(&self, key: &str) -> Option<&str> {
+        self.get(key).map(String::as_str)
+    }
+}
+
 /// The label that holds a namespace's own name. Kubernetes has set it on every namespace since
 /// version 1.21.
 pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
@@ -27,7 +39,7 @@ const KEEPS_NAMES: &str = "StatefulSet";
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The pod's own labels.
-    pub labels: &'a Labels,
+    pub labels: &'a dyn Labelled,
     pub namespace: &'a Labels,
     /// The pod's owner, such as "StatefulSet/web". It is empty for a pod without an owner.
     pub owner: &'a str,
@@ -112,10 +124,9 @@ impl PodNetworking {
         if !selector.match_all && pods.is_none() && namespaces.is_none() {
             return Some(Mismatch::NoSelector);
         }
-        let by = |selector: Option<&'a LabelSelector>, labels: &'a Labels| {
+        let by = |selector: Option<&'a LabelSelector>, labels: &'a dyn Labelled| {
             let requirement = selector?.mismatch(labels)?;
-            let value = labels.get(requirement.key.as_str());
-            Some((requirement, value.map(String::as_str)))
+            Some((requirement, labels.label(requirement.key.as_str())))
         };
         if let Some((requirement, value)) = by(namespaces, subject.namespace) {
             return Some(Mismatch::Namespace(requirement, value));

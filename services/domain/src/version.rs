@@ -106,6 +106,7 @@ pub const V10: ClusterVersion = ClusterVersion(10);
 pub const V11: ClusterVersion = ClusterVersion(11);
 /// Cluster version 12 added:
 /// - several port blocks for a node of an egress claim, and that claim's list `except`,
+/// - events without a vSwitch's unchanged reservations,
 /// - a second IP family for an existing vSwitch, and
 /// - an address of that family for the vSwitch's older claims (`move-claim`).
 pub const V12: ClusterVersion = ClusterVersion(12);

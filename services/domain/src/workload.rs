@@ -2,7 +2,7 @@
 //! workload or labels.
 
 use crate::id::{Owners, PodName};
-use crate::pod_networking::Labels;
+use crate::pod_networking::Labelled;
 use crate::row::{ClaimTemplate, LabelSelector};
 use std::fmt;
 
@@ -127,7 +127,7 @@ impl ClaimTemplate {
 
 impl Selection<'_> {
     /// Returns true if a pod with these owners and labels is selected.
-    pub fn selects(self, owners: &[&str], labels: &Labels) -> bool {
+    pub fn selects(self, owners: &[&str], labels: &dyn Labelled) -> bool {
         let is_owned = if self.workload.is_empty() {
             self.selector.is_some()
         } else {

@@ -23,7 +23,7 @@ mod watcher;
 pub use local::local_rules;
 pub use model::{Model, Removal};
 pub use node::{Member, NodeState, PeerSet};
-pub use pod::{Binding, Labels, Pod, PodKey};
+pub use pod::{Binding, Label, Labels, Pod, PodKey, PodLabels};
 pub use pod_policy::{PodPolicy, RuleGroup, RuleGroupId, Rules, decode_pods, encode_pods};
 pub use policy::{Direction, ENTRIES_MAX, Policy};
 pub use rules::policies_over_limit;

@@ -5,8 +5,18 @@ use std::sync::Arc;
 
 use berth_proto::v1::{IpProtocol, NamedPort};
 
-/// The labels of a pod or a namespace.
+/// The labels of a namespace.
 pub type Labels = BTreeMap<String, String>;
+
+/// One label's key and value. All pods that have the same label can share one copy of it.
+pub type Label = Arc<(String, String)>;
+
+/// The labels of a pod, sorted by key.
+///
+/// A map would need about a kilobyte for each pod that has a label of its own, as every pod of a
+/// StatefulSet does. This list needs one pointer for each label that other pods have too.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct PodLabels(Box<[Label]>);
 
 /// A pod's namespace and name.
 pub type PodKey = (String, String);
@@ -24,7 +34,7 @@ pub struct Pod {
     /// The name of the pod's node, or an empty string if the pod is not scheduled yet.
     pub node: String,
     /// The pod's labels. They are shared with the server's copy of the Kubernetes state.
-    pub labels: Arc<Labels>,
+    pub labels: Arc<PodLabels>,
     /// The named ports of the pod's containers.
     pub ports: Vec<NamedPort>,
     /// If the pod could bypass a packet filter in its own network namespace, this says why.
@@ -44,6 +54,33 @@ pub struct Binding {
     pub node: String,
     /// A number that distinguishes successive allocations of the same address.
     pub generation: u64,
+}
+
+impl PodLabels {
+    /// Returns the value of the label `key`, or `None` if the pod does not have that label.
+    pub fn get(&self, key: &str) -> Option<&String> {
+        let found = self.0.binary_search_by(|label| label.0.as_str().cmp(key));
+        Some(&self.0[found.ok()?].1)
+    }
+
+    /// Returns true if the pod has no labels.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Iterates over the keys and values, in the order of the keys.
+    pub fn iter(&self) -> impl Iterator<Item = &(String, String)> {
+        self.0.iter().map(|label| &**label)
+    }
+}
+
+/// Collects labels that have distinct keys.
+impl<L: Into<Label>> FromIterator<L> for PodLabels {
+    fn from_iter<I: IntoIterator<Item = L>>(labels: I) -> Self {
+        let mut labels: Box<[Label]> = labels.into_iter().map(Into::into).collect();
+        labels.sort();
+        Self(labels)
+    }
 }
 
 impl Pod {

@@ -6,7 +6,7 @@ use std::fmt;
 
 use berth_proto::v1::{PolicyRequirement, PolicySelector};
 
-use crate::pod::Labels;
+use crate::pod::{Labels, PodLabels};
 
 /// The label that Kubernetes puts on every namespace, with the namespace's name as its value.
 pub const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
@@ -43,7 +43,7 @@ impl Selector {
         problem.map_or(Ok(selector), Err)
     }
 
-    pub fn matches(&self, labels: &Labels) -> bool {
+    pub fn matches(&self, labels: &PodLabels) -> bool {
         let value = |key| labels.get(key).map(String::as_str);
         self.0
             .iter()
@@ -114,7 +114,7 @@ impl Requirement {
 }
 
 /// Formats labels for a message, as in "labels app=web,tier=front".
-pub struct DisplayLabels<'a>(pub &'a Labels);
+pub struct DisplayLabels<'a>(pub &'a PodLabels);
 
 impl fmt::Display for DisplayLabels<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -54,7 +54,7 @@ fn main() {
     (0..PODS).for_each(|at| world.bind(&format!("web-{at}"), at % NODES + 1, address(at)));
     let elected = processor_time();
     (0..PODS).for_each(|at| {
-        world.audit.report_pod(
+        world.report_pod(
             pod(&format!("web-{at}")),
             Some(status(at % NODES + 1, address(at))),
         )

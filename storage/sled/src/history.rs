@@ -6,12 +6,14 @@
 //! `OVERVIEW.md` describes the file format and the reasons for it.
 
 mod block;
+mod blocks_read;
 mod files;
 mod head;
 mod import;
 mod index;
 mod legacy;
 mod open;
+mod postings;
 mod reader;
 mod retention;
 mod scan;
@@ -25,6 +27,7 @@ use bytes::Bytes;
 use std::path::Path;
 use uuid::Uuid;
 
+pub use blocks_read::blocks_read;
 pub(crate) use open::{create_for, open_for};
 pub use reader::HistoryReader;
 pub use scan::{Scan, Term};

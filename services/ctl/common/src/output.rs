@@ -4,6 +4,7 @@
 pub mod listing;
 pub mod pager;
 pub mod pieces;
+pub mod progress;
 pub mod table;
 pub mod view;
 

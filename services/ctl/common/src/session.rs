@@ -67,6 +67,16 @@ impl Session {
         &self.listing
     }
 
+    /// Returns the page size for a list. With `--limit`, and no filter or sorting, the page is just
+    /// large enough for the output.
+    pub fn page_size(&self) -> u32 {
+        let needed = self
+            .listing
+            .first_needed()
+            .filter(|_| self.listing.filters().is_empty());
+        needed.map_or(PAGE_SIZE, |count| count.min(PAGE_SIZE as usize) as u32)
+    }
+
     /// Returns the options for connecting to the cluster.
     pub fn connection(&self) -> &Connection {
         &self.connection

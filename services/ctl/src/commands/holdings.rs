@@ -13,6 +13,7 @@ use berthctl_common::options::freshness::Freshness;
 use berthctl_common::options::period::Period;
 use berthctl_common::output::Document;
 use berthctl_common::output::pieces::{Printed, Writer, note_interruption};
+use berthctl_common::output::progress::Progress;
 use berthctl_common::output::view::holding;
 use berthctl_common::session::Session;
 use berthctl_common::time::{self, Moment};
@@ -73,11 +74,13 @@ impl Holdings {
         };
         let mut pages = session.client().pages(request.clone());
         let mut unfiltered = 0;
+        let mut progress = Progress::start();
         while !pages.is_finished() {
             if answer.items.len() > SORTED_MAX && !listing.needs_all(session.format()) {
+                progress.erase();
                 return Ok(Box::new(stream(session, pages, answer).await?));
             }
-            unfiltered += read(session, &mut pages, &mut answer).await?;
+            unfiltered += read(session, &mut pages, &mut answer, Some(&mut progress)).await?;
             if let Some(count) = listing.first_needed() {
                 pages::sort(&mut answer.items);
                 answer.items.truncate(count);
@@ -120,6 +123,7 @@ async fn read(
     session: &Session,
     pages: &mut Pages<'_>,
     answer: &mut holding::Holdings,
+    progress: Option<&mut Progress>,
 ) -> Result<usize, Error> {
     let page = match pages.next().await.map_err(Error::from) {
         Err(error) if is_unknown_call(&error) => {
@@ -132,6 +136,9 @@ async fn read(
         Ok(None) => return Ok(0),
         Ok(Some(page)) => page,
     };
+    if let Some(progress) = progress {
+        progress.show(pages::describe_progress(&page));
+    }
     let found = holding::Holdings {
         items: page.holdings,
         ..Default::default()
@@ -162,7 +169,7 @@ async fn stream(
         if pages.is_finished() {
             return writer.finish(&answer);
         }
-        read(session, &mut pages, &mut answer)
+        read(session, &mut pages, &mut answer, None)
             .await
             .inspect_err(note_interruption)?;
     }

@@ -9,7 +9,7 @@ use berthctl_common::options::change::Change;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::List;
-use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::session::Session;
 
 /// The subcommands of `berthctl identity`.
 #[derive(Debug, Subcommand)]
@@ -64,9 +64,9 @@ impl Command {
 
 async fn list(session: &Session, stale: bool) -> Result<Box<dyn Document>, Error> {
     let request = v1::ListIdentitiesRequest {
-        page_size: PAGE_SIZE,
+        page_size: session.page_size(),
         page_token: String::new(),
         stale,
     };
-    Ok(Box::new(List::fetch(session.client(), request).await?))
+    Ok(Box::new(List::fetch_for_output(session, request).await?))
 }

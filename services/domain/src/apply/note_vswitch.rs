@@ -11,7 +11,7 @@ use crate::row::{NetworkRanges, Notes, Reservation, VSwitch};
 use crate::version::V6;
 
 /// The maximum number of reservations in a vSwitch. It limits the row's size, because every change
-/// stores the whole row twice in the history.
+/// copies the row, and a reply must be able to hold it.
 const RESERVATIONS_MAX: usize = 4_096;
 /// The maximum number of reservations before cluster version 6. Older servers refuse to exceed this
 /// number, so newer ones must refuse too, or the replicas would diverge.

@@ -1,6 +1,7 @@
 //! Stores the state of every address that has a row. The states are kept in address order, and take
 //! 16 bytes each. This module also has the queue of addresses that are waiting to become free.
 
+use super::rows_read::count_row;
 use super::slab::Slab;
 use super::sorted::Sorted;
 use crate::address::Subnet;
@@ -221,6 +222,7 @@ impl Addresses {
         })
         .skip_while(move |(number, _)| *number < first)
         .take_while(move |(number, _)| *number <= last)
+        .inspect(|_| count_row())
     }
 
     /// Iterates in order over the subnet's addresses that have a row.

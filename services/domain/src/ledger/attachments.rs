@@ -1,11 +1,14 @@
 //! Stores what the ledger knows about each pod interface: its allocation, a record of its last DEL
-//! (a tombstone), or both. Allocations can also be looked up by pod name and by pod UID.
+//! (a tombstone), or both. Allocations can also be looked up by container ID, pod name, pod UID
+//! and namespace.
 
 use super::addresses::CHUNK_DUE;
-use super::index::{Index, hash};
+use super::index::{Index, hash, hash_ignoring_case};
+use super::prefixes::Prefixes;
 use super::slab::Slab;
 use super::sorted::Sorted;
-use crate::id::{AttachmentKey, ClusterName, Namespace, PodName, PodUid};
+use crate::address::number;
+use crate::id::{AttachmentKey, ClusterName, ContainerId, Namespace, PodName, PodUid};
 use crate::row::{Allocation, Tombstone};
 use std::sync::Arc;
 
@@ -22,15 +25,48 @@ pub(crate) enum Attachment {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Attachments {
     rows: Slab<Attachment>,
-    pub(super) by_key: Index,
+    /// Indexes all rows by container ID. It also serves lookups by the whole key, because a
+    /// container has only a few interfaces.
+    pub(super) by_container: Index,
     pub(super) by_pod: Index,
     pub(super) by_uid: Index,
+    by_prefix: Prefixes,
+    by_namespace: Sorted<NamespaceEntry, ()>,
     /// The tombstones in order of expiry, as (expiry time, hash of the key, slot).
     tombstones: Sorted<(u64, u64, u32), (), CHUNK_DUE>,
     live: usize,
 }
 
-pub(crate) fn key_hash(key: &AttachmentKey) -> u64 {
+/// An allocation's entry in the index by namespace. The entries of one namespace are adjacent, and
+/// are ordered by address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NamespaceEntry {
+    namespace_hash: u32,
+    /// The allocation's first address as a number, upper half first. A `u128` would make the entry
+    /// 32 bytes long instead of 24, because of its alignment.
+    address: [u64; 2],
+    slot: u32,
+}
+
+impl NamespaceEntry {
+    fn new(namespace: &[u8], address: u128, slot: u32) -> Self {
+        Self {
+            namespace_hash: hash_ignoring_case(&[namespace]) as u32,
+            address: [(address >> 64) as u64, address as u64],
+            slot,
+        }
+    }
+
+    fn of(allocation: &Allocation, slot: u32) -> Self {
+        let address = allocation
+            .addresses
+            .first()
+            .map_or(0, |first| number(*first));
+        Self::new(allocation.pod.namespace.as_bytes(), address, slot)
+    }
+}
+
+fn key_hash(key: &AttachmentKey) -> u64 {
     hash(&[
         key.cluster.as_bytes(),
         key.network.as_bytes(),
@@ -39,8 +75,14 @@ pub(crate) fn key_hash(key: &AttachmentKey) -> u64 {
     ])
 }
 
-pub(super) fn pod_hash(cluster: &ClusterName, namespace: &Namespace, pod: &PodName) -> u64 {
-    hash(&[cluster.as_bytes(), namespace.as_bytes(), pod.as_bytes()])
+pub(super) fn container_hash(container: &ContainerId) -> u64 {
+    hash(&[container.as_bytes()])
+}
+
+/// Hashes a pod's name. The cluster and the letter case are ignored, because people search without
+/// them.
+pub(super) fn pod_hash(namespace: &[u8], pod: &[u8]) -> u64 {
+    hash_ignoring_case(&[namespace, pod])
 }
 
 pub(super) fn uid_hash(cluster: &ClusterName, uid: &PodUid) -> u64 {
@@ -56,6 +98,63 @@ impl super::Ledger {
         self.attachments
             .iter()
             .filter_map(|(_, row)| row.allocation())
+    }
+
+    /// Returns the allocations with this container ID on any node, in arbitrary order.
+    pub fn container_allocations(
+        &self,
+        container: &ContainerId,
+    ) -> impl Iterator<Item = &Arc<Allocation>> {
+        let slots = self
+            .attachments
+            .by_container
+            .slots(container_hash(container));
+        let rows = self.attachments.allocations(slots);
+        rows.filter(move |row| row.key.container == *container)
+    }
+
+    /// Returns the allocations of the pods with this name in any cluster, in arbitrary order. The
+    /// names match in any letter case.
+    pub fn search_pod_allocations(
+        &self,
+        namespace: &str,
+        pod: &str,
+    ) -> impl Iterator<Item = &Arc<Allocation>> {
+        let slots = self
+            .attachments
+            .by_pod
+            .slots(pod_hash(namespace.as_bytes(), pod.as_bytes()));
+        self.attachments.allocations(slots).filter(move |row| {
+            row.pod.namespace.as_str().eq_ignore_ascii_case(namespace)
+                && row.pod.name.as_str().eq_ignore_ascii_case(pod)
+        })
+    }
+
+    /// Returns the allocations whose pod or workload may have a name that begins with `prefix`, in
+    /// any letter case. The result may include others and duplicates, so the caller must compare
+    /// the names.
+    pub fn search_allocations_by_prefix(
+        &self,
+        prefix: &str,
+    ) -> impl Iterator<Item = &Arc<Allocation>> {
+        self.attachments
+            .allocations(self.attachments.by_prefix.slots(prefix))
+    }
+
+    /// Returns the allocations of this namespace in any cluster, ordered by their first address.
+    /// The name matches in any letter case. The list starts at the address with the number `from`.
+    pub fn search_namespace_allocations(
+        &self,
+        namespace: &str,
+        from: u128,
+    ) -> impl Iterator<Item = &Arc<Allocation>> {
+        let first = NamespaceEntry::new(namespace.as_bytes(), from, 0);
+        let entries = self.attachments.by_namespace.from(first);
+        let slots = entries
+            .take_while(move |(entry, ())| entry.namespace_hash == first.namespace_hash)
+            .map(|(entry, ())| entry.slot);
+        let rows = self.attachments.allocations(slots);
+        rows.filter(move |row| row.pod.namespace.as_str().eq_ignore_ascii_case(namespace))
     }
 }
 
@@ -118,11 +217,11 @@ impl Attachments {
     }
 
     pub(crate) fn slot(&self, key: &AttachmentKey) -> Option<u32> {
-        self.slot_hashed(key, key_hash(key))
+        self.slot_hashed(key, container_hash(&key.container))
     }
 
     fn slot_hashed(&self, key: &AttachmentKey, hash: u64) -> Option<u32> {
-        self.by_key
+        self.by_container
             .slots(hash)
             .find(|slot| self.rows.get(*slot).is_some_and(|row| **row.key() == *key))
     }
@@ -147,7 +246,7 @@ impl Attachments {
         key: &Arc<AttachmentKey>,
         after: Option<Arc<Allocation>>,
     ) -> (Option<u32>, Option<Arc<Allocation>>) {
-        let hash = key_hash(key);
+        let hash = container_hash(&key.container);
         let found = self.slot_hashed(key, hash);
         let row = found.and_then(|slot| self.rows.get(slot));
         let before = row.and_then(Attachment::allocation).cloned();
@@ -165,7 +264,7 @@ impl Attachments {
 
     /// Stores or removes an interface's tombstone.
     pub(crate) fn set_tombstone(&mut self, key: &Arc<AttachmentKey>, after: Option<Tombstone>) {
-        let hash = key_hash(key);
+        let hash = container_hash(&key.container);
         let found = self.slot_hashed(key, hash);
         let row = found.and_then(|slot| self.rows.get(slot));
         let before = row
@@ -175,10 +274,10 @@ impl Attachments {
         let expires = after.as_ref().map(|row| row.expires_at_ms);
         let slot = self.put(hash, found, Attachment::of(allocation, after));
         if let (Some(at), Some(expires)) = (found, before) {
-            self.tombstones.remove(&(expires, hash, at));
+            self.tombstones.remove(&(expires, key_hash(key), at));
         }
         if let (Some(at), Some(expires)) = (slot, expires) {
-            self.tombstones.insert((expires, hash, at), ());
+            self.tombstones.insert((expires, key_hash(key), at), ());
         }
     }
 
@@ -190,12 +289,12 @@ impl Attachments {
             }
             (Some(slot), None) => {
                 self.rows.remove(slot);
-                self.by_key.remove(hash, slot);
+                self.by_container.remove(hash, slot);
                 None
             }
             (None, Some(row)) => {
                 let slot = self.rows.insert(row);
-                self.by_key.insert(hash, slot);
+                self.by_container.insert(hash, slot);
                 Some(slot)
             }
             (None, None) => None,
@@ -205,9 +304,13 @@ impl Attachments {
     fn index_pod(&mut self, slot: u32, allocation: &Allocation) {
         let Allocation { key, pod, .. } = allocation;
         self.live += 1;
+        self.by_prefix
+            .insert(pod.name.as_str(), allocation.owners.as_ref(), slot);
+        self.by_namespace
+            .insert(NamespaceEntry::of(allocation, slot), ());
         // Do not index sandboxes without a pod name, because they would all have the same hash.
         if !pod.name.as_bytes().is_empty() {
-            let hash = pod_hash(&key.cluster, &pod.namespace, &pod.name);
+            let hash = pod_hash(pod.namespace.as_bytes(), pod.name.as_bytes());
             self.by_pod.insert(hash, slot);
         }
         if !pod.uid.as_bytes().is_empty() {
@@ -218,9 +321,13 @@ impl Attachments {
     fn unindex_pod(&mut self, slot: u32, allocation: &Allocation) {
         let Allocation { key, pod, .. } = allocation;
         self.live -= 1;
+        self.by_prefix
+            .remove(pod.name.as_str(), allocation.owners.as_ref(), slot);
+        self.by_namespace
+            .remove(&NamespaceEntry::of(allocation, slot));
         // Sandboxes without a pod name are not in the index.
         if !pod.name.as_bytes().is_empty() {
-            let hash = pod_hash(&key.cluster, &pod.namespace, &pod.name);
+            let hash = pod_hash(pod.namespace.as_bytes(), pod.name.as_bytes());
             self.by_pod.remove(hash, slot);
         }
         if !pod.uid.as_bytes().is_empty() {
@@ -236,7 +343,9 @@ impl Attachments {
         namespace: &Namespace,
         pod: &PodName,
     ) -> impl Iterator<Item = &Arc<Allocation>> {
-        let slots = self.by_pod.slots(pod_hash(cluster, namespace, pod));
+        let slots = self
+            .by_pod
+            .slots(pod_hash(namespace.as_bytes(), pod.as_bytes()));
         self.allocations(slots).filter(move |row| {
             row.key.cluster == *cluster && row.pod.namespace == *namespace && row.pod.name == *pod
         })

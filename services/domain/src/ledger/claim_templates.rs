@@ -2,6 +2,7 @@
 //! pods get a new name each time.
 
 use super::Ledger;
+use super::rows_read::count_row;
 use crate::id::ClaimTemplateName;
 use crate::row::ClaimTemplate;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ impl Ledger {
 
     /// Returns all claim templates, sorted by name.
     pub fn claim_templates(&self) -> impl ExactSizeIterator<Item = &Arc<ClaimTemplate>> {
-        self.claim_templates.values()
+        self.claim_templates.values().inspect(|_| count_row())
     }
 
     pub(crate) fn set_claim_template(

@@ -1,6 +1,8 @@
 //! Stores the claims, with indexes by ID, name, address, namespace and expiry time.
 
-use super::index::{Index, hash};
+use super::Ledger;
+use super::index::{self, Index, hash_ignoring_case};
+use super::prefixes::Prefixes;
 use super::slab::Slab;
 use super::sorted::Sorted;
 use crate::address::number;
@@ -15,11 +17,12 @@ pub(crate) struct Claims {
     rows: Slab<Arc<Claim>>,
     by_id: Sorted<ClaimId, u32>,
     by_name: Index,
+    by_prefix: Prefixes,
     /// Maps each static address, as a number, to its claim.
     by_address: Sorted<u128, ClaimId>,
     /// The claims whose TTL is running, as (expiry time, claim).
     due: Sorted<(u64, ClaimId), ()>,
-    /// The claims by namespace, as (hash of cluster and namespace, claim). It uses a hash because
+    /// The claims by namespace, as (hash of the namespace, claim). It uses a hash because
     /// the names are too long to store in a second index.
     by_namespace: Sorted<(u64, ClaimId), ()>,
     /// The number of claims in each namespace that has any.
@@ -30,35 +33,72 @@ pub(crate) struct Claims {
     egress: Sorted<ClaimId, ()>,
 }
 
-fn name_hash(name: &ClaimName) -> u64 {
-    let cluster = name.cluster.as_bytes();
-    let namespace = name.namespace.as_bytes();
-    match &name.identity {
-        ClaimIdentity::Pod(pod) => hash(&[cluster, namespace, pod.as_bytes()]),
-        ClaimIdentity::Interface(of) => {
-            let pod = of.pod.as_bytes();
-            let interface = of.interface.as_bytes();
-            hash(&[cluster, namespace, pod, interface])
-        }
+/// Hashes a claim's name. The cluster and the letter case are ignored, because people search
+/// without them. The claims for all interfaces of one pod get the same hash.
+fn name_hash(namespace: &str, identity: &ClaimIdentity) -> u64 {
+    let hash = |name: &[u8], kind: &[u8]| hash_ignoring_case(&[namespace.as_bytes(), name, kind]);
+    match identity {
+        ClaimIdentity::Pod(pod) => hash(pod.as_bytes(), b"pod"),
+        ClaimIdentity::Interface(of) => hash(of.pod.as_bytes(), b"pod"),
+        // The number is mixed in separately, because its bytes are not letters.
         ClaimIdentity::Slot { template, number } => {
-            let number = number.to_le_bytes();
-            hash(&[cluster, namespace, template.as_bytes(), &number])
+            hash(template.as_bytes(), b"slot") ^ index::hash(&[&number.to_le_bytes()])
         }
-        ClaimIdentity::Key(key) => hash(&[cluster, namespace, key.as_bytes(), b"key"]),
-        ClaimIdentity::Vm(of) => hash(&[cluster, namespace, of.vm.as_bytes(), b"vm"]),
-        ClaimIdentity::IpamClaim(name) => hash(&[cluster, namespace, name.as_bytes(), b"ipam"]),
-        ClaimIdentity::Egress(name) => hash(&[cluster, namespace, name.as_bytes(), b"egress"]),
+        ClaimIdentity::Key(key) => hash(key.as_bytes(), b"key"),
+        ClaimIdentity::Vm(of) => hash(of.vm.as_bytes(), b"vm"),
+        ClaimIdentity::IpamClaim(name) => hash(name.as_bytes(), b"ipam"),
+        ClaimIdentity::Egress(name) => hash(name.as_bytes(), b"egress"),
     }
 }
 
-fn namespace_hash(cluster: &ClusterName, namespace: &Namespace) -> u64 {
-    hash(&[cluster.as_bytes(), namespace.as_bytes()])
+fn namespace_hash(namespace: &str) -> u64 {
+    hash_ignoring_case(&[namespace.as_bytes()])
 }
 
 fn release_at(claim: &Claim) -> Option<u64> {
     match claim.state {
         ClaimState::Held { release_at_ms, .. } => release_at_ms,
         ClaimState::Bound { .. } => None,
+    }
+}
+
+// === impl Ledger ===
+
+impl Ledger {
+    /// Returns the claims of this namespace in any cluster, in order of ID. The name matches in any
+    /// letter case. The list starts at the ID `from`.
+    pub fn search_namespace_claims(
+        &self,
+        namespace: &str,
+        from: ClaimId,
+    ) -> impl Iterator<Item = &Arc<Claim>> {
+        self.claims.search_namespace(namespace, from)
+    }
+
+    /// Returns the claims that may have this name, in any cluster and letter case. For a pod's
+    /// name, the result includes the claims for all of the pod's interfaces. It may also include a
+    /// few unrelated claims, so the caller must compare the names.
+    pub fn search_claims(
+        &self,
+        namespace: &str,
+        identity: &ClaimIdentity,
+    ) -> impl Iterator<Item = &Arc<Claim>> {
+        let slots = self.claims.by_name.slots(name_hash(namespace, identity));
+        slots.filter_map(|slot| self.claims.rows.get(slot))
+    }
+
+    /// Returns the claims whose own name or workload may begin with `prefix`, in any letter case.
+    /// The own name is the part after the namespace. The result may include others and duplicates.
+    pub fn search_claims_by_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<Claim>> {
+        let slots = self.claims.by_prefix.slots(prefix);
+        slots.filter_map(|slot| self.claims.rows.get(slot))
+    }
+
+    /// Returns the IDs of the claims whose TTL ends at or before this ledger time, earliest first.
+    pub fn claims_ending_by(&self, ledger_time_ms: u64) -> impl Iterator<Item = ClaimId> {
+        let due = self.claims.due();
+        due.take_while(move |(at_ms, _)| *at_ms <= ledger_time_ms)
+            .map(|(_, id)| id)
     }
 }
 
@@ -75,7 +115,7 @@ impl Claims {
 
     pub(crate) fn named(&self, name: &ClaimName) -> Option<&Arc<Claim>> {
         self.by_name
-            .slots(name_hash(name))
+            .slots(name_hash(name.namespace.as_str(), &name.identity))
             .filter_map(|slot| self.rows.get(slot))
             .find(|claim| claim.name == *name)
     }
@@ -113,17 +153,32 @@ impl Claims {
         cluster: &ClusterName,
         namespace: &Namespace,
     ) -> impl Iterator<Item = &Arc<Claim>> {
-        let hash = namespace_hash(cluster, namespace);
-        let near = self.by_namespace.from((hash, ClaimId(0)));
-        near.take_while(move |((entry_hash, _), ())| *entry_hash == hash)
-            .filter_map(|((_, id), ())| self.get(id))
+        self.search_namespace(namespace.as_str(), ClaimId(0))
             .filter(move |claim| {
                 claim.name.cluster == *cluster && claim.name.namespace == *namespace
             })
     }
 
+    fn search_namespace(
+        &self,
+        namespace: &str,
+        from: ClaimId,
+    ) -> impl Iterator<Item = &Arc<Claim>> {
+        let hash = namespace_hash(namespace);
+        let near = self.by_namespace.from((hash, from));
+        near.take_while(move |((entry_hash, _), ())| *entry_hash == hash)
+            .filter_map(|((_, id), ())| self.get(id))
+            .filter(move |claim| {
+                claim
+                    .name
+                    .namespace
+                    .as_str()
+                    .eq_ignore_ascii_case(namespace)
+            })
+    }
+
     fn update_namespace_index(&mut self, id: ClaimId, name: &ClaimName, is_added: bool) {
-        let near = (namespace_hash(&name.cluster, &name.namespace), id);
+        let near = (namespace_hash(name.namespace.as_str()), id);
         if is_added {
             self.by_namespace.insert(near, ())
         } else {
@@ -184,12 +239,30 @@ impl Claims {
         let Some(slot) = slot else { return };
         if before.map(|claim| &claim.name) != after.map(|claim| &claim.name) {
             if let Some(before) = before {
-                self.by_name.remove(name_hash(&before.name), slot);
+                self.by_name.remove(
+                    name_hash(before.name.namespace.as_str(), &before.name.identity),
+                    slot,
+                );
                 self.update_namespace_index(before.id, &before.name, false);
             }
             if let Some(after) = after {
-                self.by_name.insert(name_hash(&after.name), slot);
+                self.by_name.insert(
+                    name_hash(after.name.namespace.as_str(), &after.name.identity),
+                    slot,
+                );
                 self.update_namespace_index(after.id, &after.name, true);
+            }
+        }
+        if before.map(|claim| (&claim.name, claim.owners()))
+            != after.map(|claim| (&claim.name, claim.owners()))
+        {
+            if let Some(before) = before {
+                self.by_prefix
+                    .remove(&before.name.identity.to_string(), before.owners(), slot);
+            }
+            if let Some(after) = after {
+                self.by_prefix
+                    .insert(&after.name.identity.to_string(), after.owners(), slot);
             }
         }
         if before.map(|claim| &claim.addresses) != after.map(|claim| &claim.addresses) {

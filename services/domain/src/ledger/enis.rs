@@ -43,6 +43,16 @@ impl Enis {
         self.jobs.iter().map(|(_, row)| row)
     }
 
+    pub(super) fn after(&self, number: EniNumber) -> impl Iterator<Item = &Arc<Eni>> {
+        let rows = self.rows.from(EniNumber(number.0.saturating_add(1)));
+        rows.map(|(_, row)| row)
+    }
+
+    pub(super) fn jobs_after(&self, id: JobId) -> impl Iterator<Item = &Arc<Job>> {
+        let rows = self.jobs.from(JobId(id.0.saturating_add(1)));
+        rows.map(|(_, row)| row)
+    }
+
     /// Returns the node's ENIs, in the order in which they were planned.
     pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<Eni>> {
         let numbers = self.of_node.from((node, EniNumber(0)));

@@ -29,6 +29,17 @@ pub(crate) struct Index {
 /// Hashes a sequence of byte strings. The function is implemented here, so that no library update
 /// can change its results.
 pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
+    hash_with_bits_set::<0>(parts)
+}
+
+/// Hashes a sequence of names. Names that differ only in letter case get the same hash.
+pub(super) fn hash_ignoring_case(parts: &[&[u8]]) -> u64 {
+    // An ASCII capital differs from its small letter only in this bit.
+    hash_with_bits_set::<0x20>(parts)
+}
+
+/// Hashes the byte strings as if `BITS` were set in each of their bytes.
+fn hash_with_bits_set<const BITS: u8>(parts: &[&[u8]]) -> u64 {
     const SEED: u64 = 0x243f_6a88_85a3_08d3;
     const WORD: u64 = 0x9e37_79b9_7f4a_7c15;
     const LAST: u64 = 0xd6e8_feb8_6659_fd93;
@@ -38,13 +49,14 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
         state = fold(state.wrapping_add(part.len() as u64), WORD);
         let (words, rest) = part.as_chunks::<8>();
         for word in words {
-            state = fold(state.wrapping_add(LAST) ^ u64::from_le_bytes(*word), WORD);
+            let word = u64::from_le_bytes(*word) | u64::from_le_bytes([BITS; 8]);
+            state = fold(state.wrapping_add(LAST) ^ word, WORD);
         }
         // Build the last word with shifts, because copying bytes into a buffer and reading it back
         // as one word stalls the CPU.
         let tail = rest
             .iter()
-            .rfold(0, |tail, byte| tail << 8 | u64::from(*byte));
+            .rfold(0, |tail, byte| tail << 8 | u64::from(*byte | BITS));
         state = fold(state.wrapping_add(LAST) ^ tail, WORD);
     }
     fold(state, LAST)

@@ -3,8 +3,8 @@
 
 use super::slab::Slab;
 use super::sorted::Sorted;
-use crate::address::{Family, address};
-use crate::id::{Generation, NodeId, NodeIdentity, NodeName};
+use crate::address::{Family, address, number};
+use crate::id::{Generation, NodeId, NodeIdentity, NodeName, NodePoolId};
 use crate::row::{NO_NODE, Node, Phase};
 use foldhash::fast::FixedState;
 use std::collections::{BTreeMap, HashMap};
@@ -77,6 +77,9 @@ pub(crate) struct Nodes {
     /// releases registered such names.
     by_lowercase_name: Arc<BTreeMap<NodeName, NodeId>>,
     by_identity: Arc<BTreeMap<NodeIdentity, NodeId>>,
+    by_pool: Sorted<(NodePoolId, NodeId), ()>,
+    /// The nodes' own addresses, as (number of the address, node).
+    by_address: Sorted<(u128, NodeId), ()>,
     /// The addresses on detached ENIs, which belong to no node.
     on_detached_enis: Sorted<u128, (), CHUNK_ALLOCATIONS>,
 }
@@ -137,6 +140,18 @@ impl Nodes {
         slots.filter_map(|(_, slot)| self.rows.get(*slot).map(|entry| &**entry))
     }
 
+    /// Returns the nodes of a pool, in order of registration.
+    pub(super) fn of_pool(&self, pool: NodePoolId) -> impl Iterator<Item = NodeId> {
+        let entries = self.by_pool.from((pool, NodeId(0)));
+        entries.map_while(move |((other, node), ())| (other == pool).then_some(node))
+    }
+
+    /// Returns the nodes that have an own address in this inclusive range, once for each address.
+    pub(super) fn in_span(&self, first: u128, last: u128) -> impl Iterator<Item = NodeId> {
+        let entries = self.by_address.from((first, NodeId(0)));
+        entries.map_while(move |((number, node), ())| (number <= last).then_some(node))
+    }
+
     fn entry_mut(&mut self, id: NodeId) -> Option<&mut Entry> {
         self.rows.get_mut(*self.slots.get(&id)?).map(Arc::make_mut)
     }
@@ -146,6 +161,16 @@ impl Nodes {
         if let Some(before) = self.get(id).map(|entry| entry.row.clone()) {
             Arc::make_mut(&mut self.by_name).remove(&before.name);
             Arc::make_mut(&mut self.by_identity).remove(&before.identity);
+            for own in before
+                .endpoint
+                .iter()
+                .flat_map(|endpoint| &endpoint.addresses)
+            {
+                self.by_address.remove(&(number(*own), id));
+            }
+            if let Some(pool) = before.pool {
+                self.by_pool.remove(&(pool, id));
+            }
             if self.by_lowercase_name.get(&before.name.to_lowercase()) == Some(&id) {
                 Arc::make_mut(&mut self.by_lowercase_name).remove(&before.name.to_lowercase());
             }
@@ -162,6 +187,12 @@ impl Nodes {
             Arc::make_mut(&mut self.by_lowercase_name).insert(row.name.to_lowercase(), id);
         }
         Arc::make_mut(&mut self.by_identity).insert(row.identity.clone(), id);
+        for own in row.endpoint.iter().flat_map(|endpoint| &endpoint.addresses) {
+            self.by_address.insert((number(*own), id), ());
+        }
+        if let Some(pool) = row.pool {
+            self.by_pool.insert((pool, id), ());
+        }
         match self.entry_mut(id) {
             Some(entry) => entry.row = row,
             None => {

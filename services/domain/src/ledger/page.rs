@@ -22,8 +22,9 @@ pub enum Selection {
     VSwitch(VSwitchId),
     /// The allocations on one node, oldest first.
     Node(NodeId),
-    /// The allocations of the pods with this name, oldest first.
-    Pod(ClusterName, Namespace, PodName),
+    /// The allocations of the pods with this name, oldest first. If the cluster is `None`, all
+    /// clusters match.
+    Pod(Option<ClusterName>, Namespace, PodName),
     /// The allocations of one namespace, ordered by address. If the cluster is `None`, all clusters
     /// match.
     Namespace(Option<ClusterName>, Namespace),
@@ -54,14 +55,9 @@ impl Ledger {
     /// included, but no allocation is listed twice.
     pub fn page(&self, selection: &Selection, after: Option<Cursor>, limit: usize) -> Page {
         match selection {
-            Selection::All => self.page_of_addresses(0, u128::MAX, after, limit, |_| true),
+            Selection::All => self.page_of_addresses(0, u128::MAX, after, limit),
             Selection::Namespace(cluster, namespace) => {
-                self.page_of_addresses(0, u128::MAX, after, limit, |row| {
-                    row.pod.namespace == *namespace
-                        && cluster
-                            .as_ref()
-                            .is_none_or(|cluster| row.key.cluster == *cluster)
-                })
+                self.page_of_namespace(cluster.as_ref(), namespace, after, limit)
             }
             Selection::VSwitch(id) => self.page_of_vswitch(*id, after, limit),
             Selection::Node(id) => {
@@ -73,10 +69,36 @@ impl Ledger {
             }
             Selection::Pod(cluster, namespace, pod) => {
                 let from = next_generation(after);
-                let rows = self.pod_allocations(cluster, namespace, pod).into_iter();
-                page_of(rows.filter(|row| row.generation >= from), limit)
+                let mut rows =
+                    Vec::from_iter(self.search_pod_allocations(namespace.as_str(), pod.as_str()));
+                rows.retain(|row| {
+                    row.generation >= from
+                        && row.pod.name == *pod
+                        && is_in(row, cluster.as_ref(), namespace)
+                });
+                rows.sort_by_key(|row| row.generation);
+                page_of(rows.into_iter().cloned(), limit)
             }
         }
+    }
+
+    fn page_of_namespace(
+        &self,
+        cluster: Option<&ClusterName>,
+        namespace: &Namespace,
+        after: Option<Cursor>,
+        limit: usize,
+    ) -> Page {
+        let mut rows = self
+            .search_namespace_allocations(namespace.as_str(), next_address(after))
+            // Skip the target of a live migration, which shares its address with the running pod.
+            .filter(|row| !row.is_standby && is_in(row, cluster, namespace));
+        let allocations = Vec::from_iter(rows.by_ref().take(limit).cloned());
+        let last = rows.next().and(allocations.last());
+        let next = last
+            .and_then(|row| row.addresses.first().copied())
+            .map(Cursor::Address);
+        Page { allocations, next }
     }
 
     fn page_of_vswitch(&self, id: VSwitchId, after: Option<Cursor>, limit: usize) -> Page {
@@ -88,7 +110,7 @@ impl Ledger {
         match entry.row.subnets().next() {
             Some(subnet) => {
                 let (first, last) = subnet.span();
-                self.page_of_addresses(first, last, after, limit, |_| true)
+                self.page_of_addresses(first, last, after, limit)
             }
             None => Page::default(),
         }
@@ -100,12 +122,8 @@ impl Ledger {
         last: u128,
         after: Option<Cursor>,
         limit: usize,
-        matches: impl Fn(&Allocation) -> bool,
     ) -> Page {
-        let from = match after {
-            Some(Cursor::Address(address)) => first.max(number(address).saturating_add(1)),
-            _ => first,
-        };
+        let from = first.max(next_address(after));
         let mut page = Page::default();
         for (examined, (at, place)) in self.addresses.span(from, last).enumerate() {
             if page.allocations.len() == limit || examined == EXAMINED_MAX {
@@ -117,10 +135,16 @@ impl Ledger {
             };
             let row = self.attachments.at(*slot).and_then(|row| row.allocation());
             let listed_here = |row: &&Arc<Allocation>| row.addresses.first() == Some(&address(at));
-            page.allocations
-                .extend(row.filter(listed_here).filter(|row| matches(row)).cloned());
+            page.allocations.extend(row.filter(listed_here).cloned());
         }
         page
+    }
+}
+
+fn next_address(after: Option<Cursor>) -> u128 {
+    match after {
+        Some(Cursor::Address(address)) => number(address).saturating_add(1),
+        _ => 0,
     }
 }
 
@@ -129,6 +153,10 @@ fn next_generation(after: Option<Cursor>) -> Generation {
         Some(Cursor::Generation(generation)) => Generation(generation.0.saturating_add(1)),
         _ => Generation(0),
     }
+}
+
+fn is_in(row: &Allocation, cluster: Option<&ClusterName>, namespace: &Namespace) -> bool {
+    row.pod.namespace == *namespace && cluster.is_none_or(|cluster| row.key.cluster == *cluster)
 }
 
 fn page_of(rows: impl Iterator<Item = Arc<Allocation>>, limit: usize) -> Page {

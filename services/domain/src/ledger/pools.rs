@@ -1,6 +1,7 @@
 //! Stores the node pools by ID. There are few, so a lookup by name is a linear search.
 
 use super::Ledger;
+use super::rows_read::count_row;
 use crate::id::{CloudVSwitchId, NodePoolId, NodePoolName};
 use crate::row::{Node, NodePool, VSwitch};
 use std::collections::BTreeMap;
@@ -21,12 +22,12 @@ impl Ledger {
 
     /// Returns all node pools, in order of creation.
     pub fn node_pools(&self) -> impl Iterator<Item = &Arc<NodePool>> {
-        self.node_pools.values()
+        self.node_pools.values().inspect(|_| count_row())
     }
 
     /// Returns the nodes of a pool, in order of registration.
     pub fn nodes_of(&self, pool: NodePoolId) -> impl Iterator<Item = &Arc<Node>> {
-        self.nodes().filter(move |node| node.pool == Some(pool))
+        self.nodes.of_pool(pool).filter_map(|id| self.node(id))
     }
 
     /// Returns the node's pool, if it is in one.

@@ -1,6 +1,7 @@
 //! Stores the quotas by namespace, each with the namespace's current usage.
 
 use super::Ledger;
+use super::rows_read::count_row;
 use crate::id::{ClusterName, Namespace};
 use crate::row::{Allocation, Quota};
 use std::collections::BTreeMap;
@@ -39,7 +40,10 @@ impl Ledger {
 
     /// Returns all quotas, sorted by cluster and namespace.
     pub fn quotas(&self) -> impl Iterator<Item = &Arc<Quota>> {
-        self.quotas.values().map(|(quota, _)| quota)
+        self.quotas
+            .values()
+            .inspect(|_| count_row())
+            .map(|(quota, _)| quota)
     }
 
     /// Stores or removes a quota. For a new quota, this scans all allocations once to count the

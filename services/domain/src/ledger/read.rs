@@ -274,6 +274,20 @@ impl Ledger {
         self.nodes.from(NodeId(0)).map(|entry| &entry.row)
     }
 
+    /// Returns the nodes whose ID is greater than `id`, in order of registration.
+    pub fn nodes_after(&self, id: NodeId) -> impl Iterator<Item = &Arc<Node>> {
+        let entries = self.nodes.from(NodeId(id.0.saturating_add(1)));
+        entries.map(|entry| &entry.row)
+    }
+
+    /// Returns the nodes that have an own address in this inclusive range of address numbers. A
+    /// node is returned once for each such address.
+    pub fn nodes_in_span(&self, first: u128, last: u128) -> impl Iterator<Item = &Arc<Node>> {
+        self.nodes
+            .in_span(first, last)
+            .filter_map(|id| self.node(id))
+    }
+
     pub fn usage(&self, id: NodeId) -> Option<&NodeUsage> {
         self.nodes.get(id).map(|entry| &entry.usage)
     }
@@ -309,6 +323,11 @@ impl Ledger {
         self.enis.iter()
     }
 
+    /// Returns the ENIs whose number is greater than `number`, in order of number.
+    pub fn enis_after(&self, number: EniNumber) -> impl Iterator<Item = &Arc<Eni>> {
+        self.enis.after(number)
+    }
+
     /// Returns the node's ENIs, in the order in which they were planned. This also works for a node
     /// that was removed.
     pub fn enis_of(&self, node: NodeId) -> impl Iterator<Item = &Arc<Eni>> {
@@ -328,6 +347,11 @@ impl Ledger {
     /// Returns all running cloud jobs, in the order in which they started.
     pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.enis.jobs()
+    }
+
+    /// Returns the running cloud jobs whose ID is greater than `id`, in order of ID.
+    pub fn jobs_after(&self, id: JobId) -> impl Iterator<Item = &Arc<Job>> {
+        self.enis.jobs_after(id)
     }
 
     /// Returns the node's cloud jobs, in the order in which they started. This also works for a

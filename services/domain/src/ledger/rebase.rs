@@ -34,6 +34,7 @@ impl Ledger {
         self.chain = older.chain;
         let blank = EventGroup {
             changes: Vec::new(),
+            is_trimmed: false,
             ..recovery.clone()
         };
         let mut groups = Vec::new();

@@ -4,6 +4,7 @@
 //! Slot numbers differ between replicas, so no output and no decision may depend on them.
 
 use super::layered::Layered;
+use super::rows_read::count_row;
 
 /// Stores rows by slot number, and reuses the slots of removed rows.
 #[derive(Clone, Debug)]
@@ -38,6 +39,7 @@ impl<T: Clone, const SEGMENT: usize> Slab<T, SEGMENT> {
     }
 
     pub(crate) fn get(&self, slot: u32) -> Option<&T> {
+        count_row();
         match self.entries.get(slot as usize)? {
             Entry::Row(row) => Some(row),
             Entry::Vacant { .. } => None,
@@ -89,7 +91,7 @@ impl<T: Clone, const SEGMENT: usize> Slab<T, SEGMENT> {
 
     /// Iterates over all rows with their slots, in arbitrary order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &T)> {
-        let entries = self.entries.iter().enumerate();
+        let entries = self.entries.iter().inspect(|_| count_row()).enumerate();
         entries.filter_map(|(slot, entry)| match entry {
             Entry::Row(row) => Some((slot as u32, row)),
             Entry::Vacant { .. } => None,

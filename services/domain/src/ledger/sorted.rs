@@ -4,6 +4,7 @@
 //! The standard library's maps copy everything when cloned, which would take hundreds of
 //! milliseconds with a million rows.
 
+use super::rows_read::count_row;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -72,6 +73,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
+        count_row();
         match self.find(key)? {
             (chunk, Ok(row)) => Some(&self.chunks[chunk][row].1),
             _ => None,
@@ -173,6 +175,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
         self.chunks
             .iter()
             .flat_map(|chunk| chunk.iter())
+            .inspect(|_| count_row())
             .map(|(key, value)| (*key, value))
     }
 
@@ -183,6 +186,7 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
             .iter()
             .flat_map(|rows| rows.iter())
             .skip_while(move |row| row.0 < key)
+            .inspect(|_| count_row())
             .map(|(key, value)| (*key, value))
     }
 

@@ -5,7 +5,7 @@
 //! rows, each of these steps is a cache miss. This module does each step for a whole batch of
 //! commands, so that the CPU can wait for many reads at once.
 
-use super::attachments::{Attachment, key_hash, pod_hash, uid_hash};
+use super::attachments::{Attachment, container_hash, pod_hash, uid_hash};
 use super::index::Index;
 use super::{Ledger, Record};
 use crate::address::number;
@@ -91,9 +91,9 @@ impl Ledger {
         keys: impl Iterator<Item = &'a AttachmentKey>,
     ) -> Vec<&Arc<Allocation>> {
         let attachments = &self.attachments;
-        let hashes: Vec<u64> = keys.map(key_hash).collect();
-        touch_index(&attachments.by_key, &hashes);
-        let slots = |hash: &u64| attachments.by_key.slots(*hash).next();
+        let hashes: Vec<u64> = keys.map(|key| container_hash(&key.container)).collect();
+        touch_index(&attachments.by_container, &hashes);
+        let slots = |hash: &u64| attachments.by_container.slots(*hash).next();
         let slots: Vec<u32> = hashes.iter().filter_map(slots).collect();
         let rows: Vec<&Attachment> = slots
             .iter()
@@ -176,7 +176,7 @@ impl<'a> IndexKeys<'a> {
     }
 
     fn pod_hash(&self) -> u64 {
-        pod_hash(&self.key.cluster, &self.pod.namespace, &self.pod.name)
+        pod_hash(self.pod.namespace.as_bytes(), self.pod.name.as_bytes())
     }
 
     fn uid_hash(&self) -> u64 {

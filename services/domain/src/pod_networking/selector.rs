@@ -1,6 +1,6 @@
 //! Matches, parses and formats label selectors, in the syntax of `kubectl --selector`.
 
-use super::Labels;
+use super::Labelled;
 use crate::id::{LabelKey, LabelValue};
 use crate::row::{LabelOperator, LabelRequirement, LabelSelector};
 use std::fmt;
@@ -24,7 +24,7 @@ impl LabelSelector {
 
     /// Returns the first requirement that these labels do not meet, or `None` if the selector
     /// matches.
-    pub fn mismatch(&self, labels: &Labels) -> Option<&LabelRequirement> {
+    pub fn mismatch(&self, labels: &dyn Labelled) -> Option<&LabelRequirement> {
         let mut requirements = self.requirements.iter();
         requirements.find(|requirement| !requirement.is_met_by(labels))
     }
@@ -101,8 +101,8 @@ fn requirement(text: &str) -> Result<LabelRequirement, String> {
 impl LabelRequirement {
     /// Returns true if the labels meet the requirement. This follows `labels.Requirement.Matches`
     /// in Kubernetes' apimachinery.
-    pub fn is_met_by(&self, labels: &Labels) -> bool {
-        let value = labels.get(self.key.as_str());
+    pub fn is_met_by(&self, labels: &dyn Labelled) -> bool {
+        let value = labels.label(self.key.as_str());
         let is_listed = value.is_some_and(|value| {
             let mut values = self.values.iter();
             values.any(|listed| listed.as_str() == value)

@@ -2,7 +2,7 @@
 //! may use it.
 
 use super::VSwitch;
-use crate::address::{AddressRange, Family, without};
+use crate::address::{AddressRange, Family, merge, without};
 use crate::event::Writer;
 use crate::id::{ClusterName, Description, Namespace, NetworkName, Reason, TagKey, TagValue};
 use crate::outcome::Refusal;
@@ -195,6 +195,27 @@ impl VSwitch {
         all[..after]
             .last()
             .filter(|reservation| reservation.range.contains(address))
+    }
+
+    /// Returns the reservations that `other` does not have, or has with different details.
+    pub fn reservations_missing_from<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a Reservation> {
+        let is_missing = |own: &&Reservation| other.reservation_of(own.range.first) != Some(*own);
+        self.reservations().iter().filter(is_missing)
+    }
+
+    /// Returns a copy of the vSwitch that has these reservations instead of its own. They must be
+    /// sorted.
+    pub fn with_only_reservations(&self, reservations: Vec<Reservation>) -> Self {
+        let mut excluded = self.exclusions();
+        excluded.extend(reservations.iter().map(|reservation| reservation.range));
+        let mut row = self.clone();
+        row.excluded = merge(excluded);
+        row.notes.get_or_insert_default().reservations = reservations;
+        row.notes.take_if(|notes| *notes == Notes::default());
+        row
     }
 
     /// Returns the vSwitch's description, or an empty string if it has none.

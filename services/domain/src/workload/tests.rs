@@ -1,4 +1,5 @@
 use super::*;
+use crate::pod_networking::Labels;
 
 /// Promise: a kind counts in each spelling that kubectl takes, and no other kind or name does.
 #[test]

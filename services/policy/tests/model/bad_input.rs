@@ -21,7 +21,7 @@ fn pod(number: u32, node: &str) -> Pod {
         namespace: "shop".into(),
         name: number.to_string(),
         node: node.into(),
-        labels: Arc::new([("app".into(), "web".into())].into()),
+        labels: Arc::new([("app".to_owned(), "web".to_owned())].into_iter().collect()),
         ..Pod::default()
     }
 }

@@ -40,7 +40,7 @@ impl World {
     pub fn allows(&self, pod: &Pod, direction: Direction, peer: IpAddr, port: Port) -> bool {
         let policies = self.policies.values();
         let selecting = policies
-            .filter(|fact| fact.namespace == pod.namespace && matches(&fact.pods, &pod.labels));
+            .filter(|fact| fact.namespace == pod.namespace && matches(&fact.pods, &labels_of(pod)));
         let lists = selecting.filter_map(|policy| match direction {
             Direction::Ingress => policy.ingress.as_ref(),
             Direction::Egress => policy.egress.as_ref(),
@@ -76,7 +76,7 @@ impl World {
                 None => pod.namespace == own_namespace,
                 Some(_) => matches(&peer.namespaces, &self.namespaces[&pod.namespace]),
             };
-            is_in_namespace && matches(&peer.pods, &pod.labels)
+            is_in_namespace && matches(&peer.pods, &labels_of(pod))
         })
     }
 
@@ -100,6 +100,10 @@ impl World {
             listed.number == 0 || listed.number == number
         }
     }
+}
+
+fn labels_of(pod: &Pod) -> Labels {
+    pod.labels.iter().cloned().collect()
 }
 
 fn matches(selector: &Option<PolicySelector>, labels: &Labels) -> bool {

@@ -81,7 +81,7 @@ impl Generator {
             name,
             uid: self.uid(),
             node: self.of(&NODES).into(),
-            labels: Arc::new(self.labels()),
+            labels: Arc::new(self.labels().into_iter().collect()),
             ports: self.up_to(4, |random| NamedPort {
                 name: random.of(&["http", "dns"]).into(),
                 protocol: random.of(&PROTOCOLS).into(),

@@ -22,6 +22,9 @@ pub(crate) struct Cache<T> {
 struct Entry<T> {
     term: u64,
     begun: Instant,
+    /// True if the reader that started the computation accepted no older result. Any other reader's
+    /// computation may reuse older parts.
+    is_for_fresh_reader: bool,
     value: Arc<T>,
 }
 
@@ -35,7 +38,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
 
     /// Returns a result from this raft term, and runs `compute` if the cached one is older than
     /// `age_max`. If `age_max` is zero, the result comes from a computation that started after this
-    /// call.
+    /// call, and for a reader whose `age_max` was zero too.
     pub async fn get(
         &self,
         term: u64,
@@ -46,7 +49,9 @@ impl<T: Send + Sync + 'static> Cache<T> {
         let within = |age: Duration| {
             let guard = self.last.borrow();
             let last = guard.as_ref()?;
-            (last.term == term && last.begun + age > asked).then(|| Arc::clone(&last.value))
+            let is_recent = last.term == term && last.begun + age > asked;
+            let is_usable = is_recent && (last.is_for_fresh_reader || !age.is_zero());
+            is_usable.then(|| Arc::clone(&last.value))
         };
         if let Some(value) = within(age_max) {
             return Ok(value);
@@ -66,6 +71,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
                 last.send_replace(Some(Entry {
                     term,
                     begun,
+                    is_for_fresh_reader: age_max.is_zero(),
                     value: Arc::clone(&value),
                 }));
                 Ok(value)
@@ -106,5 +112,8 @@ mod tests {
         assert_eq!(get(2, HOUR, 5).await, 5);
         let late = cache.get(2, Duration::from_nanos(1), pending()).await;
         assert_eq!(late, Ok(Arc::new(5)));
+        // Both readers ask before the first one's computation begins.
+        let results = tokio::join!(get(3, HOUR, 6), get(3, Duration::ZERO, 7));
+        assert_eq!(results, (6, 7));
     }
 }

@@ -130,7 +130,7 @@ fn not_served(ledger: &Ledger, facts: &Facts, name: &ClaimName, egress: &Egress)
         } else {
             continue;
         };
-        if egress.spec.selector.mismatch(&fact.labels).is_none() {
+        if egress.spec.selector.mismatch(&*fact).is_none() {
             let message = format!(
                 "egress claim {name} selects the pod, but outside hosts do not see its address, because {cause}, or narrow the podSelector"
             );

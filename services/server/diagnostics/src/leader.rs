@@ -3,15 +3,19 @@
 
 use crate::cache::Cache;
 use crate::finding::{Finding, with_acknowledgements};
+use crate::mismatches::Mismatch;
 use crate::usage::warnings;
 use crate::{audit, mismatches, objects};
 use berth_domain::Ledger;
+use berthd_facts::Stamp;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use berthd_watch::network_policy::NetworkPolicies;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 /// Results are only cached if the cluster has at least this many pods and claims. A smaller cluster
 /// is cheap to check, so every reader gets fresh findings.
@@ -21,6 +25,13 @@ const SHARED_FROM_ROWS: usize = 5_000;
 const AGE_PER_ROW: Duration = Duration::from_micros(200);
 /// The longest time for which a cached result is reused, however large the cluster is.
 const AGE_MAX: Duration = Duration::from_secs(30);
+/// The longest time for which a scan of all pods is reused while neither the ledger nor Kubernetes
+/// changes. There must be a limit, because a few findings also depend on the time or on the agents'
+/// reports.
+const UNCHANGED_AGE_MAX: Duration = Duration::from_secs(300);
+/// A scan is only reused if it began this long after the last change. Some findings, such as a
+/// leaked address, only appear once their cause has lasted a minute.
+const SETTLED_AFTER: Duration = Duration::from_secs(65);
 
 /// Computes and caches the findings that only the leader can produce. There is one per process, and
 /// its clones share the cached result.
@@ -29,6 +40,21 @@ pub struct LeaderFindings {
     backend: Backend,
     policies: NetworkPolicies,
     cache: Arc<Cache<Found>>,
+    last_scan: Arc<Mutex<Option<PodScan>>>,
+}
+
+/// The results of comparing every pod with its allocations. This is the most expensive part of
+/// computing the findings.
+#[derive(Clone)]
+struct PodScan {
+    /// The state of the ledger and of Kubernetes when the scan began.
+    stamp: Option<Stamp>,
+    /// When the first scan with this stamp began.
+    unchanged_since: Instant,
+    begun: Instant,
+    mismatches: Vec<Mismatch>,
+    /// The findings about leaked addresses, and about claims without a pod.
+    of_holders: Vec<Finding>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +87,7 @@ impl LeaderFindings {
             backend,
             policies,
             cache: Arc::new(Cache::new()),
+            last_scan: Arc::default(),
         }
     }
 
@@ -71,7 +98,7 @@ impl LeaderFindings {
         let ledger = reads.read(Ledger::clone).await?;
         let pods = ledger.allocations_len().max(reads.facts().pods_len());
         let age_max = freshness.age_max(pods + ledger.claims_len());
-        let compute = Box::pin(self.clone().compute());
+        let compute = Box::pin(self.clone().compute(!age_max.is_zero()));
         let shared = self.cache.get(reads.role().term, age_max, compute).await?;
         blocking(move || {
             let found = Found::clone(&shared);
@@ -84,7 +111,38 @@ impl LeaderFindings {
         .await
     }
 
-    async fn compute(self) -> Result<Found, Failure> {
+    /// Compares every pod with its allocations. If `may_reuse` is true and nothing has changed
+    /// since the last scan, returns that scan instead.
+    async fn scan_pods(&self, may_reuse: bool) -> Result<PodScan, Failure> {
+        let backend = &self.backend;
+        let facts = backend.reads.facts().clone();
+        let stamp = backend
+            .reads
+            .read_stale(move |ledger, _| facts.stamp(ledger))
+            .await?;
+        let mut last_scan = self.last_scan.lock().await;
+        let unchanged = last_scan
+            .as_ref()
+            .filter(|last| stamp.is_some() && last.stamp == stamp);
+        if let Some(last) = unchanged
+            && may_reuse
+            && last.begun >= last.unchanged_since + SETTLED_AFTER
+            && last.begun.elapsed() < UNCHANGED_AGE_MAX
+        {
+            return Ok(last.clone());
+        }
+        let begun = Instant::now();
+        let scan = PodScan {
+            stamp,
+            unchanged_since: unchanged.map_or(begun, |last| last.unchanged_since),
+            begun,
+            mismatches: mismatches::find(backend, None).await?,
+            of_holders: warnings::without_pods(backend).await?,
+        };
+        Ok(last_scan.insert(scan).clone())
+    }
+
+    async fn compute(self, may_reuse_scan: bool) -> Result<Found, Failure> {
         let backend = &self.backend;
         // Check first whether any reports from agents or the operator are still missing. If none
         // is, the findings that we compute afterwards are sure to be complete.
@@ -93,7 +151,11 @@ impl LeaderFindings {
             .reads
             .read_frozen(move |ledger, _| objects::reports_pending(ledger, &asked))
             .await?;
-        let mismatches = mismatches::find(backend, None).await?;
+        let PodScan {
+            mismatches,
+            of_holders,
+            ..
+        } = self.scan_pods(may_reuse_scan).await?;
         let found = Found {
             reports_pending,
             not_static: mismatches
@@ -101,7 +163,7 @@ impl LeaderFindings {
                 .filter(|mismatch| mismatch.is_dynamic)
                 .count(),
             of_objects: objects::list(backend, &self.policies, mismatches).await?,
-            of_holders: warnings::without_pods(backend).await?,
+            of_holders,
             not_compared: audit::not_compared(backend).await?,
         };
         // Fail if this replica has lost the leadership meanwhile. It has then discarded the

@@ -23,6 +23,7 @@ use std::sync::Arc;
 
 /// A pod's allocation that differs from what the pod requests, with a description of each
 /// difference.
+#[derive(Clone)]
 pub struct Mismatch {
     /// The pod's current allocation.
     pub allocation: Arc<Allocation>,

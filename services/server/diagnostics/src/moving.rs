@@ -206,7 +206,7 @@ fn request(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<String> {
 /// `blocked` lists the nodes on which new pods still get the other network. If the pod's node is
 /// among them, re-creating the pod would not help, so the advice is to fix the node first.
 fn how_to_move(pod: &NamedPod, blocked: &BTreeSet<String>) -> String {
-    let node = &pod.fact.node;
+    let node = pod.fact.node.as_str();
     if blocked.contains(node) {
         format!(
             "first mend node {node} as `berthctl check` says, because no new pod there reaches Berth"

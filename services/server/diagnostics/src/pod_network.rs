@@ -174,7 +174,7 @@ fn setup_failed(
     // address while it pulls its image. The exception is when a later plugin in the CNI chain is
     // missing, because the failed sandbox then keeps its allocation.
     let has_recovered = has_allocation(ledger, pod) && !failure.contains("failed to find plugin");
-    let node = &pod.fact.node;
+    let node = pod.fact.node.as_str();
     if is_refused || has_recovered || facts.departure(ledger, node).is_some() {
         return None;
     }

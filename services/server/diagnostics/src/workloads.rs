@@ -12,8 +12,7 @@ use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Namespace};
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate};
 use berth_domain::workload::{canonical, is_same, split};
-use berth_proto::v1::WorkloadFact;
-use berthd_facts::{Facts, NamedPod, annotations};
+use berthd_facts::{Facts, NamedPod, Workload, annotations};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap};
 
@@ -31,7 +30,7 @@ pub struct Workloads<'a> {
     pods: OnceCell<HashMap<(ClusterName, Namespace), Vec<NamedPod>>>,
     /// The workloads whose pod templates have annotations, grouped by cluster. They are only loaded
     /// when needed.
-    annotated: OnceCell<HashMap<ClusterName, Vec<WorkloadFact>>>,
+    annotated: OnceCell<HashMap<ClusterName, Vec<Workload>>>,
 }
 
 impl<'a> Workloads<'a> {
@@ -79,7 +78,7 @@ impl<'a> Workloads<'a> {
             .map_or(&[], Vec::as_slice)
     }
 
-    fn annotated(&self, cluster: &ClusterName) -> &[WorkloadFact] {
+    fn annotated(&self, cluster: &ClusterName) -> &[Workload] {
         let all = self.annotated.get_or_init(|| {
             let mut all = HashMap::new();
             for cluster in self.facts.clusters_with_source() {
@@ -135,7 +134,7 @@ impl<'a> Workloads<'a> {
     }
 }
 
-fn misplaced(cluster: &ClusterName, workload: &WorkloadFact) -> Option<Finding> {
+fn misplaced(cluster: &ClusterName, workload: &Workload) -> Option<Finding> {
     let all = workload.misplaced_annotations.iter();
     let of_pods: BTreeMap<_, _> = all
         .filter(|(name, _)| annotations::is_known(name))

@@ -5,6 +5,7 @@
 mod findings;
 mod index;
 mod judge;
+mod ledger_changes;
 mod limits;
 mod reports;
 mod services;
@@ -12,16 +13,19 @@ mod withheld;
 mod witnesses;
 
 pub use findings::{Finding, Object};
-pub use reports::{Kind, PodKey, PodReport, Sighting, has_own_kernel};
+pub use reports::{Kind, PodKey, Sighting, has_own_kernel};
 pub use services::ExternalAddresses;
 pub use witnesses::{Gap, ReporterStatus};
 
+use crate::PodFact;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
+use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimName, ClusterName, NodeName, VSwitchId};
 use berth_domain::row::VSwitch;
 use berthd_replica::planted::{self, Planted};
 use index::{Index, Source};
+use ledger_changes::LedgerChanges;
 use services::Services;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -35,6 +39,7 @@ use witnesses::Reporters;
 #[derive(Debug, Default)]
 pub struct Audit {
     index: Index,
+    ledger_changes: LedgerChanges,
     services: Services,
     witnesses: Reporters,
     withheld: Withheld,
@@ -55,6 +60,8 @@ pub struct RoundOutcome {
     /// node's agent, which may assign them while the servers have no leader. They can only be
     /// blocked once the agent has returned them. Until then, no ADD may get them.
     pub lent: BTreeSet<IpAddr>,
+    /// The number of addresses that the round compared.
+    pub compared: usize,
 }
 
 impl Audit {
@@ -99,10 +106,15 @@ impl Audit {
             });
     }
 
-    /// Records the addresses that Kubernetes shows for a pod. `report` is `None` if the pod is gone
-    /// or has no addresses of its own.
-    pub fn report_pod(&mut self, key: PodKey, report: Option<PodReport>) {
-        self.index.set_pod(key, report);
+    /// Records the addresses that Kubernetes shows for a pod. `fact` is `None` if the pod is gone.
+    pub fn report_pod(&mut self, key: PodKey, fact: Option<Arc<PodFact>>) {
+        self.index.set_pod(key, fact);
+    }
+
+    /// Records one revision of the ledger, so that the next round compares the addresses that it
+    /// changed. If the caller misses a revision, the audit compares all addresses again.
+    pub fn report_ledger_change(&mut self, group: &EventGroup) {
+        self.ledger_changes.record(group);
     }
 
     /// Replaces the recorded load balancer addresses and externalIPs of all Services.
@@ -196,9 +208,12 @@ impl Audit {
     /// Runs one round of the audit, and should be called once per second. A round compares these
     /// addresses with the ledger:
     ///
-    /// - addresses whose reports or subnets have changed,
-    /// - addresses that still differed in the previous round, and
-    /// - a share of all other addresses, since their state in the ledger may have changed.
+    /// - addresses whose reports, subnets or ledger rows have changed,
+    /// - addresses on which the previous round could not decide yet, and
+    /// - a share of the other unsettled addresses, whose result may change as time passes.
+    ///
+    /// An address is "settled" if only a change to its reports or to the ledger can change its
+    /// result. Nearly all addresses are settled, so a round costs little if nothing has changed.
     pub fn compare(&mut self, ledger: &Ledger, now_ms: u64) -> RoundOutcome {
         if self.witnesses.began_ms.is_none() {
             self.witnesses.began_ms = Some(now_ms);
@@ -207,9 +222,12 @@ impl Audit {
         self.last_round_ms = now_ms;
         self.track_ledger_changes(ledger, now_ms);
         let mut round = withheld::Round::new(ledger, now_ms);
-        for address in self.index.take_due() {
+        let due = self.index.take_due();
+        let compared = due.len();
+        for address in due {
             let judged =
                 judge::compare_address(ledger, &self.witnesses, address, &mut self.index, now_ms);
+            self.index.set_settled(address, judged.is_settled);
             let mut users = Vec::from_iter(judged.users.into_iter().map(User::Reported));
             users.extend(self.services.user(address).map(User::Service));
             let is_pending = self.withheld.decide(&mut round, address, users);
@@ -222,7 +240,7 @@ impl Audit {
                 self.findings.insert(address, judged.findings)
             };
         }
-        round.into_outcome()
+        round.into_outcome(compared)
     }
 
     /// Returns the problems found as of the last round, with the most severe first.
@@ -248,6 +266,8 @@ impl Audit {
     }
 
     fn track_ledger_changes(&mut self, ledger: &Ledger, now_ms: u64) {
+        self.ledger_changes
+            .schedule_comparisons(ledger.revision(), &mut self.index);
         self.vswitches.retain(|id, _| ledger.vswitch(*id).is_some());
         for row in ledger.vswitches() {
             if self.vswitches.insert(row.id, Arc::clone(row)).as_ref() != Some(row) {

@@ -19,12 +19,13 @@ pub use store::departure::Departure;
 pub use store::list::NamedPod;
 pub use store::network::ClusterNetwork;
 pub use store::place::{NodeRegistrationDetails, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
+pub use store::pod::{PodFact, PodNode, PodTemplate};
 pub use store::pod_ips::{PodIp, is_outside};
 pub use store::policies::{PolicyChanges, PolicyList};
 pub use store::scheduling::SchedulingNode;
 pub use store::services::ServiceLogs;
+pub use store::stamp::Stamp;
 pub use store::vms::{INSTANCE, IPAM_CLAIM, Object};
 pub use store::waiting::Waiting;
-pub use store::{
-    Facts, Kubelet, Lookup, NodeGone, OPERATOR_EPOCH_MIN, PodFact, STALE_AFTER_MS, Session,
-};
+pub use store::workloads::Workload;
+pub use store::{Facts, Kubelet, Lookup, NodeGone, OPERATOR_EPOCH_MIN, STALE_AFTER_MS, Session};

@@ -6,25 +6,29 @@
 
 mod addresses;
 pub mod age;
+mod changed_nodes;
 pub mod declared;
 pub mod departure;
 mod findings;
+mod interner;
 pub mod list;
 mod load_test;
 pub mod network;
 mod observed;
 pub mod place;
+pub mod pod;
 pub mod pod_ips;
 pub mod policies;
 pub mod scheduling;
 pub mod services;
 mod sharded;
 mod snapshot;
+pub mod stamp;
 mod stranded;
 mod unreachable;
 pub mod vms;
 pub mod waiting;
-mod workloads;
+pub mod workloads;
 
 #[cfg(test)]
 mod tests;
@@ -38,8 +42,10 @@ use berth_domain::pod_networking::Labels;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_replica::failure::Failure;
+use interner::Interners;
 use list::{List, NamedPod};
 use observed::Observed;
+use pod::PodFact;
 use policies::Journal;
 use services::Services;
 use std::collections::{BTreeMap, HashMap};
@@ -58,53 +64,6 @@ const FRESH_MS: u64 = 30_000;
 /// of its Lease. Other reporters use milliseconds since 1970 or small numbers, which are always
 /// lower.
 pub const OPERATOR_EPOCH_MIN: u64 = 1 << 42;
-
-/// The state of one pod, as reported from Kubernetes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PodFact {
-    pub uid: String,
-    /// The node to which the pod is scheduled.
-    pub node: String,
-    /// The pod's labels.
-    pub labels: Arc<Labels>,
-    /// The pod's annotations, with the spelling of Berth's own annotations normalized.
-    pub annotations: BTreeMap<String, String>,
-    /// The pod's owner, such as "StatefulSet/web". Empty if the pod has no owner.
-    pub owner: String,
-    /// The API group of the pod's owner. Empty for built-in Kubernetes kinds.
-    pub owner_group: String,
-    /// The owner of the pod's owner, such as "CronJob/export" or "Rollout/pay". Empty if there is
-    /// none.
-    pub parent: String,
-    /// True if the pod needs no address, because it uses the host network or has finished.
-    pub no_address: bool,
-    /// True if the pod uses the host network.
-    pub host_network: bool,
-    /// The named ports of the pod's containers.
-    pub ports: Vec<v1::NamedPort>,
-    /// The reason why the pod could bypass a packet filter inside its network namespace. Empty if
-    /// it cannot.
-    pub unconfined: String,
-    /// Maps each of the pod's interfaces to the name of the IPAMClaim object that the pod wants to
-    /// use for it.
-    pub ipam_claims: BTreeMap<String, String>,
-    /// The names and quantities of Berth's extended resources that the pod requests.
-    pub requests: Vec<(String, u32)>,
-    /// True if the pod's status contains an IP address.
-    pub has_address: bool,
-    /// The IP addresses in the pod's status.
-    pub addresses: Box<[std::net::IpAddr]>,
-    /// True if Terway assigned the pod's addresses.
-    pub is_from_terway: bool,
-    /// True if the pod is terminating. Its status may then still show addresses that it has already
-    /// released.
-    pub is_terminating: bool,
-    /// The time at which a terminating pod's grace period ends, according to the API server's
-    /// clock.
-    pub grace_ends_wall_ms: Option<u64>,
-    /// The pod's creation time according to the API server's clock, or 0 if unknown.
-    pub created_wall_ms: u64,
-}
 
 /// The result of looking up a pod in the reported Kubernetes state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,6 +126,8 @@ struct FactsState {
     default_pool: Option<String>,
     allows_few_pods: bool,
     sessions: u64,
+    /// Counts the changes to the stored objects. See [`stamp::Stamp`].
+    changes: u64,
     clusters: HashMap<ClusterName, Cluster>,
     /// Records recent changes that affect NetworkPolicies. `None` while no node is watching
     /// NetworkPolicies.
@@ -203,6 +164,7 @@ struct Cluster {
     current: Option<List>,
     /// The list that is still being received. It replaces `current` once it is complete.
     incoming: Option<List>,
+    interners: Interners,
     services: Services,
     age: Age,
     /// Set if the cluster had a reporter under the previous leader. This leader waits for it to
@@ -297,7 +259,9 @@ impl Facts {
         known.is_connected = true;
         known.age.begin(begin.age_ms, now_ms);
         known.services.begin(begin.reports_services);
+        let previous_pods = known.current.as_ref().map(|list| list.pods.clone());
         known.incoming = Some(List {
+            previous_pods: previous_pods.unwrap_or_default(),
             epoch: begin.epoch,
             source: begin.source.clone(),
             last_report_ms: now_ms,
@@ -442,9 +406,9 @@ impl Facts {
         annotations: &BTreeMap<String, String>,
     ) {
         if !cluster.is_load_test() {
-            self.state()
-                .observed
-                .record_annotations(cluster, pod, annotations);
+            let mut state = self.state();
+            state.changes += 1;
+            state.observed.record_annotations(cluster, pod, annotations);
         }
     }
 
@@ -555,6 +519,7 @@ impl Facts {
         let now_ms = self.inner.clock.now_ms();
         let mut state = self.state();
         state.leading = true;
+        state.changes += 1;
         let stale_after_ms = state.stale_after_ms;
         let expected = expected.into_iter().map(|name| {
             let cluster = Cluster {
@@ -652,6 +617,7 @@ impl Session {
         {
             journal.record(&self.cluster, report, known);
         }
+        state.changes += u64::from(!matches!(message.report, Some(Report::Heartbeat(_))));
         let names_nodes = matches!(message.report, Some(Report::Node(_) | Report::Synced(_)));
         known.apply_report(message, now_ms)?;
         if known.incoming.is_none() && (names_nodes || !was_usable) {
@@ -812,7 +778,7 @@ impl Cluster {
             }
             return Ok(());
         }
-        list.apply_report(report)
+        list.apply_report(report, &mut self.interners)
     }
 
     fn observe(&self, name: &ClusterName, now_ms: u64) -> Observation {

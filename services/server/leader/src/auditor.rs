@@ -13,12 +13,14 @@ use berth_domain::row::{AddressState, NO_NODE};
 use berth_domain::version::V7;
 use berthd_facts::audit::{Audit, Finding, Gap, Kind, PodKey, Sighting};
 use berthd_replica::failure::Failure;
+use berthd_replica::feed::Applied;
 use berthd_replica::request::{Allocate, proposal};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::broadcast::error::TryRecvError;
+use tokio::sync::{OwnedMutexGuard, broadcast};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
@@ -48,6 +50,7 @@ pub struct Auditor {
     reads: Reads,
     dispatcher: Dispatcher,
     session_ttl_ms: u64,
+    applied: broadcast::Sender<Applied>,
 
     /// The audit's state for the current raft term. It stays locked for a whole audit round, until
     /// the round's commands are applied.
@@ -59,6 +62,26 @@ pub struct Auditor {
 pub(crate) struct Term {
     number: u64,
     audit: Audit,
+    /// Receives the ledger's changes. It is `None` while no rounds run, because a receiver keeps
+    /// all unread changes in memory.
+    applied: Option<broadcast::Receiver<Applied>>,
+}
+
+impl Term {
+    /// Passes the ledger's changes that are waiting in `applied` to the audit.
+    fn report_ledger_changes(&mut self, applied: &mut broadcast::Receiver<Applied>) {
+        for _ in 0..applied.len() {
+            match applied.try_recv() {
+                Ok(Applied::Groups(groups)) => groups
+                    .iter()
+                    .for_each(|group| self.audit.report_ledger_change(group)),
+                // There is nothing to do, because the audit detects the gap in the revisions, and
+                // then compares all addresses again.
+                Ok(Applied::Snapshot) | Err(TryRecvError::Lagged(_)) => {}
+                Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+            }
+        }
+    }
 }
 
 /// The part of the audit's state that ADDs and session renewals can access without waiting for a
@@ -96,11 +119,16 @@ impl Shared {
 }
 
 impl Auditor {
-    pub(crate) fn new(dispatcher: Dispatcher, session_ttl_ms: u64) -> Self {
+    pub(crate) fn new(
+        dispatcher: Dispatcher,
+        session_ttl_ms: u64,
+        applied: broadcast::Sender<Applied>,
+    ) -> Self {
         Self {
             reads: dispatcher.reads.clone(),
             dispatcher,
             session_ttl_ms,
+            applied,
             term: Arc::default(),
             shared: Mutex::default(),
         }
@@ -303,7 +331,7 @@ impl Auditor {
                 &mut *term,
                 Term {
                     number,
-                    audit: Audit::default(),
+                    ..Term::default()
                 },
             );
             // Drop the previous term's audit on a blocking thread, because freeing a large one
@@ -320,6 +348,7 @@ impl Auditor {
         self: &Arc<Self>,
         mut term: OwnedMutexGuard<Term>,
     ) -> Option<OwnedMutexGuard<Term>> {
+        let applied = term.applied.take();
         self.reads
             .require_leader()
             .ok()
@@ -333,6 +362,7 @@ impl Auditor {
         if term.audit.is_idle() {
             return Some(term);
         }
+        let mut applied = applied.unwrap_or_else(|| self.applied.subscribe());
         // Take the ledger snapshot after loading the reports, so that the snapshot contains every
         // allocation that appears in a report.
         let ledger = self
@@ -346,9 +376,12 @@ impl Auditor {
             .leases
             .retain(|(node, _), _| ledger.node_named(node).is_some());
         let now_ms = self.reads.facts().now_ms();
-        let (verdict, term) = spawn_blocking(move || (term.audit.compare(&ledger, now_ms), term))
-            .await
-            .ok()?;
+        let comparing = spawn_blocking(move || {
+            term.report_ledger_changes(&mut applied);
+            term.applied = Some(applied);
+            (term.audit.compare(&ledger, now_ms), term)
+        });
+        let (verdict, term) = comparing.await.ok()?;
         self.state().lent = verdict.lent;
         for command in verdict.commands {
             if let Err(failure) = self.propose(command).await {

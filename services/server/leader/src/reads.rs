@@ -8,6 +8,7 @@ use berth_domain::row::Allocation;
 use berth_raft::replica::output::{ReadRefused, TransferRefused};
 use berth_raft::status::Role;
 use berthd_facts::{Facts, Lookup};
+use berthd_replica::costs::Meter;
 use berthd_replica::failure::Failure;
 use berthd_replica::machine::{Handle, LedgerMachine, ReplicaStatus};
 use berthd_replica::planted::{self, Planted};
@@ -78,7 +79,12 @@ impl Reads {
         let (ledger, status) = frozen.await?;
         let work: Box<dyn FnOnce() -> Erased + Send> =
             Box::new(move || Box::new(query(&ledger, &status)));
-        typed(spawn_blocking(work).await.map_err(|_| stopping()))
+        let meter = Meter::of_task();
+        typed(
+            spawn_blocking(move || meter.measure(work))
+                .await
+                .map_err(|_| stopping()),
+        )
     }
 
     /// Returns a snapshot of the whole state for a backup, after a linearizable read.
@@ -110,6 +116,8 @@ impl Reads {
                 .query_stale(Box::new(|machine, _| query(machine)))
                 .await;
         }
+        let meter = Meter::of_task();
+        let query = move |machine: &LedgerMachine| meter.measure(|| query(machine));
         let (done, answer) = oneshot::channel();
         // Ignore a failure to send the result, because the caller may have been cancelled.
         let asked = self
@@ -123,8 +131,9 @@ impl Reads {
 
     async fn query_stale(&self, query: StaleQuery) -> Result<Erased, Failure> {
         let (done, answer) = oneshot::channel();
-        let asked = self.0.handle.inspect(Box::new(|machine, status| {
-            drop(done.send(query(machine, status)))
+        let meter = Meter::of_task();
+        let asked = self.0.handle.inspect(Box::new(move |machine, status| {
+            drop(done.send(meter.measure(|| query(machine, status))))
         }));
         asked.map_err(|_| inbox_full())?;
         answer.await.map_err(|_| stopping())

@@ -20,7 +20,7 @@ use berth_proto::v1;
 use berthd_allocator::capacity::InstanceTypes;
 use berthd_allocator::request::Pod;
 use berthd_allocator::router::{CloudLimits, GetCloudLimits};
-use berthd_facts::{Facts, Lookup, NamedPod, PodFact, annotations};
+use berthd_facts::{Facts, Lookup, NamedPod, PodFact, PodTemplate, annotations};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::collections::BTreeMap;
@@ -112,10 +112,13 @@ pub async fn placement(
     let cluster = network.cluster.clone();
     let labels = pod.labels.into_iter().collect();
     let fact = PodFact {
-        parent: facts.parent_of(&cluster, &namespace, &pod.owner, &labels),
+        template: Arc::new(PodTemplate {
+            parent: facts.parent_of(&cluster, &namespace, &pod.owner, &labels),
+            annotations: annotations::normalize(pod.annotations),
+            owner: pod.owner,
+            ..PodTemplate::default()
+        }),
         labels: Arc::new(labels),
-        annotations: annotations::normalize(pod.annotations),
-        owner: pod.owner,
         ..PodFact::default()
     };
     let pod =

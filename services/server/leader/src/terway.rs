@@ -88,7 +88,7 @@ impl TerwayReports {
                         .is_empty()
                 {
                     found
-                        .entry(fact.node.clone())
+                        .entry(fact.node.to_string())
                         .or_insert_with(|| not_imported(&fact.node));
                 }
             }

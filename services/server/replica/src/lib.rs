@@ -11,6 +11,7 @@
 
 pub mod backup;
 pub mod codec;
+pub mod costs;
 pub mod definition;
 pub mod failure;
 pub mod feed;

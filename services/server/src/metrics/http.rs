@@ -1,5 +1,6 @@
 //! The HTTP endpoints for Prometheus and for probes. `/metrics` serves the metrics, `/healthz`
-//! succeeds while the process is serving, and `/readyz` succeeds while the server is ready.
+//! succeeds while the process is serving, and `/readyz` succeeds while the server is ready. A debug
+//! build also serves `/costs` for tests; see [`berthd_replica::costs`].
 
 use super::Gauges;
 use axum::Router;
@@ -38,7 +39,10 @@ pub fn router(
         let backend = backend.clone();
         async move { scrape(&registry, &gauges, &backend).await }
     };
-    Router::new()
+    let router = Router::new();
+    #[cfg(debug_assertions)]
+    let router = router.route("/costs", get(|| async { berthd_replica::costs::totals() }));
+    router
         .route("/metrics", get(scrape))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))

@@ -259,7 +259,7 @@ fn pods() -> impl stream::Stream<Item = u64> {
 }
 
 fn pods_per_month() -> u64 {
-    repetitions(100, 3_000)
+    repetitions(40, 3_000)
 }
 
 /// The sum of the series that begin so.

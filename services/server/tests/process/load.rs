@@ -121,7 +121,7 @@ async fn ask(
         }
         told.longest = told.longest.max(begun.elapsed());
         answered.fetch_add(1, Ordering::SeqCst);
-        tokio::time::sleep(Duration::from_millis(repetitions(50, 5))).await;
+        tokio::time::sleep(Duration::from_millis(repetitions(150, 5))).await;
     }
     told
 }

@@ -41,6 +41,7 @@ mod network_problems;
 mod omitted_fields;
 mod other_network;
 mod outside;
+mod page_size;
 mod pod_network;
 mod policies;
 mod protocol;

@@ -5,9 +5,10 @@ use crate::load::{Load, client};
 use crate::three::{Plan, leader, status, until};
 use berth_client::Client;
 use berth_proto::v1;
+use berth_testkit::repetitions;
 
-/// So many requests are answered between two changes.
-const BETWEEN: u64 = 60;
+/// The number of requests before the first change. It is enough for a snapshot; see [`SMALL`].
+const BEFORE: u64 = 60;
 /// Absurdly small, so that whoever joins needs a snapshot, and the older history, while the load goes on.
 const SMALL: [&str; 4] = [
     "--snapshot-every-entries",
@@ -15,6 +16,11 @@ const SMALL: [&str; 4] = [
     "--snapshot-keep-entries",
     "5",
 ];
+
+/// The number of requests between two changes.
+fn between() -> u64 {
+    repetitions(15, 60)
+}
 
 fn endpoints(plan: &Plan, count: usize) -> Vec<String> {
     (0..count).map(|place| plan.client(place)).collect()
@@ -74,14 +80,14 @@ async fn one_three_five_three_under_load() {
     first.until_ready();
     world(&mut first.admin().await, "10.0.0.0/16").await;
     let load = Load::begin(&endpoints(&plan, 5));
-    load.goes_on(BETWEEN).await;
+    load.goes_on(BEFORE).await;
     let mut all = vec![first];
     for place in 1..5 {
         let mut next = plan.spawn(place, 0, &[&["--join", &plan.peer(0)], &SMALL[..]].concat());
         next.until_ready();
         voters(&all[0], place + 1).await;
         all.push(next);
-        load.goes_on(BETWEEN).await;
+        load.goes_on(between()).await;
     }
     let client = client(&endpoints(&plan, 5));
     let leads = leader(&all.iter().collect::<Vec<_>>()).await;
@@ -89,7 +95,7 @@ async fn one_three_five_three_under_load() {
         remove(&client, place).await;
         let (success, said) = all[place].ended();
         assert!(!success && said.contains("removed from"), "{said}");
-        load.goes_on(BETWEEN).await;
+        load.goes_on(between()).await;
     }
     let told = load.end().await;
     let left = |place: &usize| *place != leads && *place != (leads + 1) % 5;
@@ -147,15 +153,15 @@ async fn a_rolling_restart_under_load() {
     )
     .await;
     let load = Load::begin(&endpoints(&plan, 3));
-    load.goes_on(BETWEEN).await;
+    load.goes_on(BEFORE).await;
     for (place, runs) in all.iter_mut().enumerate() {
         let (success, said) = runs.take().expect("runs").stop();
         assert!(success, "{said}");
-        load.goes_on(BETWEEN).await;
+        load.goes_on(between()).await;
         let mut again = plan.spawn(place, 3, &[]);
         again.until_ready();
         *runs = Some(again);
-        load.goes_on(BETWEEN).await;
+        load.goes_on(between()).await;
     }
     let told = load.end().await;
     same(&all.iter().flatten().collect::<Vec<_>>()).await;
@@ -175,7 +181,7 @@ async fn a_dead_member_is_replaced_under_load() {
     let leads = leader(&all.iter().collect::<Vec<_>>()).await;
     world(&mut all[leads].admin().await, "10.0.0.0/16").await;
     let load = Load::begin(&endpoints(&plan, 4));
-    load.goes_on(BETWEEN).await;
+    load.goes_on(BEFORE).await;
     // The leader: the worst to lose.
     all.remove(leads).kill();
     let second = leader(&all.iter().collect::<Vec<_>>()).await;
@@ -200,7 +206,7 @@ async fn a_dead_member_is_replaced_under_load() {
         !success && said.contains("removed from this cluster"),
         "{said}"
     );
-    load.goes_on(BETWEEN).await;
+    load.goes_on(between()).await;
     let told = load.end().await;
     all.push(new);
     same(&all.iter().collect::<Vec<_>>()).await;

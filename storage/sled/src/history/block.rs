@@ -76,6 +76,7 @@ impl Block {
     /// Reads the block from disk, and returns the records that have a key matching `filter`, or all
     /// records if it is `None`.
     pub(super) fn read(&self, files: &Files, filter: KeyFilter<'_>) -> Result<Vec<Record>, Error> {
+        super::blocks_read::count_block();
         let unreadable = || files.unreadable(self.start.volume, BLOCKS);
         let bytes = files.read(BLOCKS, self.start, self.end)?;
         let mut decoder = Decoder::default();

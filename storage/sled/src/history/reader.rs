@@ -212,18 +212,9 @@ impl HistoryReader {
         // volumes. The newest volume may become full at any moment, and its entries then move into
         // an index file.
         let state = self.shared.state();
-        // The newest volume's index entries are unsorted and must be scanned linearly. Skip that
-        // scan if the query ends before this volume.
-        let is_reached = |first: &u64| *first <= query.last_revision;
-        let postings = if state.block_first_revisions.iter().any(is_reached) {
-            state.postings.as_slice()
-        } else {
-            &[]
-        };
-        let newest = postings
-            .iter()
-            .filter(|posting| posting.hash() == hash)
-            .map(|posting| query.rank(state.block_first_revisions[posting.block()]));
+        let newest = state
+            .find_in_newest_volume(hash)
+            .map(|first| query.rank(first));
         let mut indexes = state.indexes.clone();
         indexes.retain(|index| query.overlaps(index.revisions, index.wall_ms));
         indexes.sort_by_key(|index| query.rank_of(index));

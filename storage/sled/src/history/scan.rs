@@ -145,24 +145,15 @@ struct IndexScan<'a> {
 
 impl IndexScan<'_> {
     fn begin(&mut self) {
-        // Build a lookup table, indexed by the low bits of the hashes that we search for. It lets
-        // us filter the index entries quickly. That matters because we hold a lock while filtering,
-        // which blocks the writer.
-        let mut sieve = vec![false; (self.hashes.len() * 16).next_power_of_two().max(4_096)];
-        let mask = sieve.len() - 1;
-        for (hash, _) in &self.hashes {
-            sieve[*hash as usize & mask] = true;
-        }
         // Hold one lock while reading both the newest volume's index entries and the list of full
         // volumes. The newest volume may become full at any moment, and its entries then move into
         // an index file.
         let state = self.reader.shared.state();
-        let newest: Vec<_> = state
-            .postings
-            .iter()
-            .filter(|posting| sieve[posting.hash() as usize & mask])
-            .map(|posting| (posting.hash(), state.block_first_revisions[posting.block()]))
-            .collect();
+        let mut newest = Vec::new();
+        for same in self.hashes.chunk_by(|entry, next| entry.0 == next.0) {
+            let hash = same[0].0;
+            newest.extend(state.find_in_newest_volume(hash).map(|first| (hash, first)));
+        }
         self.volumes.clone_from(&state.indexes);
         drop(state);
         self.volumes

@@ -2,9 +2,11 @@
 
 use super::Record;
 use super::block::Block;
+use super::blocks_read::count_block;
 use super::files::Files;
 use super::head::Head;
-use super::index::{Index, Posting};
+use super::index::Index;
+use super::postings::Postings;
 use super::volume::Volume;
 use crate::Error;
 use std::collections::{BTreeMap, VecDeque};
@@ -24,8 +26,8 @@ pub(super) struct HistoryState {
     pub(super) blocks: BTreeMap<u64, Block>,
     /// The indexes of the full volumes (the older data files, which no longer grow).
     pub(super) indexes: Vec<Arc<Index>>,
-    /// The index entries of the newest volume, which has no index file yet. They are not sorted.
-    pub(super) postings: Vec<Posting>,
+    /// The index entries of the newest volume, which has no index file yet.
+    pub(super) postings: Postings,
     /// The first revision of each block in the newest volume, indexed by block number.
     pub(super) block_first_revisions: Vec<u64>,
 }
@@ -63,6 +65,7 @@ impl Shared {
     pub(super) fn records(&self, block: &Block) -> Result<Arc<[Record]>, Error> {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, records)) = cache().iter().find(|(cached, _)| cached == block) {
+            count_block();
             return Ok(records.clone());
         }
         let records: Arc<[Record]> = self
@@ -117,6 +120,14 @@ impl HistoryState {
         (block.last >= revision).then_some(block)
     }
 
+    /// Returns the first revision of each block in the newest volume that may contain a key with
+    /// this hash.
+    pub(super) fn find_in_newest_volume(&self, hash: u64) -> impl Iterator<Item = u64> {
+        self.postings
+            .blocks(hash)
+            .map(|block| self.block_first_revisions[block])
+    }
+
     /// Returns a revision such that all records after it have a time later than `wall_ms`.
     ///
     /// The result may be higher than necessary. A long history has too many blocks to check each
@@ -138,7 +149,9 @@ impl HistoryState {
     /// deleted.
     pub(super) fn publish(&mut self, head: &Head, volume: &mut Volume) {
         self.head.clone_from(head);
-        self.postings.append(&mut volume.postings);
+        for posting in volume.postings.drain(..) {
+            self.postings.insert(posting);
+        }
         // Process the last known block again, because this commit may have added records to it.
         self.block_first_revisions.pop();
         for block in &volume.blocks[self.block_first_revisions.len()..] {

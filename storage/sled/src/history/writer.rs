@@ -201,12 +201,12 @@ impl HistoryWriter {
     fn begin_volume(&mut self) -> Result<(), Error> {
         let files = &self.shared.files;
         let number = self.volume.end.volume;
-        let postings = self.shared.state().postings.clone();
+        let postings = self.shared.state().postings.to_vec();
         let index = Index::write(files, number, &self.volume.blocks, postings)?;
         self.volume = Volume::create(files, number + 1, &self.head)?;
         let mut state = self.shared.state_mut();
         state.indexes.push(Arc::new(index));
-        state.postings.clear();
+        state.postings = Default::default();
         state.block_first_revisions.clear();
         Ok(())
     }

@@ -3,6 +3,8 @@
 mod bad_input;
 mod calls;
 mod classes;
+#[cfg(debug_assertions)]
+mod costs;
 mod differences;
 mod drift;
 mod drills;

@@ -19,6 +19,8 @@ const LIST_COMMANDS: [&str; 8] = [
     "list", "holdings", "sessions", "forecast", "top", "flows", "denials", "refusals",
 ];
 const SHOW_COMMANDS: [&str; 5] = ["show", "status", "explain", "whohas", "trace"];
+/// The longest name that Kubernetes allows for a namespace.
+const NAMESPACE_BYTES_MAX: usize = 63;
 
 /// The user's options for filtering, sorting, limiting and displaying a list.
 #[derive(Clone, Debug, Default)]
@@ -133,6 +135,26 @@ impl Listing {
     /// Returns the `--filter` conditions, all of which an item must meet.
     pub fn filters(&self) -> &[Filter] {
         &self.filters
+    }
+
+    /// Returns the namespace that a `--filter namespace=NAME` asks for, so that the server can use
+    /// its index. Returns `None` unless the value is a plain name that the filter compares as text.
+    pub fn namespace(&self) -> Option<String> {
+        let is_name = |text: &str| {
+            text.len() <= NAMESPACE_BYTES_MAX
+                && text.starts_with(|first: char| first.is_ascii_lowercase())
+                && text
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+                && !["yes", "no", "true", "false"].contains(&text)
+        };
+        let mut equalities = self
+            .filters
+            .iter()
+            .filter(|filter| matches!(filter.operator, "=" | "=="));
+        let filter =
+            equalities.find(|filter| filter.is_on("namespace") && is_name(&filter.value))?;
+        Some(filter.value.clone())
     }
 
     /// Returns true if nothing can be printed until all items have been fetched, for example

@@ -7,7 +7,7 @@ use berthctl_common::error::Error;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::List as Page;
-use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::session::Session;
 
 /// List allocations: all of them, or those of one node, vSwitch or namespace
 #[derive(Debug, Args)]
@@ -35,8 +35,11 @@ impl List {
         let request = v1::ListAllocationsRequest {
             node: self.node.unwrap_or_default(),
             vswitch: self.vswitch.unwrap_or_default(),
-            namespace: self.namespace.unwrap_or_default(),
-            page_size: PAGE_SIZE,
+            namespace: self
+                .namespace
+                .or_else(|| session.listing().namespace())
+                .unwrap_or_default(),
+            page_size: session.page_size(),
             stale: self.freshness.stale,
             ..Default::default()
         };
@@ -50,13 +53,5 @@ pub async fn all_pages(
     session: &Session,
     request: v1::ListAllocationsRequest,
 ) -> Result<Page<v1::Allocation>, Error> {
-    let mut page: Page<v1::Allocation> = Page::default();
-    let mut pages = session.client().pages(request);
-    while let Some(response) = pages.next().await? {
-        page.extend(response.allocations, response.revision);
-        if session.listing().is_enough(page.items.len()) {
-            break;
-        }
-    }
-    Ok(page)
+    Ok(Page::fetch_for_output(session, request).await?)
 }

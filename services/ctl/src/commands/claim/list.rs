@@ -9,7 +9,7 @@ use berthctl_common::error::Error;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::List as Page;
-use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::session::Session;
 use berthctl_common::time;
 
 const NONE_EXPIRES: &str = "no claim expires within the time given with --expiring; `berthctl claim list` shows all claims";
@@ -37,7 +37,10 @@ pub struct List {
 
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let namespace = self.namespace.unwrap_or_default();
+        let namespace = self
+            .namespace
+            .or_else(|| session.listing().namespace())
+            .unwrap_or_default();
         if self.orphaned {
             return Ok(Box::new(super::prune::orphans(session, namespace).await?));
         }
@@ -60,6 +63,6 @@ pub(super) async fn all_pages(
     session: &Session,
     mut request: v1::ListClaimsRequest,
 ) -> Result<Page<v1::Claim>, Error> {
-    request.page_size = PAGE_SIZE;
-    Ok(Page::fetch(session.client(), request).await?)
+    request.page_size = session.page_size();
+    Ok(Page::fetch_for_output(session, request).await?)
 }

@@ -1,6 +1,8 @@
 //! Implements `berthctl history --all`, which prints every matching event, streaming the output if
 //! there are many.
 
+use std::io::IsTerminal;
+
 use berth_conventions::output::note;
 
 use super::hints;
@@ -9,6 +11,7 @@ use super::standing::InitialHolders;
 use berthctl_common::error::Error;
 use berthctl_common::output::Document;
 use berthctl_common::output::pieces::{Printed, Writer, note_interruption};
+use berthctl_common::output::progress::Progress;
 use berthctl_common::output::view::event::{BOOKKEEPING, Events};
 
 /// The number of events to buffer before printing starts. A result up to this size is printed at
@@ -21,8 +24,10 @@ const MANY_EVENTS: usize = 100_000;
 pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Error> {
     let needs_all = pages.session.listing().needs_all(pages.session.format());
     let held_max = if needs_all { usize::MAX } else { HELD_EVENTS };
+    let mut progress = Progress::start();
     let (mut held, mut goes_on) = pages.next().await?;
     while goes_on && held.answer.groups.len() < held_max {
+        pages.show_progress(&mut progress, held.answer.revision);
         let mut older = held.answer;
         let page = pages.next().await?;
         (held, goes_on) = page;
@@ -31,11 +36,13 @@ pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Er
         held.answer.groups = older.groups;
         held.answer.hidden_events += older.hidden_events;
         if was_few && held.answer.groups.len() >= MANY_EVENTS {
+            progress.erase();
             note(&format!(
                 "berthctl: more than {MANY_EVENTS} events match, and --sort-by and the pager need them all in memory; add --no-pager and do not sort, or narrow them with --since"
             ));
         }
     }
+    progress.erase();
     let mut standing = InitialHolders::before(&pages, &held);
     let mut holdings = standing.read(held_max).await?;
     hints::add(&pages, &mut held).await;
@@ -65,7 +72,13 @@ pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Er
         if !goes_on {
             break;
         }
-        (held, goes_on) = pages.next().await.inspect_err(note_interruption)?;
+        // On a terminal, the printed events already show how far the export has got.
+        if !std::io::stdout().is_terminal() {
+            pages.show_progress(&mut progress, held.answer.revision);
+        }
+        let page = pages.next().await;
+        progress.erase();
+        (held, goes_on) = page.inspect_err(note_interruption)?;
     }
     held.answer.groups.clear();
     held.answer.hidden_events = 0;

@@ -5,6 +5,7 @@ use berth_proto::v1;
 
 use berthctl_common::error::Error;
 use berthctl_common::options::period::Period;
+use berthctl_common::output::progress::Progress;
 use berthctl_common::output::view::event::Events;
 use berthctl_common::session::{PAGE_SIZE, Session};
 
@@ -34,27 +35,41 @@ impl Pages<'_> {
         pages.request.newest_first = true;
         let is_filtered = !self.session.listing().filters().is_empty();
         let mut all = self.events(Default::default());
+        let mut progress = Progress::start();
         loop {
             // Request full pages if there are filters. The server cannot evaluate every filter, so
             // a whole page may contain only one match.
-            let missing = (limit - all.answer.groups.len()) as u32;
+            let missing = (limit - all.answer.groups.len()).max(1) as u32;
             pages.request.page_size = if is_filtered { PAGE_SIZE } else { missing };
-            let mut page = pages.apply_filters(pages.fetch().await?)?.answer;
+            let page = pages.apply_filters(pages.fetch().await?)?.answer;
             let answer = &mut all.answer;
             if pages.request.page_token.is_empty() {
                 answer.revision = page.revision;
             }
-            answer.groups.append(&mut page.groups);
+            append_joining_parts(&mut answer.groups, page.groups);
             answer.hidden_events += page.hidden_events;
             answer.kept_since_wall_ms = page.kept_since_wall_ms;
             answer.gaps = page.gaps;
             answer.more = page.more || answer.groups.len() > limit;
-            if answer.groups.len() >= limit || page.next_page_token.is_empty() {
+            let is_incomplete = answer.groups.last().is_some_and(|last| last.continues);
+            let complete = answer.groups.len() - usize::from(is_incomplete);
+            if complete >= limit || page.next_page_token.is_empty() {
                 answer.groups.truncate(limit);
                 answer.groups.reverse();
                 return Ok(all);
             }
             pages.request.page_token = page.next_page_token;
+            pages.show_progress(&mut progress, answer.revision);
+        }
+    }
+
+    /// Shows the revision at which the next page starts, compared with the `newest` revision.
+    pub fn show_progress(&self, progress: &mut Progress, newest: u64) {
+        let token = &self.request.page_token;
+        if let Ok(revision) = token.parse::<u64>() {
+            progress.show(format_args!(
+                "reading the history, at revision {revision} of {newest}"
+            ));
         }
     }
 
@@ -115,6 +130,19 @@ impl Pages<'_> {
             is_brief: self.is_brief,
             since_wall_ms: self.request.from_wall_ms,
             ..Default::default()
+        }
+    }
+}
+
+/// Appends `more` to `events`. The parts of an event that the server had to split are joined again.
+fn append_joining_parts(events: &mut Vec<v1::EventGroup>, more: Vec<v1::EventGroup>) {
+    for event in more {
+        match events.last_mut() {
+            Some(last) if last.continues && last.revision == event.revision => {
+                last.changes.extend(event.changes);
+                last.continues = event.continues;
+            }
+            _ => events.push(event),
         }
     }
 }

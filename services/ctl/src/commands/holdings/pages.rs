@@ -10,6 +10,15 @@ use berthctl_common::session::Session;
 /// A paged `ListHoldings` query that is being read from the server.
 pub type Pages<'a> = berth_client::Pages<'a, v1::ListHoldingsRequest>;
 
+/// Describes how far the server has got after this page. While the server reads the history, its
+/// page token has the form "LAST_REVISION.e.NEXT_REVISION.MORE".
+pub fn describe_progress(page: &v1::ListHoldingsResponse) -> String {
+    match Vec::from_iter(page.next_page_token.split('.'))[..] {
+        [last, "e", next, _] => format!("reading the history, at revision {next} of {last}"),
+        _ => "reading the current holders".into(),
+    }
+}
+
 /// Sorts the records of who held an address by start time, and then by address.
 pub fn sort(holdings: &mut [v1::Holding]) {
     holdings.sort_by_cached_key(|holding| {

@@ -7,7 +7,7 @@ use berthctl_common::error::Error;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::List as Page;
-use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::session::Session;
 
 /// List the cloud API operations in progress, and what each is waiting for
 #[derive(Debug, Args)]
@@ -28,10 +28,10 @@ impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::ListJobsRequest {
             node: self.node.unwrap_or_default(),
-            page_size: PAGE_SIZE,
+            page_size: session.page_size(),
             page_token: String::new(),
             stale: self.freshness.stale,
         };
-        Ok(Box::new(Page::fetch(session.client(), request).await?))
+        Ok(Box::new(Page::fetch_for_output(session, request).await?))
     }
 }

@@ -7,29 +7,25 @@ use berthctl_common::error::Error;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::output::Document;
 use berthctl_common::output::view::List as Page;
-use berthctl_common::session::{PAGE_SIZE, Session};
+use berthctl_common::session::Session;
 
 /// List the nodes, with their pod counts and address limits
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl node list -o json | jq '.items[].name'")]
 pub struct List {
     #[command(flatten)]
-    pub freshness: Freshness,
+    freshness: Freshness,
 }
 
 // === impl List ===
 
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        Ok(Box::new(self.all(session).await?))
-    }
-
-    pub async fn all(self, session: &Session) -> Result<Page<v1::Node>, Error> {
         let request = v1::ListNodesRequest {
-            page_size: PAGE_SIZE,
+            page_size: session.page_size(),
             page_token: String::new(),
             stale: self.freshness.stale,
         };
-        Ok(Page::fetch(session.client(), request).await?)
+        Ok(Box::new(Page::fetch_for_output(session, request).await?))
     }
 }

@@ -26,7 +26,7 @@ struct Shown {
     node: v1::Node,
     /// The warnings and notes that the node's agent has reported about its network.
     #[serde(skip)]
-    notes: Vec<v1::Trouble>,
+    notes: Vec<v1::NetworkProblem>,
 }
 
 // === impl Show ===
@@ -41,11 +41,24 @@ impl Show {
         let mut notes = Vec::new();
         // Add the agent's warnings if possible. Only the leader has them, and the node is still
         // shown if they cannot be fetched.
-        if !self.freshness.stale
-            && let Ok(listed) = session.client().list_warnings(Default::default()).await
-        {
-            let all = listed.warnings.into_iter().chain(listed.notes);
-            notes.extend(all.filter(|trouble| trouble.from_agent && trouble.name == node.name));
+        if !self.freshness.stale {
+            // Sessions are listed by node ID, and a page token is the last ID of the previous page.
+            // So this page has only our node's session, or a later node's if ours has none.
+            let request = v1::ListSessionsRequest {
+                page_size: 1,
+                page_token: node.id.saturating_sub(1).to_string(),
+                stale: false,
+            };
+            let listed = session
+                .client()
+                .list_sessions(request)
+                .await
+                .unwrap_or_default();
+            let own = listed
+                .sessions
+                .into_iter()
+                .filter(|row| row.node == node.name);
+            notes.extend(own.flat_map(|row| row.network_problems));
         }
         Ok(Box::new(Shown { node, notes }))
     }

@@ -22,7 +22,12 @@ pub struct List {
 
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        Ok(Box::new(self.all(session).await?))
+        let request = v1::ListVSwitchesRequest {
+            page_size: session.page_size(),
+            page_token: String::new(),
+            stale: self.freshness.stale,
+        };
+        Ok(Box::new(Page::fetch_for_output(session, request).await?))
     }
 
     pub(crate) async fn all(self, session: &Session) -> Result<Page<v1::VSwitch>, Error> {

@@ -6,6 +6,7 @@ use berth_proto::v1;
 
 use super::WhoHas;
 use berthctl_common::error::Error;
+use berthctl_common::output::progress::Progress;
 use berthctl_common::output::view::List;
 use berthctl_common::session::Session;
 
@@ -31,8 +32,10 @@ pub(super) async fn holders(
     // Keep only the first page's notes about omitted data, because those notes already apply to the
     // whole range.
     let mut left_out = None;
+    let mut progress = Progress::start();
     while let Some(page) = pages.next().await? {
         list.extend(page.holders, page.revision);
+        progress.show(format_args!("found {} addresses so far", list.items.len()));
         left_out.get_or_insert(page.left_out);
     }
     list.left_out = left_out.unwrap_or_default();

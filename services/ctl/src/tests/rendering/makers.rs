@@ -467,6 +467,7 @@ pub fn history() -> impl Document {
             change("allocation", "default/berth/0123abcd/eth0", "", "10.0.3.7"),
         ],
         chain: word("aa55"),
+        continues: false,
     };
     let delete = v1::EventGroup {
         revision: 10,

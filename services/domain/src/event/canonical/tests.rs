@@ -20,6 +20,7 @@ fn group(changes: Vec<Change>) -> EventGroup {
         reason: name("", Reason::new),
         changes,
         chain: Chain::default(),
+        is_trimmed: false,
     }
 }
 

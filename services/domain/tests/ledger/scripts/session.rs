@@ -172,7 +172,7 @@ impl Session {
         let namespace = Selection::Namespace(None, name("shop", Namespace::new));
         let other = Selection::Namespace(None, name("other", Namespace::new));
         let pod = Selection::Pod(
-            name("default", ClusterName::new),
+            Some(name("default", ClusterName::new)),
             name("shop", Namespace::new),
             name("web-0", PodName::new),
         );

@@ -105,8 +105,8 @@ async fn changed_claims(
         after_revision: last?,
         page_size: PAGE_SIZE,
         conditions: vec!["kind=claim".to_owned()],
-        // This only saves the server's time, because it then formats fewer events. A change of a
-        // claim never counts as bookkeeping.
+        // Let the server skip routine events, which saves it time. It never skips an event that
+        // changes a claim.
         hide_bookkeeping: true,
         ..ListHistoryRequest::default()
     };
@@ -123,7 +123,7 @@ async fn changed_claims(
             if names.len() > CHANGED_CLAIMS_MAX {
                 return None;
             }
-            if event.revision >= revision {
+            if event.revision >= revision && !event.continues {
                 return Some(names);
             }
         }
@@ -134,7 +134,7 @@ async fn changed_claims(
         if page.revision > request.after_revision + EVENTS_MAX {
             return None;
         }
-        // The oldest servers send no page token.
+        // Old servers send no page token. Return `None` then, so that the caller reads all claims.
         request.page_token = Some(page.next_page_token).filter(|token| !token.is_empty())?;
     }
 }

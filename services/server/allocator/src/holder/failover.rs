@@ -234,20 +234,11 @@ impl<'a> Judge<'a> {
     }
 
     fn check_overlay(&self, claim: &Claim, vswitch: &VSwitch) -> Result<(), Obstacle> {
-        let witnesses = self.witnesses();
-        let node = match self.holder(claim) {
-            Some(Holder { row, node }) => {
-                self.check_address(row, node, vswitch)?;
-                node.id
-            }
-            None => {
-                self.check_network(&claim.name.cluster, vswitch)?;
-                witnesses
-                    .confirming
-                    .first()
-                    .map_or(NodeId(0), |witness| witness.node.id)
-            }
-        };
+        let holder = self.holder(claim);
+        match holder {
+            Some(Holder { row, node }) => self.check_address(row, node, vswitch)?,
+            None => self.check_network(&claim.name.cluster, vswitch)?,
+        }
         let cluster = &claim.name.cluster;
         if self.facts.age_ms(cluster).is_none() || self.facts.is_awaited(cluster) {
             return Err(Obstacle::new(
@@ -255,7 +246,11 @@ impl<'a> Judge<'a> {
                 "start berth-operator",
             ));
         }
-        witnesses.check_without(node)
+        // Check the other nodes last, because that reads all of them.
+        let witnesses = self.witnesses();
+        let healthy = witnesses.confirming.first().map(|witness| witness.node);
+        let node = holder.map(|holder| holder.node).or(healthy);
+        witnesses.check_without(node.map_or(NodeId(0), |node| node.id))
     }
 
     fn has_lease(&self, row: &Allocation, claim: &Claim, vswitch: &VSwitch) -> bool {

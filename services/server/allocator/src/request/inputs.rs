@@ -178,7 +178,7 @@ impl Pod {
         if selecting.is_empty() && pod.fact.owner.is_empty() {
             selecting.extend(near().filter(|row| {
                 row.selection()
-                    .selects(&[row.workload.as_str()], &pod.fact.labels)
+                    .selects(&[row.workload.as_str()], &*pod.fact)
                     && last_slot(row, &pod.name, rows).is_some()
             }));
         }

@@ -211,6 +211,7 @@ impl TermActors {
 
     fn observe(&mut self, change: &Change, spawner: &Spawner) {
         self.term.view.borrow_mut().observe(change);
+        self.housekeeping.orphans.observe(change);
         match change {
             Change::VSwitch {
                 before: None,

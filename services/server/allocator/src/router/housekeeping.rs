@@ -25,7 +25,7 @@ pub(super) struct Housekeeping {
     expiring: bool,
     pub parking: Parking,
     claims: Sweep,
-    orphans: Orphans,
+    pub orphans: Orphans,
     is_seeking: bool,
 }
 
@@ -117,9 +117,9 @@ impl Router {
             facts: term.facts.clone(),
             sessions: term.sessions.clone(),
         };
-        let after = house.orphans.after;
+        let scope = house.orphans.start_scan();
         let ledger = &term.ledger;
-        ledger.read_frozen(reply, move |ledger, _| evidence.scan(ledger, after));
+        ledger.read_frozen(reply, move |ledger, _| evidence.scan(ledger, scope));
     }
 
     /// Handles a DEL for a pod interface that has no allocation on any node. The DEL succeeds. The

@@ -1,9 +1,14 @@
-//! Scans all allocations in turn, to find pods that are gone although no DEL arrived.
+//! Scans the allocations node by node, to find pods that are gone although no DEL arrived.
 //! [`crate::holder`] looks for proof that each pod is gone, and this module tracks how long each
 //! proof has held.
 //!
 //! The scan also finds nodes that were deleted from Kubernetes. Their warm (pre-allocated)
 //! addresses are freed. If such a node had registered itself, it is also removed from the ledger.
+//!
+//! If Kubernetes lists a node and shows all its pods as running, the scan [skips](settled) that
+//! node until it changes.
+
+mod settled;
 
 use super::owners::{NOTES_PER_SCAN, late_note};
 use crate::hand_over;
@@ -13,16 +18,16 @@ use berth_conventions::rebuild::OPERATOR;
 use berth_domain::Ledger;
 use berth_domain::command::NoteOwners;
 use berth_domain::id::{ClusterName, Generation, NodeId};
-use berth_domain::row::{AddressState, Allocation, Fencing, Node, Session};
+use berth_domain::row::{AddressState, Allocation, Change, Fencing, Node, Session};
 use berth_domain::version::V9;
 use berthd_facts::{Facts, Kubelet};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// One scan stops after this many allocations, which keeps the scans at about 2% of a core. A full
-/// round over 150,000 pods then takes 15 s. That is fast enough, because most proofs that a pod is
-/// gone must hold for longer anyway.
+/// One scan stops after this many allocations, which keeps the scans at about 2% of a core. If
+/// every node must be scanned, a round over 150,000 pods takes 15 s. That is fast enough, because
+/// most proofs that a pod is gone must hold for longer anyway.
 const ROWS_PER_SCAN: usize = 10_000;
 /// The shortest time that a recovery waits for a report from a node that was deleted from
 /// Kubernetes. An agent without a session retries at least every six seconds. So if the agent is
@@ -68,6 +73,17 @@ pub struct Scan {
     /// The last node that the scan covered, or `None` if it reached the end.
     last: Option<NodeId>,
     suspects: Vec<Suspect>,
+    /// The nodes that the next scan may skip, unless they change before then.
+    settled: BTreeSet<NodeId>,
+}
+
+/// Tells a scan which nodes to visit.
+#[derive(Debug, Default)]
+pub struct ScanScope {
+    /// The scan starts after the node with this ID.
+    after: NodeId,
+    /// The nodes to skip, unless they have changed in Kubernetes.
+    settled: BTreeSet<NodeId>,
 }
 
 /// Tracks, across scans, since when each pod or node has appeared to be gone.
@@ -79,17 +95,40 @@ pub struct Orphans {
     /// and when it was first seen. The first number also serves to tell the kinds of proof apart.
     since: BTreeMap<NodeId, BTreeMap<Generation, (u64, u64)>>,
     /// The ID of the last node that was scanned. The next scan continues after it.
-    pub after: NodeId,
+    after: NodeId,
+    /// The nodes whose pods were all running, according to Kubernetes, at an earlier scan.
+    settled: BTreeSet<NodeId>,
+    /// The nodes whose rows in the ledger have changed since the last scan started.
+    changed: BTreeSet<NodeId>,
 }
 
 // === impl Orphans ===
 
 impl Orphans {
+    /// Records a change to the ledger, so that the nodes that it affects are scanned again.
+    pub fn observe(&mut self, change: &Change) {
+        self.changed
+            .extend(settled::nodes_affected_by(change).into_iter().flatten());
+    }
+
+    /// Returns the scope of the next scan. If that scan fails, the one after it skips no nodes.
+    pub fn start_scan(&mut self) -> ScanScope {
+        let mut settled = std::mem::take(&mut self.settled);
+        for node in std::mem::take(&mut self.changed) {
+            settled.remove(&node);
+        }
+        ScanScope {
+            after: self.after,
+            settled,
+        }
+    }
+
     /// Records the results of a scan. Returns the allocations whose pods have appeared to be gone
     /// for long enough. If a scan no longer finds the proof for a pod, that pod's timer starts
     /// over.
     pub fn take(&mut self, seen: Scan, now_ms: u64) -> Vec<Suspect> {
         self.after = seen.last.unwrap_or_default();
+        self.settled = seen.settled;
         self.deserted_for_ms = seen.deserted_for_ms;
         let is_seen =
             |node: &NodeId| *node > seen.after && seen.last.is_none_or(|last| *node <= last);
@@ -134,9 +173,11 @@ impl Orphans {
 // === impl Evidence ===
 
 impl Evidence {
-    /// Scans the next batch of nodes with IDs greater than `after`. If the scan reaches the last
+    /// Scans the next batch of nodes in `scope`. If the scan reaches the last
     /// node, the next one starts from the beginning.
-    pub fn scan(&self, ledger: &Ledger, after: NodeId) -> Scan {
+    pub fn scan(&self, ledger: &Ledger, scope: ScanScope) -> Scan {
+        let ScanScope { after, mut settled } = scope;
+        self.unsettle_changed(ledger, &mut settled);
         let mut seen = Scan {
             after,
             last: None,
@@ -145,6 +186,7 @@ impl Evidence {
             deserted_for_ms: NODE_GONE_ALONE_MS,
             stale_endpoints: Vec::new(),
             late_owners: Vec::new(),
+            settled: BTreeSet::new(),
         };
         if ledger.is_recovering() {
             // During a recovery, only look for deleted nodes that will never report. The other
@@ -156,6 +198,9 @@ impl Evidence {
         let mut rows = 0;
         let mut nodes = ledger.nodes().filter(|node| node.id > after).peekable();
         while let Some(node) = nodes.next() {
+            if settled.contains(&node.id) {
+                continue;
+            }
             let held: Vec<&Arc<Allocation>> = ledger.node_allocations(node.id).collect();
             rows += held.len();
             if ledger.version() >= V9 {
@@ -180,11 +225,15 @@ impl Evidence {
             if held.is_empty() && self.is_deserted(ledger, node) {
                 seen.deserted.push(Arc::clone(node));
             }
+            if self.is_settled(node, &held) {
+                settled.insert(node.id);
+            }
             if rows >= ROWS_PER_SCAN && nodes.peek().is_some() {
                 seen.last = Some(node.id);
                 break;
             }
         }
+        seen.settled = settled;
         seen
     }
 

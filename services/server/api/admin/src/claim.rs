@@ -25,6 +25,7 @@ use berth_domain::version::V9;
 use berth_proto::v1;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::out_of_range;
+use berthd_api::grpc::authorisation::Role;
 use berthd_api::grpc::decode::Change;
 use berthd_api::grpc::decode::{self, name};
 use berthd_api::grpc::principal::Caller;
@@ -77,7 +78,7 @@ pub(super) async fn create(
         .requested_addresses(Requester::Claim(claim.clone()), ranges)
         .await?;
     propose_somewhere(service, caller, change, running, vswitches, &named, make).await?;
-    let made = find(service, claim, false).await;
+    let made = find(service, caller, claim, false).await;
     made.map_err(Failure::into_unknown_outcome)
 }
 
@@ -365,7 +366,7 @@ pub(super) async fn release(
         });
         service.propose(caller, change, command).await?;
     }
-    let left = find(service, name, false).await;
+    let left = find(service, caller, name, false).await;
     left.map_err(Failure::into_unknown_outcome)
 }
 
@@ -406,11 +407,12 @@ async fn fence_if_silent(
 
 pub(super) async fn get(
     service: &AdminService,
-    _caller: &Caller,
+    caller: &Caller,
     request: v1::GetClaimRequest,
 ) -> Result<v1::Claim, Failure> {
     find(
         service,
+        caller,
         decode::claim_name("name", &request.name)?,
         request.stale,
     )
@@ -446,14 +448,24 @@ pub(super) async fn list(
     page.await
 }
 
-async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v1::Claim, Failure> {
+async fn find(
+    service: &AdminService,
+    caller: &Caller,
+    claim: ClaimName,
+    stale: bool,
+) -> Result<v1::Claim, Failure> {
     let missing = missing(&claim);
     let status = egress::status(service, &claim).await?;
     let backend = service.backend.clone();
+    // Explaining the failover may read every node. The operator asks for each of its claims, and
+    // never uses the explanation.
+    let explains_failover = caller.role != Role::Operator;
     let found = service.read_ledger(stale, move |ledger| {
         let mut shown = view::claim_named(ledger, &claim)?;
         let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
-        shown.failover = judge.failover(ledger, &claim);
+        if explains_failover {
+            shown.failover = judge.failover(ledger, &claim);
+        }
         if let Some(obstacle) = judge.obstacle(&claim) {
             shown.awaits = format!("{}. {obstacle}", shown.awaits);
         }

@@ -58,6 +58,7 @@ pub(crate) fn group(group: &EventGroup, names: &Names) -> v1::EventGroup {
             .map(|change| writer.change(change))
             .collect(),
         chain: hex(&group.chain.0),
+        continues: false,
     }
 }
 
@@ -247,8 +248,13 @@ impl Writer<'_> {
                 let name = either(before, after)
                     .map(|row| row.name.to_string())
                     .unwrap_or_else(|| format!("vSwitch {id}"));
+                let settings = if self.group.is_trimmed {
+                    settings::trimmed_vswitch
+                } else {
+                    settings::vswitch
+                };
                 let [before, after] =
-                    self.describe_with_settings(before, after, rows::vswitch, settings::vswitch);
+                    self.describe_with_settings(before, after, rows::vswitch, settings);
                 sides("vswitch", name, before, after)
             }
             Change::Tombstone { key, before, after } => {

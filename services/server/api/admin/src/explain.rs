@@ -315,7 +315,7 @@ fn describe_pod_report(known: &Lookup) -> String {
             let node = if fact.node.is_empty() {
                 "none yet"
             } else {
-                &fact.node
+                fact.node.as_str()
             };
             let owner = if fact.owner.is_empty() {
                 "none"

@@ -66,7 +66,8 @@ pub(super) async fn list(
         || words.is_some()
         || !conditions.is_empty()
         || !request.namespace.is_empty();
-    let tagged = indexed_subject(service, &query.subject, &selection, revision).await?;
+    let tagged =
+        indexed_subject(service, &query.subject, &selection, &conditions, revision).await?;
     // Read the largest possible page, because filters may drop most of its events. Field conditions
     // and name patterns can only be applied after the events are read and formatted.
     if !conditions.is_empty() || holders.is_some() && tagged.is_none() {
@@ -134,13 +135,14 @@ pub(super) async fn list(
     })
 }
 
-/// Tries to speed up a query that covers all events but filters them by workload, namespace or
-/// vSwitch. Returns a subject that finds these events through the history's index, or `None` if the
+/// Tries to speed up a query that covers all events but filters them by a name or an address
+/// range. Returns a subject that finds these events through the history's index, or `None` if the
 /// index cannot help.
 async fn indexed_subject(
     service: &AdminService,
     subject: &Subject,
     selection: &Selection,
+    conditions: &Conditions,
     at_least: Revision,
 ) -> Result<Option<Subject>, Failure> {
     if *subject != Subject::All {
@@ -156,7 +158,8 @@ async fn indexed_subject(
         let history = service.backend.reads.history();
         vswitches.extend(history.deleted_vswitches(at_least).await?);
     }
-    Ok(selection.tags(&vswitches).map(Subject::Tagged))
+    let tags = selection.tags(&vswitches).or_else(|| conditions.tags());
+    Ok(tags.map(Subject::Tagged))
 }
 
 /// Reads one page of matching events. Returns the page, the last revision that was read, and the
@@ -169,8 +172,7 @@ async fn read(
     at_least: Revision,
 ) -> Result<(Page, Revision, Vec<Revision>), Failure> {
     let history = service.backend.reads.history();
-    let is_indexed = !matches!(query.subject, Subject::AddressAndReservation(_));
-    if is_indexed && words.is_none() && selection.is_everything() {
+    if words.is_none() && selection.is_everything() {
         let page = history.list(query, at_least).await?;
         let last = page.groups.last().map(|group| group.revision);
         return Ok((page, last.unwrap_or_default(), Vec::new()));

@@ -6,8 +6,8 @@ use berth_domain::id::{Namespace, VSwitchId, VSwitchName};
 use berth_domain::row::Change;
 use berth_proto::v1;
 use berthd_api::grpc::decode::{Decoded, invalid, optional_name};
-use berthd_replica::history::Words;
 use berthd_replica::history::holdings::{Pattern, Query};
+use berthd_replica::history::{Words, tags};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -81,8 +81,8 @@ impl Selection {
     }
 
     /// Returns the keys under which to look up the matching events in the history's index. Every
-    /// matching event has at least one of these keys. Returns `None` unless the filter names a
-    /// workload, namespace or vSwitch.
+    /// matching event has at least one of these keys. Returns `None` if no index covers the
+    /// filter.
     pub fn tags(&self, vswitches: &BTreeMap<VSwitchId, VSwitchName>) -> Option<Vec<Vec<u8>>> {
         let holders = self.holders.as_ref();
         let mut query = holders.map_or_else(Query::default, |holders| holders.query.clone());
@@ -90,7 +90,10 @@ impl Selection {
         query
             .namespaces
             .extend(namespace.map(|name| Pattern::new(name.as_str())));
-        query.tags(vswitches.iter().map(|(id, name)| (*id, name)))
+        query
+            .tags(vswitches.iter().map(|(id, name)| (*id, name)))
+            .or_else(|| query.filter_tags())
+            .or_else(|| self.by.as_deref().map(tags::for_caller))
     }
 
     /// Returns true if the event matches the filters for the namespace, the caller, and the pods or
@@ -102,7 +105,10 @@ impl Selection {
                 .iter()
                 .any(|change| namespace_of(change) == Some(namespace))
         };
-        let is_by = |by| is_by(by, group.principal.as_str(), group.reason.as_str());
+        let is_by = |by: &str| {
+            let mut names = tags::caller_names(group).chain([group.principal.as_str()]);
+            names.any(|name| name.eq_ignore_ascii_case(by))
+        };
         self.namespace.as_ref().is_none_or(touches)
             && self.by.as_deref().is_none_or(is_by)
             && self
@@ -126,18 +132,6 @@ fn namespace_of(change: &Change) -> Option<&Namespace> {
     })
 }
 
-/// Returns true if the event was caused by `by`, which may be a full identity, a role or a name.
-///
-/// Also looks for the name in the default reason that berthctl sends. Without TLS every caller is
-/// "local", so only that text names the person.
-fn is_by(by: &str, principal: &str, reason: &str) -> bool {
-    let (role, name) = principal.split_once('/').unwrap_or((principal, principal));
-    let user = reason.strip_prefix("berthctl by ").unwrap_or(principal);
-    [principal, role, name, user]
-        .iter()
-        .any(|candidate| candidate.eq_ignore_ascii_case(by))
-}
-
 /// The field conditions of a history query, such as `cause=release`. They are evaluated on the
 /// formatted events.
 pub(super) struct Conditions(Vec<Condition>);
@@ -146,6 +140,8 @@ type Field = for<'a> fn(&'a v1::EventGroup, &'a v1::RowChange) -> &'a str;
 
 struct Condition {
     field: Field,
+    /// True if the field is the command's name, which the history's index covers.
+    is_on_cause: bool,
     /// True if the history's full-text search covers this field. The condition's text can then be
     /// added to the search words, which makes the query faster.
     has_words: bool,
@@ -195,6 +191,15 @@ impl Conditions {
         })
     }
 
+    /// Returns the index keys of the commands that can meet the conditions. Returns `None` if the
+    /// conditions do not select any commands by name.
+    pub(crate) fn tags(&self) -> Option<Vec<Vec<u8>>> {
+        let mut conditions = self.0.iter();
+        let condition =
+            conditions.find(|condition| condition.is_on_cause && !condition.is_negated)?;
+        Some(tags::for_causes(|name| name.contains(&condition.text)))
+    }
+
     /// Returns true if at least one of the event's changes meets all conditions.
     pub(crate) fn are_met(&self, group: &v1::EventGroup) -> bool {
         let meets = |change| {
@@ -227,6 +232,7 @@ impl Condition {
         };
         Some(Self {
             field,
+            is_on_cause: name == "cause",
             has_words: ["cause", "reason", "principal"].contains(&name.as_str()),
             is_negated,
             is_part: rest.starts_with('~'),
@@ -242,20 +248,5 @@ impl Condition {
             cell == self.text
         };
         is_found != self.is_negated
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Promise: a caller is found by principal, name, role or berthctl's default reason, and not by a part of these.
-    #[test]
-    fn callers() {
-        for by in ["admin/ada", "Ada", "admin"] {
-            assert!(is_by(by, "admin/ada", "drill"), "{by}");
-        }
-        assert!(is_by("ada", "local", "berthctl by ada"));
-        assert!(!is_by("ada", "admin/adam", "asked for by ada"));
     }
 }

@@ -3,16 +3,14 @@
 use super::{AdminService, history};
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, address, number, parse, without};
-use berth_domain::id::{Revision, VSwitchId};
 use berth_domain::ledger::Phases;
-use berth_domain::row::{Change, Phase, VSwitch};
+use berth_domain::row::Phase;
 use berth_proto::v1;
 use berthd_api::grpc::decode::{self, Decoded, invalid};
 use berthd_api::grpc::principal::Caller;
 use berthd_replica::failure::Failure;
-use berthd_replica::history::{Query, Subject, blocking};
+use berthd_replica::history::{VSwitches, blocking};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -26,8 +24,6 @@ const PAGE_TIME: Duration = Duration::from_secs(1);
 /// for other threads.
 const CONCURRENT_LOOKUPS: usize = 8;
 
-type Rows = BTreeMap<VSwitchId, Arc<VSwitch>>;
-
 pub(super) async fn list(
     service: &AdminService,
     _caller: &Caller,
@@ -36,7 +32,7 @@ pub(super) async fn list(
     let range = range(&request)?;
     let at = decode::optional_time("at_wall_ms", request.at_wall_ms)?;
     let query = |ledger: &Ledger| {
-        let rows: Rows = ledger
+        let rows: VSwitches = ledger
             .vswitches()
             .map(|row| (row.id, Arc::clone(row)))
             .collect();
@@ -48,7 +44,11 @@ pub(super) async fn list(
         ..Default::default()
     };
     if let Some(at) = at {
-        let then = rewind(service, rows.clone(), at, revision).await?;
+        let history = service.backend.reads.history();
+        let addresses = number(range.first)..=number(range.last);
+        let then = history
+            .vswitches_at(at, rows.clone(), revision, addresses)
+            .await?;
         answer.left_out = shrunk_subnet_warnings(&then, &rows, range);
         rows = then;
     }
@@ -124,52 +124,10 @@ fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
     Ok(AddressRange { first, ..whole })
 }
 
-/// Returns the vSwitches as they were at the time `wall_ms`. Starts from the current ones in
-/// `rows`, and undoes all later changes that the history records.
-pub(super) async fn rewind(
-    service: &AdminService,
-    mut rows: Rows,
-    wall_ms: u64,
-    revision: Revision,
-) -> Result<Rows, Failure> {
-    let mut query = Query {
-        subject: Subject::VSwitches,
-        from_wall_ms: Some(wall_ms.saturating_add(1)),
-        until_wall_ms: None,
-        after: Revision(0),
-        limit: Query::LIMIT_MAX,
-        newest_first: true,
-    };
-    loop {
-        let page = service
-            .backend
-            .reads
-            .history()
-            .list(query.clone(), revision)
-            .await?;
-        for change in page
-            .groups
-            .iter()
-            .flat_map(|group| group.changes.iter().rev())
-        {
-            if let Change::VSwitch { id, before, .. } = change {
-                match before {
-                    Some(row) => rows.insert(*id, Arc::clone(row)),
-                    None => rows.remove(id),
-                };
-            }
-        }
-        match page.groups.last().filter(|_| page.more) {
-            Some(oldest) => query.after = oldest.revision,
-            None => return Ok(rows),
-        }
-    }
-}
-
 /// Returns a warning for each subnet in the range that has been deleted or shrunk since the
 /// requested time. The ledger no longer records which of its addresses were in use, so the list may
 /// be incomplete.
-fn shrunk_subnet_warnings(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
+fn shrunk_subnet_warnings(then: &VSwitches, now: &VSwitches, range: AddressRange) -> Vec<String> {
     let mut sentences = Vec::new();
     for row in then.values() {
         for subnet in row.subnets() {
@@ -193,7 +151,12 @@ fn shrunk_subnet_warnings(then: &Rows, now: &Rows, range: AddressRange) -> Vec<S
 ///
 /// If `is_past` is true, the query is about an earlier time. Addresses that are free now are then
 /// included too, because they may have been in use.
-fn entries(rows: &Rows, phases: &Phases, range: AddressRange, is_past: bool) -> Vec<AddressRange> {
+fn entries(
+    rows: &VSwitches,
+    phases: &Phases,
+    range: AddressRange,
+    is_past: bool,
+) -> Vec<AddressRange> {
     let mut excluded = Vec::new();
     for row in rows.values() {
         let mut reserved: Vec<_> = row

@@ -116,21 +116,26 @@ async fn read_page(
     let revision = service.read_ledger(true, Ledger::revision).await?;
     query.corrections = reader.corrections(revision).await?;
     let query = Arc::new(query);
+    let mut reported = Vec::new();
+    if request.with_nodes {
+        let is_asked = |address| query.addresses.period_of(address).is_some();
+        reported = service.backend.reads.facts().find_node_addresses(is_asked);
+    }
     let read = {
         let query = Arc::clone(&query);
-        move |ledger: &Ledger| Present::from_ledger(ledger, &query, cursor)
+        move |ledger: &Ledger| {
+            let mut present = Present::from_ledger(ledger, &query, cursor)?;
+            present.add_reported_addresses(ledger, &reported);
+            Ok::<_, Failure>(present)
+        }
     };
-    let mut present = if query.is_small() {
+    let present = if query.is_small() {
         service.read_ledger(request.stale, read).await??
     } else {
         let _turn = service.scan_lock.lock().await;
         let ledger = service.read_ledger(request.stale, Ledger::clone).await?;
-        blocking(move || Ok(read(&ledger)?)).await?
+        blocking(move || read(&ledger)).await?
     };
-    if request.with_nodes {
-        let reported = service.backend.reads.facts();
-        present.add_reported_addresses(|node| reported.node_addresses(node));
-    }
     let page = reader.holdings(Arc::clone(&query), present).await?;
     let kept_since_wall_ms = reader.kept_since().await?.unwrap_or(0);
     let names = names(service, &page.holdings).await?;

@@ -42,6 +42,7 @@ mod names;
 mod node;
 mod notes;
 mod other_network;
+mod paging;
 mod planning;
 mod pod_networking;
 mod pool;
@@ -213,7 +214,7 @@ impl AdminService {
 macro_rules! answered {
     ($self:ident, $request:ident, $function:path) => {{
         let (caller, request) = berthd_api::grpc::split_request($request)?;
-        let answer = $function($self, &caller, request).await?;
+        let answer = berthd_replica::costs::count($function($self, &caller, request)).await?;
         Ok(Response::new(answer))
     }};
 }
@@ -241,7 +242,7 @@ impl Admin for AdminService {
         &self,
         request: Request<ListVSwitchesRequest>,
     ) -> Answered<ListVSwitchesResponse> {
-        answered!(self, request, vswitch::list)
+        answered!(self, request, paging::list_vswitches)
     }
 
     async fn set_bgp_peer(&self, request: Request<SetBgpPeerRequest>) -> Answered<BgpPeer> {
@@ -270,7 +271,7 @@ impl Admin for AdminService {
         answered!(self, request, node::get)
     }
     async fn list_nodes(&self, request: Request<ListNodesRequest>) -> Answered<ListNodesResponse> {
-        answered!(self, request, node::list)
+        answered!(self, request, paging::list_nodes)
     }
 
     async fn set_node_pool(&self, request: Request<SetNodePoolRequest>) -> Answered<NodePool> {
@@ -292,10 +293,10 @@ impl Admin for AdminService {
         answered!(self, request, pool::list)
     }
     async fn list_enis(&self, request: Request<ListEnisRequest>) -> Answered<ListEnisResponse> {
-        answered!(self, request, eni::list)
+        answered!(self, request, paging::list_enis)
     }
     async fn list_jobs(&self, request: Request<ListJobsRequest>) -> Answered<ListJobsResponse> {
-        answered!(self, request, job::list)
+        answered!(self, request, paging::list_jobs)
     }
 
     async fn cloud_status(
@@ -340,7 +341,7 @@ impl Admin for AdminService {
         &self,
         request: Request<ListSessionsRequest>,
     ) -> Answered<ListSessionsResponse> {
-        answered!(self, request, session::list)
+        answered!(self, request, paging::list_sessions)
     }
     async fn get_claim(&self, request: Request<GetClaimRequest>) -> Answered<Claim> {
         answered!(self, request, claim::get)
@@ -349,14 +350,14 @@ impl Admin for AdminService {
         &self,
         request: Request<ListClaimsRequest>,
     ) -> Answered<ListClaimsResponse> {
-        answered!(self, request, claim::list)
+        answered!(self, request, paging::list_claims)
     }
 
     async fn list_allocations(
         &self,
         request: Request<ListAllocationsRequest>,
     ) -> Answered<ListAllocationsResponse> {
-        answered!(self, request, allocation::list)
+        answered!(self, request, paging::list_allocations)
     }
     async fn release_allocations(
         &self,
@@ -375,7 +376,7 @@ impl Admin for AdminService {
         &self,
         request: Request<ListHistoryRequest>,
     ) -> Answered<ListHistoryResponse> {
-        answered!(self, request, history::list)
+        answered!(self, request, paging::list_history)
     }
     async fn who_has(&self, request: Request<WhoHasRequest>) -> Answered<WhoHasResponse> {
         answered!(self, request, who_has::answer)
@@ -385,7 +386,7 @@ impl Admin for AdminService {
         &self,
         request: Request<WatchHistoryRequest>,
     ) -> Answered<Self::WatchHistoryStream> {
-        answered!(self, request, history::watch)
+        answered!(self, request, paging::watch_history)
     }
 
     async fn cluster_status(
@@ -491,7 +492,7 @@ impl Identities for AdminService {
         &self,
         request: Request<ListIdentitiesRequest>,
     ) -> Answered<ListIdentitiesResponse> {
-        answered!(self, request, identity::list)
+        answered!(self, request, paging::list_identities)
     }
 }
 
@@ -592,7 +593,7 @@ impl Usage for AdminService {
         &self,
         request: Request<ListHoldingsRequest>,
     ) -> Answered<ListHoldingsResponse> {
-        answered!(self, request, holdings::list)
+        answered!(self, request, paging::list_holdings)
     }
     async fn list_refused_pods(
         &self,

@@ -89,7 +89,7 @@ fn holding(cluster: &ClusterName, shown: &PodIp) -> v1::Holding {
         pod: name.to_string(),
         pod_uid: shown.fact.uid.clone(),
         workload: workload.to_owned(),
-        node: shown.fact.node.clone(),
+        node: shown.fact.node.to_string(),
         ..Default::default()
     }
 }

@@ -186,7 +186,8 @@ impl AllocatorService {
             || request.named.cluster.is_none()
             || !omitted::is_ordered(&request.boot, request.invoked_at_ms)
         {
-            Box::pin(omitted::complete_del(&self.backend, &mut request)).await?;
+            let completed = omitted::complete_del(&self.backend, &mut request);
+            Box::pin(berthd_replica::costs::count(completed)).await?;
         }
         let span = Span::current();
         if !span.is_disabled() {

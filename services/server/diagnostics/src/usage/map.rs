@@ -13,7 +13,7 @@ use berth_proto::v1;
 use berth_store::history::{HistoryReader, Scan, Term};
 use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
-use berthd_replica::history::{Query, Reader, Subject, address_keys, blocking, unreadable};
+use berthd_replica::history::{Reader, address_keys, blocking, unreadable};
 use ipnet::IpNet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -88,6 +88,7 @@ impl Map {
     ) -> Result<Self, Failure> {
         history.wait_for_whole_history(self.revision).await?;
         check_moment(wall_ms, self.earliest_wall_ms(history).await?)?;
+        let revision = self.revision;
         let reader = history.clone();
         let store = history.store.clone();
         let deadline = Instant::now() + LOOKUP_TIME;
@@ -113,7 +114,9 @@ impl Map {
             Ok(self)
         })
         .await?;
-        map.row = map.earlier_row(history).await?.unwrap_or(map.row);
+        let rows = [(map.row.id, Arc::clone(&map.row))].into();
+        let rows = history.vswitches_at(wall_ms, rows, revision, 0..=u128::MAX);
+        map.row = rows.await?.remove(&map.row.id).unwrap_or(map.row);
         Ok(map)
     }
 
@@ -177,27 +180,6 @@ impl Map {
         }
         self.revision = Revision(revision);
         Ok(true)
-    }
-
-    /// Returns the vSwitch's row as it was at the map's revision, or `None` if it has not changed
-    /// since.
-    async fn earlier_row(&self, history: &Reader) -> Result<Option<Arc<VSwitch>>, Failure> {
-        let next = Query {
-            subject: Subject::VSwitch(self.row.name.clone()),
-            from_wall_ms: None,
-            until_wall_ms: None,
-            after: self.revision,
-            limit: 1,
-            newest_first: false,
-        };
-        let groups = history.list(next, self.revision).await?.groups;
-        Ok(groups
-            .into_iter()
-            .flat_map(|group| group.changes)
-            .find_map(|change| match change {
-                Change::VSwitch { id, before, .. } if id == self.row.id => before,
-                _ => None,
-            }))
     }
 
     /// Returns the earliest time for which this vSwitch has a map, by looking up the revision that

@@ -5,10 +5,9 @@ use super::Workloads;
 use crate::finding::{Finding, Subject};
 use berth_conventions::reason::Reason;
 use berth_domain::capacity::near::edit_distance;
-use berth_domain::pod_networking::Labels;
 use berth_domain::row::{Claim, ClaimTemplate};
 use berth_domain::workload::{is_same, split};
-use berth_proto::v1::WorkloadFact;
+use berthd_facts::Workload;
 
 /// The largest edit distance at which a workload's name is suggested as the correction of a typo.
 const TYPOS_MAX: usize = 2;
@@ -27,12 +26,8 @@ impl Workloads<'_> {
         let known = self.facts.workloads(&name.cluster, |candidate| {
             candidate.namespace == name.namespace.as_str()
         });
-        let would_match = |candidate: &WorkloadFact| {
-            row.selection().selects(
-                &[&candidate.name],
-                &Labels::from_iter(candidate.pod_labels.clone()),
-            )
-        };
+        let would_match =
+            |candidate: &Workload| row.selection().selects(&[&candidate.name], candidate);
         if known.iter().any(would_match) {
             return None;
         }
@@ -98,11 +93,7 @@ impl Workloads<'_> {
 
     /// Returns the workload that the template's author probably meant. That is the workload with
     /// the most similar name in the same namespace, skipping any that a template already names.
-    fn meant_workload<'a>(
-        &'a self,
-        row: &ClaimTemplate,
-        known: &'a [WorkloadFact],
-    ) -> Option<&'a str> {
+    fn meant_workload<'a>(&'a self, row: &ClaimTemplate, known: &'a [Workload]) -> Option<&'a str> {
         let (kind, typed) = split(row.workload.as_str());
         let has_template = |workload: &str| {
             self.ledger.claim_templates().any(|other| {

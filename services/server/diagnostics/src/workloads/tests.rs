@@ -5,7 +5,7 @@ use berth_domain::command::{
 use berth_domain::id::*;
 use berth_domain::row::{LabelSelector, Overflow, Policy};
 use berth_domain::version::V9;
-use berth_proto::v1::{self, facts_report::Report};
+use berth_proto::v1::{self, WorkloadFact, facts_report::Report};
 use berthd_facts::{OPERATOR_EPOCH_MIN, Session};
 use berthd_replica::samples::{self, add_pod, create_vswitch, ip, proposal, register_node};
 
@@ -279,7 +279,7 @@ fn a_mistaken_template_is_found() {
 #[test]
 fn a_misplaced_annotation_gets_its_patch() {
     let cluster = ClusterName::new("one").expect("a name");
-    let annotated = |name: &str| WorkloadFact {
+    let annotated = |name: &str| Workload {
         name: "StatefulSet/db".into(),
         misplaced_annotations: [(name.into(), "it's".into())].into(),
         ..Default::default()

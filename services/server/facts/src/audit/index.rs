@@ -1,20 +1,27 @@
 //! Indexes all reports of addresses in use by address, and tracks which addresses the next audit
 //! round must compare with the ledger.
 
-use super::reports::{Kind, PodKey, PodReport, Sighting};
+mod pod;
+
+pub(super) use pod::Pod;
+
+use super::reports::{Kind, PodKey, Sighting};
+use crate::PodFact;
 use berth_domain::id::{ClaimName, NodeName};
 use berth_domain::row::VSwitch;
+use pod::ByKey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Every address is compared with the ledger at least once in this many audit rounds. There is one
-/// round per second. If the ledger has released an address that is still in use, the audit
-/// therefore notices long before the address may be reused.
+/// Every unsettled address is compared with the ledger at least once in this many audit rounds.
+/// There is one round per second. If the audit misses a ledger revision, all addresses become
+/// unsettled. So it still finds a released address that is in use, long before the address may be
+/// reused.
 const SWEEP_ROUNDS: usize = 10;
-/// Each audit round checks a slice of all known addresses, in rotation. This is the minimum size of
-/// that slice. In a cluster with fewer addresses, all are checked in every round.
+/// Each audit round checks a slice of the unsettled addresses, in rotation. This is the minimum
+/// size of that slice. If there are fewer such addresses, all are checked in every round.
 const SWEEP_MIN: usize = 2_000;
 /// The most reported addresses that are stored per node. An incomplete report adds to the previous
 /// one, so the list could otherwise grow without limit. The limit is higher than what an agent can
@@ -26,8 +33,11 @@ const NODE_SIGHTINGS_MAX: usize = 8_192;
 pub(super) struct Index {
     uses: BTreeMap<IpAddr, Vec<Use>>,
     scans: Scans,
-    pods: BTreeMap<PodKey, Arc<Pod>>,
+    pods: BTreeSet<ByKey>,
     due: BTreeSet<IpAddr>,
+    /// The addresses that are compared periodically, because their result may change even though
+    /// no change schedules a comparison.
+    unsettled: BTreeSet<IpAddr>,
     swept_to: Option<IpAddr>,
 }
 
@@ -39,12 +49,6 @@ pub(super) struct Scans(BTreeMap<NodeName, Vec<Arc<OnNode>>>);
 pub(super) struct OnNode {
     pub node: NodeName,
     pub sighting: Sighting,
-}
-
-#[derive(Debug)]
-pub(super) struct Pod {
-    pub key: PodKey,
-    pub report: PodReport,
 }
 
 /// The origin of a report that an address is in use: a node's scan, a pod's status, or a pod's
@@ -100,7 +104,7 @@ impl Source {
     pub fn node(&self) -> &NodeName {
         match self {
             Self::Node(on_node) => &on_node.node,
-            Self::Status(pod) | Self::Annotation(pod) => &pod.report.node,
+            Self::Status(pod) | Self::Annotation(pod) => &pod.node,
         }
     }
 
@@ -153,24 +157,6 @@ impl Source {
             }
             _ => self.pod().map(|pod| &pod.key) == other.pod().map(|pod| &pod.key),
         }
-    }
-}
-
-impl Pod {
-    /// Returns each address that Kubernetes shows for the pod, with the origin of that report. The
-    /// status entries come last, so that they replace annotation entries for the same address.
-    fn sources(self: &Arc<Self>) -> Vec<(IpAddr, Source)> {
-        let annotated = self
-            .report
-            .annotated
-            .iter()
-            .map(|at| (*at, Source::Annotation(Arc::clone(self))));
-        let status = self
-            .report
-            .status
-            .iter()
-            .map(|at| (*at, Source::Status(Arc::clone(self))));
-        annotated.chain(status).collect()
     }
 }
 
@@ -262,12 +248,13 @@ impl Index {
         }
     }
 
-    pub fn set_pod(&mut self, key: PodKey, report: Option<PodReport>) {
-        if self.pods.get(&key).map(|pod| &pod.report) == report.as_ref() {
+    pub fn set_pod(&mut self, key: PodKey, fact: Option<Arc<PodFact>>) {
+        let known = self.pods.get(&key).map(|ByKey(pod)| Arc::as_ptr(&pod.fact));
+        if known == fact.as_ref().map(Arc::as_ptr) {
             return;
         }
-        let before = self.pods.remove(&key).map(|pod| pod.sources());
-        let pod = report.map(|report| Arc::new(Pod { key, report }));
+        let before = self.pods.take(&key).map(|ByKey(pod)| pod.sources());
+        let pod = fact.and_then(|fact| Pod::new(key, fact)).map(Arc::new);
         let after = pod.as_ref().map(Pod::sources).unwrap_or_default();
         for (address, source) in before.unwrap_or_default() {
             if !after
@@ -280,13 +267,14 @@ impl Index {
         after
             .into_iter()
             .for_each(|(address, source)| self.put(address, source));
-        self.pods.extend(pod.map(|pod| (pod.key.clone(), pod)));
+        self.pods.extend(pod.map(ByKey));
     }
 
     pub(crate) fn retain_pods(&mut self, exists: impl Fn(&PodKey) -> bool) {
         let gone: Vec<PodKey> = self
             .pods
-            .keys()
+            .iter()
+            .map(|ByKey(pod)| &pod.key)
             .filter(|key| !exists(key))
             .cloned()
             .collect();
@@ -296,6 +284,28 @@ impl Index {
     /// Schedules `address` to be compared with the ledger in the next round.
     pub(crate) fn schedule_comparison(&mut self, address: IpAddr) {
         self.due.insert(address);
+    }
+
+    /// Schedules a comparison of `address` if a node or Kubernetes has reported it as in use.
+    pub(crate) fn schedule_comparison_if_reported(&mut self, address: IpAddr) {
+        if self.uses.contains_key(&address) {
+            self.schedule_comparison(address);
+        }
+    }
+
+    /// Records whether the periodic sweep may skip `address`. It always skips an address that has
+    /// no reports.
+    pub(crate) fn set_settled(&mut self, address: IpAddr, is_settled: bool) {
+        if is_settled || !self.uses.contains_key(&address) {
+            self.unsettled.remove(&address);
+        } else {
+            self.unsettled.insert(address);
+        }
+    }
+
+    /// Makes the periodic sweep compare every address at least once more.
+    pub(crate) fn unsettle_all(&mut self) {
+        self.unsettled = self.uses.keys().copied().collect();
     }
 
     pub(crate) fn schedule_vswitch_comparison(&mut self, vswitch: &VSwitch) {
@@ -308,12 +318,12 @@ impl Index {
     }
 
     /// Returns the addresses to compare in this round: those that were marked, plus the next slice
-    /// of the periodic sweep over all addresses.
+    /// of the periodic sweep over the unsettled addresses.
     pub fn take_due(&mut self) -> Vec<IpAddr> {
         let count = (self.uses.len() / SWEEP_ROUNDS + 1).max(SWEEP_MIN);
         let from = self.swept_to.map_or(Bound::Unbounded, Bound::Excluded);
-        let part = self.uses.range((from, Bound::Unbounded)).take(count);
-        let mut due: Vec<IpAddr> = part.map(|(address, _)| *address).collect();
+        let part = self.unsettled.range((from, Bound::Unbounded)).take(count);
+        let mut due: Vec<IpAddr> = part.copied().collect();
         self.swept_to = due.last().copied().filter(|_| due.len() == count);
         due.extend(std::mem::take(&mut self.due));
         due.sort();
@@ -322,11 +332,7 @@ impl Index {
     }
 
     fn put(&mut self, address: IpAddr, source: Source) {
-        // Nearly every address has two reports: one from its node and one from Kubernetes.
-        let uses = self
-            .uses
-            .entry(address)
-            .or_insert_with(|| Vec::with_capacity(2));
+        let uses = self.uses.entry(address).or_default();
         let was_recorded = matches!(source.kind(), Some(Kind::Assigned | Kind::Released));
         // If the node itself has the address, match the reports by node name, not by network
         // namespace ID. The ID under which the host's namespace is reported differs for each pod's
@@ -341,13 +347,17 @@ impl Index {
                 known.source = source;
                 known.was_recorded |= was_recorded;
             }
-            None => uses.push(Use {
-                source,
-                was_recorded,
-                differs_since_ms: None,
-                is_last_holder: None,
-                credibility: Credibility::Believed,
-            }),
+            None => {
+                // Nearly every address has only one or two reports, so reserve no spare capacity.
+                uses.reserve_exact(1);
+                uses.push(Use {
+                    source,
+                    was_recorded,
+                    differs_since_ms: None,
+                    is_last_holder: None,
+                    credibility: Credibility::Believed,
+                });
+            }
         }
         self.schedule_comparison(address);
     }

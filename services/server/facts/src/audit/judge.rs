@@ -35,6 +35,9 @@ pub(super) struct AddressComparison {
     /// True if a mismatch is too recent to decide on, so the address must be compared again in the
     /// next round.
     pub is_undecided: bool,
+    /// True if the result can only change when the address's reports, allocation or vSwitch change,
+    /// or when its node is renamed.
+    pub is_settled: bool,
 }
 
 struct Case<'a> {
@@ -60,7 +63,10 @@ pub(super) fn compare_address(
             .vswitch_containing(address)
             .is_none_or(|row| row.excludes(address))
     {
-        return AddressComparison::default();
+        return AddressComparison {
+            is_settled: true,
+            ..AddressComparison::default()
+        };
     }
     if ledger.is_recovering() {
         // During a disaster recovery, the ledger lacks some pods, because their nodes have not
@@ -97,7 +103,15 @@ pub(super) fn compare_address(
         uses[at].credibility = case.credibility_of(&uses[at], uses);
     }
     if uses.iter().all(|usage| usage.differs_since_ms.is_none()) {
-        return AddressComparison::default();
+        // The address is settled only if every report comes from the allocation's node. A report
+        // from another node may agree only temporarily, for example while a virtual machine
+        // migrates.
+        let is_on_holders_node =
+            |usage: &Use| holder.is_some_and(|row| case.is_node(row.node, usage.source.node()));
+        return AddressComparison {
+            is_settled: uses.iter().all(is_on_holders_node),
+            ..AddressComparison::default()
+        };
     }
     case.evaluate_mismatches(uses)
 }
@@ -107,7 +121,7 @@ impl Case<'_> {
         match &usage.source {
             Source::Node(seen) => self.sandbox_agrees(&seen.node, &seen.sighting, all),
             Source::Status(pod) | Source::Annotation(pod) => {
-                self.is_holder(pod) || usage.was_recorded && pod.report.is_terminating
+                self.is_holder(pod) || usage.was_recorded && pod.fact.is_terminating
             }
         }
     }
@@ -119,7 +133,7 @@ impl Case<'_> {
     fn is_holder(&self, pod: &Pod) -> bool {
         self.holder.is_some_and(|row| {
             if row.pod.name.as_str().is_empty() {
-                self.is_node(row.node, &pod.report.node)
+                self.is_node(row.node, &pod.node)
             } else {
                 row.pod.name == pod.key.name
                     && row.pod.namespace == pod.key.namespace
@@ -223,7 +237,7 @@ impl Case<'_> {
             let is_leaving = usage
                 .source
                 .pod()
-                .is_some_and(|pod| pod.report.is_terminating);
+                .is_some_and(|pod| pod.fact.is_terminating);
             state == Some(AddressState::Foreign)
                 || !may_be_late
                 || self.is_repeated(usage) && !is_leaving
@@ -245,6 +259,7 @@ impl Case<'_> {
             users,
             findings: self.findings(&lasting.collect::<Vec<_>>(), uses),
             is_undecided: state != Some(AddressState::Foreign) && uses.iter().any(is_young),
+            is_settled: false,
         }
     }
 
@@ -281,7 +296,7 @@ impl Case<'_> {
             .filter(|claim| claim.name.namespace == pod.key.namespace);
         // While a virtual machine migrates, both of its pods show its address, so that is not a
         // duplicate.
-        if pod.report.is_terminating
+        if pod.fact.is_terminating
             || claim.is_some_and(|claim| claim.name.has_owner() || claim.migration.is_some())
         {
             return false;
@@ -291,7 +306,7 @@ impl Case<'_> {
         // leave it to the agent to report whether the old pod still uses the address.
         let has_no_agent = self
             .ledger
-            .node_named(&pod.report.node)
+            .node_named(&pod.node)
             .is_some_and(|row| self.ledger.last_session(row.id).is_none());
         has_no_agent || !usage.was_recorded && claim.is_none()
     }

@@ -1,6 +1,6 @@
 //! The reports of addresses in use that nodes and Kubernetes send to the audit.
 
-use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
+use berth_domain::id::{ClusterName, Namespace, PodName};
 use std::net::IpAddr;
 
 /// An address that a node has found in use, either in a sandbox or on the node itself.
@@ -45,25 +45,6 @@ pub struct PodKey {
     pub cluster: ClusterName,
     pub namespace: Namespace,
     pub name: PodName,
-}
-
-/// The addresses that Kubernetes shows for a pod. There is no report for a pod that has finished or
-/// that uses the host network.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodReport {
-    /// The node on which the pod runs.
-    pub node: NodeName,
-    /// The addresses in the pod's `status.podIPs`, which the kubelet writes.
-    pub status: Vec<IpAddr>,
-    /// The addresses in the pod's Multus network-status annotation. The pod's author can forge this
-    /// annotation.
-    pub annotated: Vec<IpAddr>,
-    /// True if the pod is terminating. Such a pod may still show addresses that it has already
-    /// released.
-    pub is_terminating: bool,
-    /// True if the pod runs in gVisor or a virtual machine, where a scan of the node cannot find
-    /// its addresses.
-    pub has_own_kernel: bool,
 }
 
 /// Returns true if the text in `PodFact.unconfined` indicates that the pod has its own network

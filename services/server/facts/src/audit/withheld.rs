@@ -359,7 +359,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    pub fn into_outcome(self) -> RoundOutcome {
+    pub fn into_outcome(self, compared: usize) -> RoundOutcome {
         let mut commands = Vec::new();
         for (&vswitch, addresses) in &self.withhold {
             commands.extend(addresses.chunks(ADDRESSES_MAX).map(|part| {
@@ -391,6 +391,7 @@ impl<'a> Round<'a> {
         RoundOutcome {
             commands,
             lent: self.lent,
+            compared,
         }
     }
 }

@@ -1,57 +1,29 @@
-//! Forwards the pod addresses reported by Kubernetes to the audit. Only the changes that the audit
-//! has not consumed yet are stored.
+//! Passes the pods' rows to the audit, which compares their addresses with the ledger.
 
-use super::{Facts, OPERATOR_EPOCH_MIN};
-use crate::audit::{Audit, PodKey, PodReport, ReporterStatus, has_own_kernel};
-use berth_domain::address::parse;
-use berth_domain::id::{Namespace, NodeName, PodName};
-use berth_proto::v1;
+use super::{Facts, OPERATOR_EPOCH_MIN, PodFact};
+use crate::audit::{Audit, PodKey, ReporterStatus};
+use berth_domain::id::{Namespace, PodName};
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
-/// The maximum number of addresses read from a pod's status or annotation. It allows 16 interfaces
-/// with an IPv4 and an IPv6 address each.
-const POD_ADDRESSES_MAX: usize = 32;
-
+/// Tracks which pods of one list the audit has not read yet.
 #[derive(Default)]
 pub(super) struct Addresses {
-    /// The pods whose addresses have changed since the audit last read them. The value is `None` if
-    /// the pod no longer has addresses.
-    changes: HashMap<(Namespace, PodName), Option<PodReport>>,
-    /// True once the audit has read `changes` for the first time. Until then, `changes` contains
-    /// all pods.
+    /// The pods that have changed since the audit last read the list. The value is `None` if the
+    /// pod is gone.
+    changes: HashMap<(Namespace, PodName), Option<Arc<PodFact>>>,
+    /// True once the audit has read the whole list. Changes are only recorded from then on.
     was_read_by_audit: bool,
-    is_unreported: bool,
+    /// True if a pod was reported without the field for its addresses, as old operators do.
+    pub is_unreported: bool,
 }
 
 impl Addresses {
-    pub(super) fn record_pod(&mut self, key: (Namespace, PodName), pod: &v1::PodFact) {
-        self.is_unreported |= !pod.gone && pod.addresses.is_none();
-        match report(pod) {
-            None if !self.was_read_by_audit => self.changes.remove(&key),
-            report => self.changes.insert(key, report),
-        };
+    pub(super) fn record_pod(&mut self, key: &(Namespace, PodName), fact: Option<&Arc<PodFact>>) {
+        if self.was_read_by_audit {
+            self.changes.insert(key.clone(), fact.cloned());
+        }
     }
-}
-
-fn report(pod: &v1::PodFact) -> Option<PodReport> {
-    let addresses = pod
-        .addresses
-        .as_ref()
-        .filter(|_| !pod.gone && !pod.no_address)?;
-    let parsed = |texts: &[String]| {
-        texts
-            .iter()
-            .take(POD_ADDRESSES_MAX)
-            .filter_map(|text| parse::address(text).ok())
-            .collect()
-    };
-    Some(PodReport {
-        node: NodeName::parse_lenient(&pod.node).ok()?,
-        status: parsed(&addresses.status),
-        annotated: parsed(&addresses.annotated),
-        is_terminating: addresses.is_terminating,
-        has_own_kernel: has_own_kernel(&pod.unconfined),
-    })
 }
 
 impl Facts {
@@ -93,29 +65,31 @@ impl Facts {
                 },
             );
             let is_whole = !std::mem::replace(&mut list.addresses.was_read_by_audit, true);
+            let whole = is_whole.then(|| list.pods.clone());
             let changes = std::mem::take(&mut list.addresses.changes);
             // If the operator is too old to report pod addresses, do not pass its list to the
             // audit. The audit would conclude that no addresses are in use, and free those that a
             // newer operator had reported.
-            lists.extend((!lacks_addresses).then(|| (name.clone(), is_whole, changes)));
+            lists.extend((!lacks_addresses).then(|| (name.clone(), whole, changes)));
         }
         audit.report_services(services);
         audit.report_sources(sources);
-        for (cluster, is_whole, changes) in lists {
-            if is_whole {
+        for (cluster, whole, changes) in lists {
+            let audit_key = |(namespace, name)| PodKey {
+                cluster: cluster.clone(),
+                namespace,
+                name,
+            };
+            if let Some(pods) = whole {
                 audit.retain_pods(&cluster, |key| {
-                    changes.contains_key(&(key.namespace.clone(), key.name.clone()))
+                    pods.contains_key(&(key.namespace.clone(), key.name.clone()))
                 });
+                for (key, fact) in pods.iter() {
+                    audit.report_pod(audit_key(key.clone()), Some(Arc::clone(fact)));
+                }
             }
-            for ((namespace, name), report) in changes {
-                audit.report_pod(
-                    PodKey {
-                        cluster: cluster.clone(),
-                        namespace,
-                        name,
-                    },
-                    report,
-                );
+            for (key, fact) in changes {
+                audit.report_pod(audit_key(key), fact);
             }
         }
     }

@@ -5,6 +5,7 @@ use super::list::FACTS_MAX;
 use super::{Facts, NamedPod, PodFact};
 use crate::annotations::{CLAIM_ANNOTATION, VSWITCH_ANNOTATION};
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName, Namespace};
+use berth_domain::pod_networking::Labelled;
 use berth_domain::row::{Claim, LabelSelector};
 use berth_domain::workload::{Selection, split};
 use berth_proto::v1::{DeclaredFact, DeclaredState, WorkloadFact};
@@ -138,19 +139,19 @@ impl Declared {
             }
             (CLAIM, Some(ClaimIdentity::Egress(_))) => {
                 let mut selector = self.pods.iter();
-                !is_reported || selector.all(|own| own.mismatch(&pod.fact.labels).is_none())
+                !is_reported || selector.all(|own| own.mismatch(&*pod.fact).is_none())
             }
             (TEMPLATE, _) if is_reported => pod.fact.is_selected_by(selection),
             (TEMPLATE, _) => selection.may_select(&pod.name),
             (RULE, _) if self.pods.is_some() || self.namespaces.is_some() => {
-                let fits = |selector: &Option<LabelSelector>, labels| {
+                let fits = |selector: &Option<LabelSelector>, labels: &dyn Labelled| {
                     selector
                         .iter()
                         .all(|selector| selector.mismatch(labels).is_none())
                 };
                 !is_reported
-                    || fits(&self.pods, &pod.fact.labels)
-                        && fits(&self.namespaces, &pod.namespace_labels)
+                    || fits(&self.pods, &*pod.fact)
+                        && fits(&self.namespaces, &*pod.namespace_labels)
             }
             (VSWITCH, _) => has_annotation_value(&pod.fact, VSWITCH_ANNOTATION, &self.name),
             _ => false,

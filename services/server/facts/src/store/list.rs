@@ -3,13 +3,13 @@
 
 use super::addresses::Addresses;
 use super::declared;
+use super::interner::Interners;
 use super::network::FailedSandbox;
 use super::pod_ips::PodIps;
 use super::sharded::ShardedMap;
 use super::vms::{self, Vms};
+use super::workloads::Workload;
 use super::{Lookup, OPERATOR_EPOCH_MIN, PodFact, invalid};
-use crate::annotations;
-use berth_conventions::annotations::TERWAY_ADDRESSES;
 use berth_conventions::nodes::UNSUPPORTED;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
@@ -24,6 +24,9 @@ use std::sync::Arc;
 /// 150,000 pods, so exceeding this limit indicates a faulty reporter.
 pub(super) const FACTS_MAX: usize = 500_000;
 
+/// The pods of one Kubernetes cluster, by namespace and name.
+pub(super) type Pods = ShardedMap<(Namespace, PodName), Arc<PodFact>>;
+
 /// One Kubernetes cluster's objects, built from a reporter's full list and the changes that it has
 /// sent since.
 #[derive(Default)]
@@ -33,7 +36,13 @@ pub(super) struct List {
     pub(super) source: String,
     pub(super) version: u64,
     pub(super) last_report_ms: u64,
-    pub(super) pods: ShardedMap<(Namespace, PodName), Arc<PodFact>>,
+    pub(super) pods: Pods,
+    /// While this list is being received, the pods of the list that it will replace. The rows of
+    /// unchanged pods are reused, so that a new list does not double the memory use.
+    pub(super) previous_pods: Pods,
+    /// The nodes whose Node or pods have changed since [`super::Facts::take_changed_nodes`] was
+    /// last called. `None` means that any node may have changed.
+    pub(super) changed_nodes: Option<HashSet<String>>,
     pub(super) addresses: Addresses,
     pub(super) pod_ips: PodIps,
     /// Maps each node to the pods that are scheduled to it and need an address.
@@ -49,7 +58,7 @@ pub(super) struct List {
     /// included, because their sandboxes may still be running.
     pub(super) ended_pods: HashSet<String>,
     pub(super) namespaces: ShardedMap<String, v1::NamespaceFact>,
-    pub(super) workloads: ShardedMap<(String, String), v1::WorkloadFact>,
+    pub(super) workloads: ShardedMap<(String, String), Arc<Workload>>,
     /// Maps each Job to its pods. A Job may be reported after its pods, which must then be updated.
     pub(super) job_pods: HashMap<(String, String), HashSet<(Namespace, PodName)>>,
     pub(super) vms: Vms,
@@ -85,7 +94,7 @@ impl NamedPod {
     /// Returns the properties of the pod that a PodNetworking rule matches against.
     pub fn subject(&self) -> Subject<'_> {
         Subject {
-            labels: &self.fact.labels,
+            labels: &*self.fact,
             namespace: &self.namespace_labels,
             owner: &self.fact.owner,
         }
@@ -112,6 +121,7 @@ impl List {
     /// Called when this list replaces the previous one (`before`). Carries over information that a
     /// fresh list lacks, such as which nodes were deleted and which pods have finished.
     pub(super) fn inherit_from(&mut self, before: Self) {
+        self.previous_pods = Pods::default();
         let gone = before
             .gone_nodes
             .into_iter()
@@ -139,14 +149,19 @@ impl List {
         namespace_labels(&self.namespaces, namespace)
     }
 
-    pub(super) fn apply_report(&mut self, report: Report) -> Result<(), Failure> {
+    pub(super) fn apply_report(
+        &mut self,
+        report: Report,
+        interners: &mut Interners,
+    ) -> Result<(), Failure> {
         match report {
-            Report::Pod(pod) => self.take_pod(pod),
+            Report::Pod(pod) => self.take_pod(pod, interners),
             Report::Node(node) => {
                 if node.gone {
                     self.nodes_missing_ms = 0;
                 }
                 let name = normalize_node_name(&node.name);
+                self.mark_node_changed(&name);
                 if !node.gone { self.gone_nodes.remove(&name); } else if self.gone_nodes.len() < FACTS_MAX { self.gone_nodes.insert(name.clone()); }
                 put(&mut self.nodes, name, node.gone, node)
             }
@@ -181,12 +196,14 @@ impl List {
             Report::Workload(workload) => {
                 let key = (workload.namespace.clone(), workload.name.clone());
                 if !workload.gone {
-                    self.set_parent(&key, &workload.owner);
+                    self.set_parent(&key, &workload.owner, interners)?;
                 }
                 if self.synced_at_ms > 0 && workload.gone == self.workloads.contains_key(&key) {
                     self.declared.record_workload_change(&key, workload.gone);
                 }
-                put(&mut self.workloads, key, workload.gone, workload)
+                let gone = workload.gone;
+                let row = Workload::from_report(workload, interners);
+                put(&mut self.workloads, key, gone, Arc::new(row))
             }
             Report::NetworkPolicy(policy) => {
                 let key = (policy.namespace.clone(), policy.name.clone());
@@ -210,15 +227,15 @@ impl List {
     /// changed or is gone.
     fn schedule(&mut self, key: &(Namespace, PodName), gone: bool, fact: &PodFact) {
         if let Some(before) = self.pods.get(key)
-            && let Some(pods) = self.scheduled.get_mut(&before.node)
+            && let Some(pods) = self.scheduled.get_mut(before.node.as_str())
         {
             pods.remove(key);
             if pods.is_empty() {
-                self.scheduled.remove(&before.node);
+                self.scheduled.remove(before.node.as_str());
             }
         }
         if !gone && !fact.no_address && !fact.node.is_empty() {
-            let pods = self.scheduled.entry(fact.node.clone()).or_default();
+            let pods = self.scheduled.entry(fact.node.to_string()).or_default();
             pods.insert(key.clone());
         }
     }
@@ -249,57 +266,50 @@ impl List {
         self.ended_pods.insert(uid.to_owned());
     }
 
-    fn take_pod(&mut self, pod: v1::PodFact) -> Result<(), Failure> {
+    fn take_pod(&mut self, mut pod: v1::PodFact, interners: &mut Interners) -> Result<(), Failure> {
         let namespace = Namespace::new(&pod.namespace)
             .map_err(|error| invalid("pod.namespace", error.to_string()))?;
         let name =
             PodName::new(&pod.name).map_err(|error| invalid("pod.name", error.to_string()))?;
-        self.addresses
-            .record_pod((namespace.clone(), name.clone()), &pod);
-        let mut requests = Vec::from_iter(pod.requests);
-        requests.sort();
-        let shown = pod.addresses.unwrap_or_default();
-        let mut fact = PodFact {
-            is_from_terway: pod.annotations.contains_key(TERWAY_ADDRESSES),
-            addresses: shown
-                .status
-                .iter()
-                .filter_map(|text| text.parse().ok())
-                .collect(),
-            is_terminating: shown.is_terminating,
-            grace_ends_wall_ms: shown.grace_ends_wall_ms,
-            created_wall_ms: shown.created_wall_ms,
-            uid: pod.uid,
-            node: normalize_node_name(&pod.node),
-            labels: Arc::new(pod.labels.into_iter().collect()),
-            annotations: annotations::normalize(pod.annotations),
-            owner: pod.owner,
-            owner_group: pod.owner_group,
-            parent: String::new(),
-            no_address: pod.no_address,
-            host_network: pod.host_network,
-            ports: pod.ports,
-            unconfined: pod.unconfined,
-            ipam_claims: pod.ipam_claims.into_iter().collect(),
-            requests,
-            has_address: !shown.status.is_empty(),
-        };
         let key = (namespace, name);
-        if pod.gone {
-            self.record_pod_deletion(&key, &fact.uid);
+        let gone = pod.gone;
+        self.addresses.is_unreported |= !gone && pod.addresses.is_none();
+        if gone {
+            self.record_pod_deletion(&key, &pod.uid);
         }
-        self.resolve_parent(&key, pod.gone, &mut fact);
-        if self.synced_at_ms > 0
-            && fact.owner.is_empty()
-            && pod.gone == self.pods.contains_key(&key)
-        {
-            let bare = (pod.namespace, format!("Pod/{}", pod.name));
-            self.declared.record_workload_change(&bare, pod.gone);
+        if self.synced_at_ms > 0 && pod.owner.is_empty() && gone == self.pods.contains_key(&key) {
+            let bare = (pod.namespace.clone(), format!("Pod/{}", pod.name));
+            self.declared.record_workload_change(&bare, gone);
         }
-        self.schedule(&key, pod.gone, &fact);
-        let fact = Arc::new(fact);
-        self.index_pod_ips(&key, (!pod.gone).then_some(&fact));
-        put(&mut self.pods, key, pod.gone, fact)
+        let labels = interners.intern_labels(std::mem::take(&mut pod.labels));
+        let parent = self.resolve_parent(&key, &pod, &labels);
+        let fact = PodFact::from_report(pod, labels, parent, interners);
+        // Reuse the stored name, and also the stored row if the pod has not changed.
+        let stored = self.pods.get_key_value(&key);
+        let stored = stored.or_else(|| self.previous_pods.get_key_value(&key));
+        let unchanged = stored.map(|(_, row)| row).filter(|row| ***row == fact);
+        let fact = unchanged.map_or_else(|| Arc::new(fact), Arc::clone);
+        let key = stored.map_or(key, |(stored_key, _)| stored_key.clone());
+        self.store_pod(key, gone, fact)
+    }
+
+    /// Stores a pod's row, or removes it if `gone` is true. Updates every index of the pods.
+    pub(super) fn store_pod(
+        &mut self,
+        key: (Namespace, PodName),
+        gone: bool,
+        fact: Arc<PodFact>,
+    ) -> Result<(), Failure> {
+        if let Some(before) = self.pods.get(&key).cloned() {
+            self.mark_node_changed(&before.node);
+        }
+        self.mark_node_changed(&fact.node);
+        self.index_job_pod(&key, gone, &fact);
+        self.schedule(&key, gone, &fact);
+        let present = (!gone).then_some(&fact);
+        self.index_pod_ips(&key, present);
+        self.addresses.record_pod(&key, present);
+        put(&mut self.pods, key, gone, fact)
     }
 }
 

@@ -4,6 +4,7 @@
 //! - why a pod is still waiting for an address
 //! - why a node is still waiting for a session
 
+use super::pod::PodTemplate;
 use super::{NamedPod, PodFact};
 use berth_conventions::reason::Reason;
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeName, PodIdentity, PodName, PodUid};
@@ -102,7 +103,10 @@ impl Observed {
         };
         let fact = PodFact {
             uid: pod.uid.to_string(),
-            annotations: annotations.iter().map(short).collect(),
+            template: Arc::new(PodTemplate {
+                annotations: annotations.iter().map(short).collect(),
+                ..PodTemplate::default()
+            }),
             ..PodFact::default()
         };
         self.pod_entry(cluster, pod).fact = Arc::new(fact);

@@ -84,6 +84,27 @@ impl Facts {
         addresses.filter_map(|text| text.parse().ok()).collect()
     }
 
+    /// Returns the addresses in all Node objects for which `is_wanted` is true, each with its
+    /// node's name.
+    pub fn find_node_addresses(
+        &self,
+        is_wanted: impl Fn(IpAddr) -> bool,
+    ) -> Vec<(IpAddr, NodeName)> {
+        let now_ms = self.inner.clock.now_ms();
+        let state = self.state();
+        let lists = state
+            .real_clusters()
+            .filter_map(|(_, known)| known.usable(now_ms).ok().flatten());
+        let mut found = Vec::new();
+        for node in lists.flat_map(|list| list.nodes.values()) {
+            let addresses = node.addresses.iter().filter_map(|text| text.parse().ok());
+            for address in addresses.filter(|address| is_wanted(*address)) {
+                found.extend(NodeName::new(&node.name).map(|name| (address, name)));
+            }
+        }
+        found
+    }
+
     /// Returns the cloud instance IDs from the Node objects of all clusters.
     pub fn instances(&self) -> Vec<NodeIdentity> {
         let now_ms = self.inner.clock.now_ms();

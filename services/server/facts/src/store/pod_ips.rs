@@ -26,12 +26,20 @@ pub struct PodIp {
     pub until_wall_ms: u64,
 }
 
+/// A pod whose status shows an address. This is a [`PodIp`] without the fields that the index does
+/// not need to store.
+#[derive(Clone)]
+struct ShowingPod {
+    pod: PodKey,
+    fact: Arc<PodFact>,
+}
+
 #[derive(Default)]
 pub(super) struct PodIps {
     /// Maps each address to the pods whose status shows it. There can be several, because a pod's
     /// status may still show an address after its sandbox has ended. The last pod in each list is
     /// treated as the owner.
-    shown: HashMap<IpAddr, Vec<PodIp>>,
+    shown: HashMap<IpAddr, Box<[ShowingPod]>>,
     /// The former owners of addresses, oldest first. They are used to show pod names for recorded
     /// network flows. They are only kept if Berth runs alongside another pod network.
     ended: VecDeque<PodIp>,
@@ -65,8 +73,19 @@ impl PodFact {
     }
 }
 
+impl ShowingPod {
+    fn to_pod_ip(&self, address: IpAddr) -> PodIp {
+        PodIp {
+            address,
+            pod: self.pod.clone(),
+            fact: Arc::clone(&self.fact),
+            until_wall_ms: 0,
+        }
+    }
+}
+
 impl PodIps {
-    fn owner(&self, address: IpAddr) -> Option<&PodIp> {
+    fn owner(&self, address: IpAddr) -> Option<&ShowingPod> {
         self.shown.get(&address)?.last()
     }
 
@@ -92,8 +111,12 @@ impl PodIps {
 
     /// Applies `change` to the list of pods whose status shows `address`. Returns the previous
     /// owner if it is no longer in the list.
-    fn edit(&mut self, address: IpAddr, change: impl FnOnce(&mut Vec<PodIp>)) -> Option<PodIp> {
-        let mut pods = self.shown.remove(&address).unwrap_or_default();
+    fn edit(
+        &mut self,
+        address: IpAddr,
+        change: impl FnOnce(&mut Vec<ShowingPod>),
+    ) -> Option<PodIp> {
+        let mut pods = Vec::from(self.shown.remove(&address).unwrap_or_default());
         let former = pods.last().cloned();
         change(&mut pods);
         // Drop terminating pods other than the current owner. They get no new sandbox, so they can
@@ -103,10 +126,9 @@ impl PodIps {
         pods.extend(owner);
         let ended = former.filter(|former| !pods.iter().any(|entry| entry.pod == former.pod));
         if !pods.is_empty() {
-            pods.shrink_to_fit();
-            self.shown.insert(address, pods);
+            self.shown.insert(address, pods.into());
         }
-        ended
+        ended.map(|former| former.to_pod_ip(address))
     }
 }
 
@@ -141,11 +163,9 @@ impl List {
                 .filter(|address| !kept.contains(address))
             {
                 ended.extend(self.pod_ips.edit(*address, |pods| {
-                    pods.push(PodIp {
-                        address: *address,
+                    pods.push(ShowingPod {
                         pod: key.clone(),
                         fact: Arc::clone(fact),
-                        until_wall_ms: 0,
                     });
                     if is_unordered {
                         pods.sort_by_key(|entry| {
@@ -208,8 +228,9 @@ impl Facts {
                 .shown
                 .iter()
                 .filter(|(address, _)| is_wanted(**address));
-            let all = ended.chain(shown.filter_map(|(_, pods)| pods.last()));
-            found.extend(all.map(|entry| (cluster.clone(), entry.clone())));
+            let owners = shown.filter_map(|(address, pods)| Some(pods.last()?.to_pod_ip(*address)));
+            let all = ended.cloned().chain(owners);
+            found.extend(all.map(|entry| (cluster.clone(), entry)));
         }
         found
     }

@@ -81,7 +81,7 @@ impl PodFact {
             namespace: namespace.to_string(),
             name: name.to_string(),
             uid: self.uid.clone(),
-            node: self.node.clone(),
+            node: self.node.to_string(),
             labels: Arc::clone(&self.labels),
             ports: self.ports.clone(),
             unconfined: self.unconfined.clone(),

@@ -38,15 +38,15 @@ impl<K: Clone + Eq + Hash, V: Clone> ShardedMap<K, V> {
         self.shards.get(&shard(key))?.get(key)
     }
 
+    pub fn get_key_value(&self, key: &K) -> Option<(&K, &V)> {
+        self.shards.get(&shard(key))?.get_key_value(key)
+    }
+
     pub fn contains_key<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
     {
         self.get(key).is_some()
-    }
-
-    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        self.shard_mut(key).get_mut(key)
     }
 
     pub fn insert(&mut self, key: K, value: V) {

@@ -1,7 +1,7 @@
 //! Takes snapshots of a cluster's pods and nodes, so that callers can iterate over them without
 //! holding the store's lock.
 
-use super::list::{List, NamedPod, is_supported, namespace_labels};
+use super::list::{List, NamedPod, Pods, is_supported, namespace_labels};
 use super::sharded::ShardedMap;
 use super::{Facts, PodFact};
 use berth_domain::id::{ClusterName, Namespace, PodName};
@@ -14,7 +14,7 @@ use std::sync::Arc;
 pub(super) struct Snapshot {
     cluster: ClusterName,
     pub nodes: ShardedMap<String, v1::NodeFact>,
-    pods: ShardedMap<(Namespace, PodName), Arc<PodFact>>,
+    pods: Pods,
     namespaces: ShardedMap<String, v1::NamespaceFact>,
 }
 
@@ -31,15 +31,15 @@ impl Snapshot {
     /// Returns the pods that need an address from Berth and for which `fits` returns true, in no
     /// particular order.
     pub fn pods(&self, fits: impl Fn(&PodFact) -> bool) -> impl Iterator<Item = NamedPod> {
-        let unsupported: HashSet<&String> = self
+        let unsupported: HashSet<&str> = self
             .nodes
             .iter()
             .filter(|(_, node)| !is_supported(node))
-            .map(|(name, _)| name)
+            .map(|(name, _)| name.as_str())
             .collect();
         let mut known = HashMap::with_hasher(RandomState::default());
         let pods = self.pods.iter().filter(move |(_, fact)| {
-            !fact.no_address && fits(fact) && !unsupported.contains(&fact.node)
+            !fact.no_address && fits(fact) && !unsupported.contains(fact.node.as_str())
         });
         pods.map(move |((namespace, name), fact)| {
             let labels = known

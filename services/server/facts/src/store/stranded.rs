@@ -3,6 +3,7 @@
 use super::Facts;
 use super::list::NamedPod;
 use berth_domain::id::ClusterName;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 impl Facts {
@@ -24,13 +25,21 @@ impl Facts {
             .iter()
             .filter(|(node, _)| is_unreachable(node));
         let keys = unreachable.flat_map(|(_, pods)| pods);
-        keys.filter_map(|key| Some((key, list.pods.get(key)?)))
-            .map(|((namespace, name), fact)| NamedPod {
-                cluster: cluster.clone(),
-                namespace: namespace.clone(),
-                name: name.clone(),
-                fact: Arc::clone(fact),
-                namespace_labels: Arc::new(list.namespace(namespace)),
+        // All pods of a namespace share one copy of its labels. When a whole zone is unreachable,
+        // a copy for each pod would take as much memory as the pods' own rows.
+        let mut labels = HashMap::new();
+        keys.filter_map(|key| list.pods.get_key_value(key))
+            .map(|((namespace, name), fact)| {
+                let namespace_labels = labels
+                    .entry(namespace)
+                    .or_insert_with(|| Arc::new(list.namespace(namespace)));
+                NamedPod {
+                    cluster: cluster.clone(),
+                    namespace: namespace.clone(),
+                    name: name.clone(),
+                    fact: Arc::clone(fact),
+                    namespace_labels: Arc::clone(namespace_labels),
+                }
             })
             .collect()
     }

@@ -581,3 +581,68 @@ fn a_shown_address_has_one_owner() {
         }
     }
 }
+
+/// Promise: each pod is stored once, even across a new list, and pods share what they have in
+/// common. A pod that has changed gets a new row (the control).
+#[test]
+fn pods_are_stored_once() {
+    let mut world = World::leading();
+    let mut audit = audit::Audit::default();
+    let mut send_list = |epoch, address_of_second: &str| {
+        let mut session = world.begin(epoch).expect("begins");
+        for (name, address) in [("web-0", "10.0.0.1"), ("web-1", address_of_second)] {
+            let labels = [("app", "web"), ("pod-name", name)];
+            let pod = v1::PodFact {
+                namespace: "web".into(),
+                name: name.into(),
+                node: "n1".into(),
+                owner: "StatefulSet/web".into(),
+                labels: labels.map(|(key, value)| (key.into(), value.into())).into(),
+                addresses: Some(v1::PodAddresses {
+                    status: vec![address.into()],
+                    ..v1::PodAddresses::default()
+                }),
+                ..v1::PodFact::default()
+            };
+            world.say(&mut session, Report::Pod(pod)).expect("taken");
+        }
+        let synced = Report::Synced(v1::FactsSynced {});
+        world.say(&mut session, synced).expect("taken");
+        world.facts.update_audit(&mut audit);
+        ["web-0", "web-1"].map(|name| match world.lookup(name) {
+            Lookup::Known(fact, _) => fact,
+            other => panic!("{other:?}"),
+        })
+    };
+    let [first, second] = send_list(1, "10.0.0.2");
+    assert!(Arc::ptr_eq(&first.template, &second.template));
+    assert!(Arc::ptr_eq(&first.node, &second.node));
+    let [app, other_app] = [&first, &second].map(|fact| fact.labels.get("app").expect("a label"));
+    assert!(std::ptr::eq(app, other_app));
+
+    let [unchanged, changed] = send_list(2, "10.0.0.3");
+    assert!(Arc::ptr_eq(&unchanged, &first));
+    assert!(!Arc::ptr_eq(&changed, &second));
+    assert_eq!(Arc::strong_count(&second), 1, "the old row is still stored");
+}
+
+/// Promise: a heartbeat keeps the stamp, a change replaces it, and stale reports have none.
+#[test]
+fn only_changes_replace_the_stamp() {
+    let cluster = berth_domain::id::ClusterId::new("test").expect("a name");
+    let ledger = berth_domain::Ledger::new(cluster);
+    let mut world = World::leading();
+    let mut session = world.begin(1).expect("begins");
+    let reports = [
+        Report::Synced(v1::FactsSynced {}),
+        Report::Heartbeat(v1::FactsHeartbeat::default()),
+        pod("web-0", false),
+    ];
+    let [synced, after_heartbeat, after_change] = reports.map(|report| {
+        world.say(&mut session, report).expect("taken");
+        world.facts.stamp(&ledger).expect("a stamp")
+    });
+    assert!(synced == after_heartbeat && synced != after_change);
+    world.clock.advance(STALE_AFTER_MS + 1);
+    assert_eq!(world.facts.stamp(&ledger), None);
+}

@@ -1,20 +1,71 @@
 //! Resolves the workloads that own pods, looks up their replica counts, and determines whether a
 //! workload or namespace has been deleted.
 
+use super::interner::Interners;
 use super::list::List;
+use super::pod::PodTemplate;
 use super::{FRESH_MS, Facts, OPERATOR_EPOCH_MIN, PodFact};
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Namespace, Owners, PodIdentity, PodName};
-use berth_domain::pod_networking::Labels;
+use berth_domain::pod_networking::Labelled;
 use berth_domain::row::ClaimTemplate;
 use berth_domain::workload::{self, Selection};
-use berth_proto::v1::WorkloadFact;
+use berth_policy::PodLabels;
+use berth_proto::v1;
+use berthd_replica::failure::Failure;
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 /// The label that Argo Rollouts sets on each pod. The name of the pod's ReplicaSet ends with this
 /// label's value.
 const ROLLOUT_HASH: &str = "rollouts-pod-template-hash";
+
+/// The state of a workload such as a Deployment or a Job, as reported from Kubernetes.
+#[derive(Clone, Debug, Default)]
+pub struct Workload {
+    pub namespace: String,
+    /// The workload's kind and name, such as "StatefulSet/web".
+    pub name: String,
+    /// The workload that created this one, such as a Job's "CronJob/export". Empty if there is
+    /// none.
+    pub owner: String,
+    /// The desired number of pods, or `u32::MAX` if this kind of workload has no replica count.
+    pub replicas: u32,
+    /// The ordinal of a StatefulSet's first pod.
+    pub first_ordinal: u32,
+    /// True if the workload is a Deployment with the strategy Recreate.
+    pub recreates: bool,
+    /// The labels of the workload's pod template.
+    pub pod_labels: Arc<PodLabels>,
+    /// The annotations of the workload's pod template that Berth reads.
+    pub pod_annotations: HashMap<String, String>,
+    /// Berth's pod annotations that are on the workload itself, but not in its pod template.
+    pub misplaced_annotations: HashMap<String, String>,
+}
+
+impl Workload {
+    pub(super) fn from_report(report: v1::WorkloadFact, interners: &mut Interners) -> Self {
+        Self {
+            namespace: report.namespace,
+            name: report.name,
+            owner: report.owner,
+            replicas: report.replicas,
+            first_ordinal: report.first_ordinal,
+            recreates: report.recreates,
+            pod_labels: interners.intern_labels(report.pod_labels),
+            pod_annotations: report.pod_annotations,
+            misplaced_annotations: report.misplaced_annotations,
+        }
+    }
+}
+
+/// A selector is matched against the labels of the workload's pod template.
+impl Labelled for Workload {
+    fn label(&self, key: &str) -> Option<&str> {
+        self.pod_labels.get(key).map(String::as_str)
+    }
+}
 
 impl PodFact {
     /// Returns the pod's top-level owner, or an empty string if the pod has no owner.
@@ -38,7 +89,7 @@ impl PodFact {
     /// Returns true if a claim template's `selection` matches this pod's owners and labels. The
     /// template must be in the pod's namespace.
     pub fn is_selected_by(&self, selection: Selection<'_>) -> bool {
-        selection.selects(&[&self.owner, &self.parent], &self.labels)
+        selection.selects(&[&self.owner, &self.parent], self)
     }
 
     /// Returns the claim templates in `rows` that select this pod, with the most specific first.
@@ -67,7 +118,7 @@ impl PodFact {
 }
 
 impl List {
-    fn workload(&self, namespace: &str, name: &str) -> Option<&WorkloadFact> {
+    fn workload(&self, namespace: &str, name: &str) -> Option<&Arc<Workload>> {
         self.workloads.get(&(namespace.to_owned(), name.to_owned()))
     }
 
@@ -79,7 +130,7 @@ impl List {
             || self.workload("", &format!("{kind}/")).is_some()
     }
 
-    fn parent_of(&self, namespace: &str, owner: &str, labels: &Labels) -> Option<String> {
+    fn parent_of(&self, namespace: &str, owner: &str, labels: &PodLabels) -> Option<String> {
         if let Some(set) = owner.strip_prefix("ReplicaSet/") {
             let name = set.strip_suffix(labels.get(ROLLOUT_HASH)?.as_str())?;
             return Some(format!("Rollout/{}", name.strip_suffix('-')?));
@@ -93,31 +144,34 @@ impl List {
         (self.workload(namespace, &guess).is_some() || !self.has_all("CronJob")).then_some(guess)
     }
 
-    /// Sets `fact.parent` (the owner of the pod's owner), and updates the index of each Job's pods.
-    /// Must be called before `fact` replaces the pod's stored state.
+    /// Returns the owner of the pod's owner, or an empty string if there is none. Must be called
+    /// before the report `pod` replaces the pod's stored state.
     pub(super) fn resolve_parent(
-        &mut self,
-        pod: &(Namespace, PodName),
-        gone: bool,
-        fact: &mut PodFact,
-    ) {
-        let namespace = pod.0.as_str();
-        let job = |fact: &PodFact| {
-            let is_job = fact.owner.starts_with("Job/");
-            is_job.then(|| (namespace.to_owned(), fact.owner.clone()))
-        };
-        let before = self.pods.get(pod);
-        fact.parent = match before {
+        &self,
+        key: &(Namespace, PodName),
+        pod: &v1::PodFact,
+        labels: &PodLabels,
+    ) -> String {
+        match self.pods.get(key) {
             // Keep the parent that is already known. It may be impossible to look up again, because
             // Kubernetes deletes a Job before its pods.
-            Some(before) if before.uid == fact.uid && before.owner == fact.owner => {
+            Some(before) if before.uid == pod.uid && before.owner == pod.owner => {
                 before.parent.clone()
             }
             _ => self
-                .parent_of(namespace, &fact.owner, &fact.labels)
+                .parent_of(key.0.as_str(), &pod.owner, labels)
                 .unwrap_or_default(),
+        }
+    }
+
+    /// Updates the index of each Job's pods. Must be called before `fact` replaces the pod's stored
+    /// state.
+    pub(super) fn index_job_pod(&mut self, pod: &(Namespace, PodName), gone: bool, fact: &PodFact) {
+        let job = |fact: &PodFact| {
+            let is_job = fact.owner.starts_with("Job/");
+            is_job.then(|| (pod.0.to_string(), fact.owner.clone()))
         };
-        if let Some(job) = before.and_then(|before| job(before))
+        if let Some(job) = self.pods.get(pod).and_then(|before| job(before))
             && let Some(pods) = self.job_pods.get_mut(&job)
         {
             pods.remove(pod);
@@ -132,12 +186,26 @@ impl List {
 
     /// Sets the parent (the Job's owner) on all pods of `job`. This corrects pods that were
     /// reported before their Job.
-    pub(super) fn set_parent(&mut self, job: &(String, String), parent: &str) {
-        for pod in self.job_pods.get(job).into_iter().flatten() {
-            if let Some(fact) = self.pods.get_mut(pod) {
-                Arc::make_mut(fact).parent = parent.to_owned();
-            }
+    pub(super) fn set_parent(
+        &mut self,
+        job: &(String, String),
+        parent: &str,
+        interners: &mut Interners,
+    ) -> Result<(), Failure> {
+        let keys = self.job_pods.get(job).into_iter().flatten();
+        let outdated: Vec<_> = keys
+            .filter_map(|key| self.pods.get_key_value(key))
+            .filter(|(_, fact)| fact.parent != parent)
+            .map(|(key, fact)| (key.clone(), PodFact::clone(fact)))
+            .collect();
+        for (key, mut fact) in outdated {
+            fact.template = interners.templates.intern(PodTemplate {
+                parent: parent.to_owned(),
+                ..PodTemplate::clone(&fact.template)
+            });
+            self.store_pod(key, false, Arc::new(fact))?;
         }
+        Ok(())
     }
 }
 
@@ -189,14 +257,14 @@ impl Facts {
         }
     }
 
-    /// Computes [`PodFact::parent`] (the owner of the pod's owner) for a pod that has not been
+    /// Computes [`PodTemplate::parent`] (the owner of the pod's owner) for a pod that has not been
     /// reported yet.
     pub fn parent_of(
         &self,
         cluster: &ClusterName,
         namespace: &Namespace,
         owner: &str,
-        labels: &Labels,
+        labels: &PodLabels,
     ) -> String {
         let parent = self.read_list(cluster, |list| {
             list.parent_of(namespace.as_str(), owner, labels)
@@ -247,14 +315,14 @@ impl Facts {
     pub fn workloads(
         &self,
         cluster: &ClusterName,
-        fits: impl Fn(&WorkloadFact) -> bool,
-    ) -> Vec<WorkloadFact> {
+        fits: impl Fn(&Workload) -> bool,
+    ) -> Vec<Workload> {
         let all = self
             .read_list(cluster, |list| Some(list.workloads.clone()))
             .unwrap_or_default();
         all.values()
             .filter(|workload| fits(workload))
-            .cloned()
+            .map(|workload| Workload::clone(workload))
             .collect()
     }
 

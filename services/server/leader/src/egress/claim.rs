@@ -110,7 +110,7 @@ impl<'a> ClaimPlanner<'a> {
         let is_selected = match &lookup {
             _ if selector.requirements.is_empty() => true,
             Lookup::Known(fact, _) if is_same_pod(row, &fact.uid) => {
-                selector.mismatch(&fact.labels).is_none()
+                selector.mismatch(&**fact).is_none()
             }
             _ if self
                 .applied(node.id)

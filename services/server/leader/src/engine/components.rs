@@ -221,6 +221,7 @@ impl Components {
         let auditor = Arc::new(Auditor::new(
             dispatcher.clone(),
             self.sessions.times().ttl_ms,
+            self.applied.clone(),
         ));
         let admission = Arc::new(AdmissionGate {
             reads: reads.clone(),

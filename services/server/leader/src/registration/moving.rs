@@ -18,7 +18,7 @@ use berth_domain::command::RegisterNode;
 use berth_domain::id::{NodeId, NodeName};
 use berth_domain::row::{Allocation, Node};
 use berthd_allocator::sessions::Lent;
-use berthd_facts::NodeRegistrationDetails;
+use berthd_facts::{NodeRegistrationDetails, Stamp};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::sync::Arc;
@@ -28,19 +28,23 @@ use tokio::task::JoinSet;
 /// How often the leader checks for nodes whose labels have changed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Makes the check for relabelled nodes less frequent in large clusters. While no node needs to
-/// move, `node count / NODES_PER_LOOK` checks are skipped after each check that runs.
+/// move, `node count / NODES_PER_SKIPPED_CHECK` checks are skipped after each check that runs.
 const NODES_PER_SKIPPED_CHECK: usize = 1_000;
 
 impl Registration {
     /// Periodically updates the list of relabelled nodes that admission uses. Never returns.
     pub async fn watch_labels(self: Arc<Self>) {
         let mut ticks = berthd_replica::ticker::every(CHECK_INTERVAL);
+        let mut unchanged_at = None;
         loop {
             ticks.tick().await;
-            let skipped = self.find_moves().await.unwrap_or_else(|failure| {
-                tracing::debug!(%failure, "cannot look for relabelled nodes; trying again");
-                0
-            });
+            let skipped = self
+                .find_moves(&mut unchanged_at)
+                .await
+                .unwrap_or_else(|failure| {
+                    tracing::debug!(%failure, "cannot look for relabelled nodes; trying again");
+                    0
+                });
             for _ in 0..skipped {
                 ticks.tick().await;
             }
@@ -49,7 +53,13 @@ impl Registration {
 
     /// Finds the nodes whose labels have changed. Moves any of them that have no agent and are
     /// ready to move. Returns how many of the next periodic checks to skip.
-    async fn find_moves(self: &Arc<Self>) -> Result<usize, Failure> {
+    ///
+    /// `unchanged_at` is the stamp of the last check that found no node to move. The nodes are not
+    /// compared again while the stamp stays the same.
+    async fn find_moves(
+        self: &Arc<Self>,
+        unchanged_at: &mut Option<Stamp>,
+    ) -> Result<usize, Failure> {
         if !self.reads.role().leads() {
             self.admission.moves.replace(Vec::new());
             return Ok(0);
@@ -64,6 +74,10 @@ impl Registration {
         };
         let frozen = Arc::clone(&ledger);
         let facts = self.reads.facts().clone();
+        let stamp = facts.stamp(&ledger);
+        if stamp.is_some() && stamp == *unchanged_at {
+            return Ok(ledger.nodes().count() / NODES_PER_SKIPPED_CHECK);
+        }
         let found = blocking(move || {
             let mut nodes = Joined::movable(&frozen);
             let compared = nodes.len();
@@ -73,6 +87,7 @@ impl Registration {
             Ok((nodes, compared))
         });
         let (nodes, compared) = found.await?;
+        *unchanged_at = stamp.filter(|_| nodes.is_empty());
         let mut moves = JoinSet::new();
         for joined in &nodes {
             if let Some(relabelled) = joined.relabelled(self.reads.facts()) {

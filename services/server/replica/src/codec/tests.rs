@@ -40,6 +40,7 @@ fn group(changes: Vec<Change>) -> EventGroup {
         reason: Reason::new("because it must").expect("a text"),
         changes,
         chain: Chain([9; 32]),
+        is_trimmed: false,
     }
 }
 

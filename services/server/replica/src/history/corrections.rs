@@ -254,8 +254,8 @@ mod tests {
     const MINUTE_MS: u64 = 60_000;
     const START_MS: u64 = 1_769_868_131_000;
 
-    /// Returns a leader's jumps, one every ten revisions. Each is given as the minutes that the clock
-    /// had run since the previous jump, and the minutes by which it jumped.
+    /// Returns a leader's jumps, one every ten revisions. Each is given as the minutes that the
+    /// clock had run since the previous jump, and the minutes by which it jumped.
     fn steps(jumps: &[(u64, i64)]) -> Vec<ClockStep> {
         let mut wall_ms = START_MS;
         let mut steps = Vec::new();
@@ -273,9 +273,10 @@ mod tests {
         steps
     }
 
-    /// Promise: after the clock jumped into the future and back, and later jumped forward, every event
-    /// is found at its true time. That holds whether the last jump was a pause or a correction.
-    /// Without the last jump, the events outside the blip are not in doubt (the control).
+    /// Promise: after the clock jumped into the future and back, and later jumped forward, every
+    /// event is found at its true time. That holds whether the last jump was a pause or a
+    /// correction. Without the last jump, the events outside the blip are not in doubt (the
+    /// control).
     #[test]
     fn a_blip_and_a_later_jump_hide_no_event() {
         for (before, after) in [(1, 1), (1, 60), (60, 1), (60, 60)] {

@@ -4,6 +4,7 @@
 //! Current holdings are read from the ledger. A past holding is read from the history event that
 //! ended it.
 
+mod candidates;
 mod coverage;
 mod cursor;
 mod holder;
@@ -30,8 +31,8 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub struct Page {
-    /// The results on this page. The query's name filters have not been applied to deleted nodes
-    /// and vSwitches, whose names are no longer in the ledger. The caller must do that.
+    /// The results on this page. The caller must still apply the query's filters on node and
+    /// vSwitch names, because the names of deleted ones are no longer in the ledger.
     pub holdings: Vec<Holding>,
     pub next: Option<Cursor>,
     /// The ledger revision at which the first page was read. All pages show that revision.

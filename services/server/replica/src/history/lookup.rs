@@ -1,42 +1,98 @@
 //! Finds the history records about a subject, such as an address, pod or node, through the
 //! history's index.
 
-use super::posting;
 use super::reader::{Query, Reader, Subject, decode, unreadable};
+use super::{posting, tags};
 use crate::failure::Failure;
 use berth_domain::event::EventGroup;
-use berth_domain::id::{NodeId, NodeName};
+use berth_domain::id::{NodeId, NodeName, Revision};
 use berth_domain::row::Change;
 use berth_store::history::{self, HistoryReader, Order, Record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::OnceLock;
 
 impl Reader {
     /// Releases up to 0.7.0 did not index events by namespace, workload or vSwitch. Returns the
     /// last revision that was stored without those index keys. May block on disk reads.
     pub(super) fn last_untagged(&self) -> Result<u64, Failure> {
-        if let Some(known) = self.last_untagged.get() {
-            return Ok(*known);
-        }
-        let last = self
-            .store
-            .last_revision_without_key(posting::TAGGED)
-            .map_err(unreadable)?;
-        Ok(*self.last_untagged.get_or_init(|| last))
+        self.last_without(posting::TAGGED, &self.last_untagged)
     }
 
-    /// Finds records like [`find`], but also supports `Subject::Tagged`, which selects by
-    /// namespace, workload or vSwitch. Earlier releases did not index events that way, so all
-    /// events that they stored are returned too.
+    /// Returns the last revision that was stored without the index keys of the module `tags`.
+    pub(super) fn last_without_filter_tags(&self) -> Result<u64, Failure> {
+        self.last_without(tags::MARKER, &self.last_without_filter_tags)
+    }
+
+    /// Returns the last revision that was stored without the index key `marker`. The result never
+    /// changes while the server runs, so it is kept in `cache`.
+    fn last_without(&self, marker: &[u8], cache: &OnceLock<u64>) -> Result<u64, Failure> {
+        if let Some(known) = cache.get() {
+            return Ok(*known);
+        }
+        let last = self.store.last_revision_without_key(marker);
+        let last = last.map_err(unreadable)?;
+        Ok(*cache.get_or_init(|| last))
+    }
+
+    /// Returns a page of the records about a subject, and whether more records follow.
     pub(super) fn find(
         &self,
         subject: &Subject,
         bounds: history::Query,
     ) -> Result<(Vec<Record>, bool), Failure> {
-        let Subject::Tagged(keys) = subject else {
-            return find(&self.store, subject, &bounds);
+        match subject {
+            Subject::Tagged(keys) => self.find_tagged(keys, bounds),
+            Subject::AddressAndReservation(at) => self.find_with_reservations(*at, bounds),
+            _ => find(&self.store, subject, &bounds),
+        }
+    }
+
+    /// Finds the records about an address, and those that changed a reservation of it.
+    fn find_with_reservations(
+        &self,
+        address: IpAddr,
+        mut bounds: history::Query,
+    ) -> Result<(Vec<Record>, bool), Failure> {
+        let through = self.store.through().revision;
+        bounds.last_revision = bounds.last_revision.min(through);
+        let timeline = self.timeline(Revision(through), None)?;
+        let revisions = timeline.map(|all| all.vswitches.reservation_revisions(address));
+        let (mut records, mut more) = find_by_keys(&self.store, address_keys(address), &bounds)?;
+        let rank = |revision: u64| match bounds.order {
+            Order::OldestFirst => revision,
+            Order::NewestFirst => u64::MAX - revision,
         };
-        let last_untagged = self.last_untagged()?;
+        // If the address has more records than fit, the page must end at the last of them.
+        let end = records.last().filter(|_| more).map(|last| last.revision);
+        let mut revisions = revisions.unwrap_or_default();
+        revisions.retain(|revision| {
+            (bounds.first_revision..=bounds.last_revision).contains(revision)
+                && end.is_none_or(|end| rank(*revision) < rank(end))
+        });
+        revisions.sort_unstable_by_key(|revision| rank(*revision));
+        for revision in revisions.into_iter().take(bounds.limit + 1) {
+            records.extend(self.store.record(revision).map_err(unreadable)?);
+        }
+        records.sort_by_key(|record| rank(record.revision));
+        records.dedup_by_key(|record| record.revision);
+        more |= records.len() > bounds.limit;
+        records.truncate(bounds.limit);
+        Ok((records, more))
+    }
+
+    /// Finds the records that have any of these index keys. Earlier releases did not write such
+    /// keys, so all events that they stored are returned too.
+    fn find_tagged(
+        &self,
+        keys: &[Vec<u8>],
+        bounds: history::Query,
+    ) -> Result<(Vec<Record>, bool), Failure> {
+        let last_untagged = if keys.iter().any(|key| tags::is_tag(key)) {
+            self.last_without_filter_tags()?
+        } else {
+            self.last_untagged()?
+        };
         let older = history::Query {
             last_revision: bounds.last_revision.min(last_untagged),
             ..bounds
@@ -65,8 +121,8 @@ impl Reader {
     }
 }
 
-/// Returns a page of the records about a subject, and whether more records follow.
-pub(super) fn find(
+/// Finds records like [`Reader::find`], for the subjects that need only the index.
+fn find(
     store: &HistoryReader,
     subject: &Subject,
     bounds: &history::Query,
@@ -74,10 +130,6 @@ pub(super) fn find(
     let result = match (posting::subject_key(subject), subject) {
         (_, Subject::Address(at @ IpAddr::V4(_))) => {
             return find_by_keys(store, address_keys(*at), bounds);
-        }
-        (_, Subject::AddressAndReservation(at)) => {
-            let keys = address_keys(*at).chain(posting::subject_key(&Subject::VSwitches));
-            return find_by_keys(store, keys, bounds);
         }
         (Some(key), _) => store.by_key(&key, bounds),
         (None, Subject::Node(name, now)) => {

@@ -2,6 +2,7 @@
 
 use super::holdings::{is_misleading, workload_stems};
 use super::reader::Subject;
+use super::tags;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{
     ClaimName, EniId, Namespace, NodeId, NodeName, Owners, PodName, VSwitchId, VSwitchName,
@@ -59,7 +60,8 @@ impl<'a> Key<'a> {
 /// Returns all index keys of an event group, such as those of its addresses, pods, nodes, claims
 /// and vSwitches.
 pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
-    let mut keys = vec![TAGGED.to_vec()];
+    let mut keys = tags::of_group(group);
+    keys.push(TAGGED.to_vec());
     if is_clock_step(group) {
         keys.push(CLOCK_STEP.to_vec());
     }
@@ -254,7 +256,6 @@ pub(super) fn subject_key(subject: &Subject) -> Option<Vec<u8>> {
         Subject::Claim(name) => Some(claim(name)),
         Subject::VSwitch(name) => Some(vswitch(name)),
         Subject::Eni(id) => Some(eni(id)),
-        Subject::VSwitches => Some(vswitches()),
     }
 }
 
@@ -322,8 +323,8 @@ fn claim(name: &ClaimName) -> Vec<u8> {
     )
 }
 
-/// Returns the index key shared by all changes to vSwitch rows. It is used to find the vSwitch that
-/// contained an address, without knowing the vSwitch's name.
+/// Returns the index key shared by all changes to vSwitch rows. It is used to read those
+/// changes into memory.
 pub(super) fn vswitches() -> Vec<u8> {
     b"V".to_vec()
 }

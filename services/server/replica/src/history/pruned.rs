@@ -2,15 +2,18 @@
 //! been deleted from the history. This is possible because every change also records the previous
 //! state, so the next change can be used instead.
 
-use super::reader::{Query, Reader, Subject, containing_vswitch_change};
+use super::reader::{Query, Reader, Subject, blocking};
+use super::vswitch_log::VSwitches;
 use super::who_has::WhoHas;
 use crate::failure::Failure;
+use berth_domain::address::number;
 use berth_domain::id::{NodeId, NodeName, Revision};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, Allocation, Change, VSwitch};
 use berth_store::history::{self, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -43,7 +46,7 @@ impl Reader {
     }
 
     /// Returns the vSwitch that contained `address` at the time `at_wall_ms`, and the address's
-    /// state and holder at that time.
+    /// state and holder at that time. `now` must be from the ledger's revision `at_least`.
     ///
     /// # Errors
     /// Returns `Refused` if that time is before the retained history.
@@ -58,20 +61,10 @@ impl Reader {
         if let Some(since_ms) = since_ms.filter(|since_ms| at_wall_ms < *since_ms) {
             return Err(before_retained_history(since_ms));
         }
-        let first = self
-            .find_containing_vswitch(address, Some(at_wall_ms), at_least)
-            .await?;
-        let vswitch = match first {
-            Some(known) => known,
-            None if since_ms.is_none() => None,
-            None => match self
-                .find_containing_vswitch(address, None, at_least)
-                .await?
-            {
-                Some(before) => before,
-                None => now.vswitch.clone(),
-            },
-        };
+        let rows = now.vswitch.iter().map(|row| (row.id, Arc::clone(row)));
+        let addresses = number(address)..=number(address);
+        let rows = self.vswitches_at(at_wall_ms, rows.collect(), at_least, addresses);
+        let vswitch = rows.await?.into_values().find(|row| row.contains(address));
         let then = self.who_has(address, at_wall_ms, at_least).await?;
         if since_ms.is_none() || then.since_revision > Revision(0) {
             return Ok((vswitch, then));
@@ -99,53 +92,33 @@ impl Reader {
         Ok((vswitch, then))
     }
 
-    /// Finds the vSwitch that contained `address`, by searching the history for changes to
-    /// vSwitches.
-    /// - If `until_wall_ms` is given, returns the state after the last change up to that time.
-    /// - Otherwise, returns the state before the oldest change in the history.
+    /// Returns the vSwitches as they were at the time `wall_ms`. `rows` has them as they are at the
+    /// ledger's `revision`.
     ///
-    /// Returns `None` if no change concerns the address. Returns `Some(None)` if the address was in
-    /// no vSwitch.
-    pub(super) async fn find_containing_vswitch(
+    /// The result is only complete for the `addresses`, which are given as numbers. Other vSwitches
+    /// and reservations may be missing, both from `rows` and from the result.
+    pub async fn vswitches_at(
         &self,
-        address: IpAddr,
-        until_wall_ms: Option<u64>,
-        at_least: Revision,
-    ) -> Result<Option<Option<Arc<VSwitch>>>, Failure> {
-        let is_last = until_wall_ms.is_some();
-        let mut query = Query {
-            subject: Subject::VSwitches,
-            from_wall_ms: None,
-            until_wall_ms,
-            after: Revision(0),
-            // Start with a small page. The first changes usually give the answer, and a vSwitch
-            // with thousands of reservations is slow to decode.
-            limit: 2,
-            newest_first: is_last,
-        };
-        loop {
-            let page = self.list(query.clone(), at_least).await?;
-            let mut groups = page.groups.iter();
-            let found = groups.find_map(|group| {
-                let mut changes = group.changes.iter();
-                let vswitch_change = |change| containing_vswitch_change(change, address);
-                // One revision can contain several changes. When searching for the latest change,
-                // go through them backwards too.
-                if is_last {
-                    changes.rev().find_map(vswitch_change)
-                } else {
-                    changes.find_map(vswitch_change)
-                }
-            });
-            if let Some((before, after)) = found {
-                return Ok(Some(if is_last { after } else { before }));
-            }
-            match page.groups.last() {
-                Some(last) if page.more => query.after = last.revision,
-                _ => return Ok(None),
-            }
-            query.limit = (query.limit * 4).min(Query::LIMIT_MAX);
+        wall_ms: u64,
+        mut rows: VSwitches,
+        revision: Revision,
+        addresses: RangeInclusive<u128>,
+    ) -> Result<VSwitches, Failure> {
+        if wall_ms == u64::MAX {
+            return Ok(rows);
         }
+        self.wait_for_whole_history(revision).await?;
+        let reader = self.clone();
+        blocking(move || {
+            let later = reader.revision_at(wall_ms)? + 1..=revision.0;
+            if !later.is_empty()
+                && let Some(timeline) = reader.timeline(revision, None)?
+            {
+                timeline.vswitches.undo(&later, &addresses, &mut rows);
+            }
+            Ok(rows)
+        })
+        .await
     }
 
     /// Locks and returns the cache of removed nodes' names that have been read from the history so

@@ -2,7 +2,7 @@
 //! the revision that the caller requires.
 
 use super::holdings::Timeline;
-use super::lookup::{find, find_first};
+use super::lookup::find_first;
 use super::progress::Progress;
 use super::times::Clocks;
 use super::who_has::{WhoHas, changes_address};
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{AddressState, Change, VSwitch};
+use berth_domain::row::AddressState;
 use berth_store::history::{self, HistoryReader, Order, Record};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -26,9 +26,7 @@ pub enum Subject {
     All,
     /// The events that concern one address.
     Address(IpAddr),
-    /// The events that concern one address, plus changes to the reservation that covers it. The
-    /// index can only return all changes to vSwitches, which must then be filtered. Only
-    /// [`Reader::search`] does that, so only it supports this subject.
+    /// The events that concern one address, plus changes to the reservation that covers it.
     AddressAndReservation(IpAddr),
     /// The events of all pods that have had this namespace and name.
     Pod {
@@ -44,10 +42,8 @@ pub enum Subject {
     Claim(ClaimName),
     /// The changes to one vSwitch's own row, not including changes to its addresses.
     VSwitch(VSwitchName),
-    /// The changes to the rows of all vSwitches, not including changes to their addresses.
-    VSwitches,
-    /// The events that have any of these index keys. Each key stands for a namespace, a workload or
-    /// a vSwitch.
+    /// The events that have any of these index keys. A key stands for a namespace, a workload, a
+    /// vSwitch, or one of the properties in [`super::tags`].
     ///
     /// Earlier releases did not write such keys, so all events that they stored are included too.
     /// The results must therefore be filtered, and only [`Reader::search`] does that.
@@ -90,6 +86,7 @@ pub struct Reader {
     pub(super) progress: Arc<Progress>,
     pub(super) clocks: Arc<Mutex<Clocks>>,
     pub(super) last_untagged: Arc<OnceLock<u64>>,
+    pub(super) last_without_filter_tags: Arc<OnceLock<u64>>,
     pub(super) timeline: Arc<Mutex<Timeline>>,
     pub(super) removed_nodes: Arc<Mutex<BTreeMap<NodeId, NodeName>>>,
 }
@@ -97,8 +94,7 @@ pub struct Reader {
 // === impl Query ===
 
 impl Query {
-    /// The most revisions whose events are returned in one page. Such a page fits comfortably into
-    /// a gRPC message.
+    /// The most revisions whose events are returned in one page.
     pub const LIMIT_MAX: usize = 500;
 
     /// Converts the query's time bounds to a range of revisions. May block on disk reads.
@@ -139,6 +135,7 @@ impl Reader {
             progress,
             clocks: Arc::default(),
             last_untagged: Arc::default(),
+            last_without_filter_tags: Arc::default(),
             timeline: Arc::default(),
             removed_nodes: Arc::default(),
         }
@@ -200,7 +197,7 @@ impl Reader {
         let reader = self.clone();
         blocking(move || {
             let bounds = query.bounds(&query.revisions(&reader)?);
-            let (records, more) = find(&reader.store, &query.subject, &bounds)?;
+            let (records, more) = reader.find(&query.subject, bounds)?;
             let groups = decode(&records)?;
             // The page may contain revisions that were written after the wait above. Revisions are
             // written in order, so the history is complete up to the newest one on the page too.
@@ -277,21 +274,6 @@ impl Reader {
         let store = self.store.clone();
         let is_wanted = move |group: &EventGroup| changes_address(group, address);
         blocking(move || find_first(&store, &Subject::Address(address), bounds, is_wanted)).await
-    }
-
-    /// Returns the vSwitch whose subnet contained `address` at the time `at_wall_ms`, even if that
-    /// vSwitch has since been deleted.
-    #[cfg(test)]
-    pub async fn vswitch_of(
-        &self,
-        address: IpAddr,
-        at_wall_ms: u64,
-        at_least: Revision,
-    ) -> Result<Option<Arc<VSwitch>>, Failure> {
-        let known = self
-            .find_containing_vswitch(address, Some(at_wall_ms), at_least)
-            .await?;
-        Ok(known.flatten())
     }
 
     /// Returns the time of the first event group at or after revision `from`, or `None` if there is
@@ -385,25 +367,6 @@ impl Reader {
     }
 }
 
-/// The vSwitch that contained an address, or `None` if it was in no vSwitch.
-type ContainingVSwitch = Option<Arc<VSwitch>>;
-
-/// If the change is to a vSwitch that contains `address` before or after it, returns the address's
-/// vSwitch before and after the change. Otherwise returns `None`.
-pub(super) fn containing_vswitch_change(
-    change: &Change,
-    address: IpAddr,
-) -> Option<(ContainingVSwitch, ContainingVSwitch)> {
-    let Change::VSwitch { before, after, .. } = change else {
-        return None;
-    };
-    let has = |row: &&Arc<VSwitch>| row.contains(address);
-    match (before.as_ref().filter(has), after.as_ref().filter(has)) {
-        (None, None) => None,
-        (before, after) => Some((before.cloned(), after.cloned())),
-    }
-}
-
 pub(super) fn decode(records: &[Record]) -> Result<Vec<EventGroup>, Failure> {
     records
         .iter()
@@ -425,7 +388,8 @@ fn group(revision: u64, body: &[u8]) -> Result<EventGroup, Failure> {
 pub async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    let result = tokio::task::spawn_blocking(read).await;
+    let meter = crate::costs::Meter::of_task();
+    let result = tokio::task::spawn_blocking(move || meter.measure(read)).await;
     result.unwrap_or_else(|error| {
         Err(unavailable(format!(
             "reading the history failed: {error}; try again, and report a bug if it recurs"

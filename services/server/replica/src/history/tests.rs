@@ -2,6 +2,7 @@
 
 mod holdings;
 mod random;
+mod reservations;
 mod retention;
 mod tags;
 
@@ -284,7 +285,12 @@ fn an_address_lay_in_the_vswitch_of_its_time() {
     }
     let reader = running.reader.clone();
     let of = |address: &str, at_ms| {
-        let row = block(reader.vswitch_of(ip(address), at_ms, revision)).expect("read");
+        let now = CurrentState {
+            vswitch: ledger.vswitch_containing(ip(address)).cloned(),
+            ..CurrentState::default()
+        };
+        let answer = reader.address_state_at(ip(address), at_ms, revision, now);
+        let (row, _) = block(answer).expect("read");
         row.map(|row| row.name.to_string())
     };
     let names = [19_999, 20_000, 29_999, 30_000, 39_999, 40_000, u64::MAX];

@@ -1,9 +1,8 @@
 //! Searches the history for words. There is no index for this, so each page scans for a limited
 //! time and reports the revision at which it stopped.
 
-use super::lookup::address_keys;
-use super::posting;
-use super::reader::{Page, Query, Reader, Subject, blocking};
+use super::reader::{Page, Query, Reader, blocking};
+use super::vswitch_log::reserved_only_in;
 use crate::failure::Failure;
 use berth_domain::event::EventGroup;
 use berth_domain::id::Revision;
@@ -101,17 +100,11 @@ fn names(change: &Change) -> Option<String> {
         Change::PortBlocks(change) => change.name.to_string(),
         Change::Node { before, after, .. } => either(before, after)?.name.to_string(),
         Change::VSwitch { before, after, .. } => {
-            let [old, new] =
-                [before, after].map(|row| row.as_ref().map_or(&[][..], |row| row.reservations()));
-            let has = |all: &[Reservation], reservation: &Reservation| {
-                let place = all.binary_search_by_key(&reservation.range, |other| other.range);
-                place.is_ok_and(|place| all[place] == *reservation)
-            };
-            let changed = old
+            let removed = reserved_only_in(before.as_deref(), after.as_deref());
+            let added = reserved_only_in(after.as_deref(), before.as_deref());
+            let words: String = removed
                 .iter()
-                .chain(new)
-                .filter(|reservation| has(old, reservation) != has(new, reservation));
-            let words: String = changed
+                .chain(&added)
                 .map(|reservation| format!(" {} {}", reservation.owner, reservation.comment))
                 .collect();
             format!("{}{words}", either(before, after)?.name)
@@ -135,21 +128,6 @@ pub fn reservation_change(
     })
 }
 
-/// Returns true if a record that was found through the index really concerns `subject`.
-///
-/// Only `AddressAndReservation` needs this check. A reservation can cover any number of addresses,
-/// so it is indexed under its vSwitch and not by address. The index lookup therefore returns all
-/// changes to vSwitches.
-fn is_about(subject: &Subject, record: &Record) -> Result<bool, Failure> {
-    let Subject::AddressAndReservation(address) = subject else {
-        return Ok(true);
-    };
-    let group = Reader::decode_group_body(record.revision, &record.body)?;
-    let keys = posting::keys(&group);
-    Ok(address_keys(*address).any(|key| keys.contains(&key))
-        || reservation_change(&group, *address).is_some())
-}
-
 impl Reader {
     /// Lists events like [`Reader::list`], but only those that contain all `words` and pass
     /// `is_wanted`. Also returns the last revision that was scanned. The next page starts after
@@ -163,7 +141,7 @@ impl Reader {
     ) -> Result<(Page, Revision), Failure> {
         let revision = self.wait_until_complete(at_least, Revision(0)).await?;
         let reader = self.clone();
-        let limit = std::mem::replace(&mut query.limit, Query::LIMIT_MAX);
+        let limit = query.limit;
         blocking(move || {
             let begun = Instant::now();
             let mut page = Page {
@@ -175,19 +153,19 @@ impl Reader {
             loop {
                 let (records, more) = reader.find(&query.subject, query.bounds(&revisions))?;
                 for record in &records {
-                    if is_about(&query.subject, record)? {
-                        if page.groups.len() == limit {
-                            return Ok((page, query.after));
-                        }
-                        page.groups
-                            .extend(words.matching(record)?.filter(&mut is_wanted));
+                    if page.groups.len() == limit {
+                        return Ok((page, query.after));
                     }
+                    page.groups
+                        .extend(words.matching(record)?.filter(&mut is_wanted));
                     query.after = Revision(record.revision);
                     page.revision = page.revision.max(query.after);
                 }
-                if !more || begun.elapsed() > PAGE_TIME {
+                if !more || page.groups.len() == limit || begun.elapsed() > PAGE_TIME {
                     return Ok((Page { more, ..page }, query.after));
                 }
+                // The filters have dropped events, so read a larger batch next.
+                query.limit = (query.limit * 4).min(Query::LIMIT_MAX);
             }
         })
         .await

@@ -1,11 +1,11 @@
 //! The audit's decisions, against a real ledger and in simulated time.
 
-use super::world::{World, node, pod, seen, status};
+use super::world::{PodReport, World, node, pod, seen, status};
 use berth_conventions::reason::Reason;
 use berth_domain::command::*;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{AddressState, Policy};
-use berthd_facts::audit::{Audit, Kind, PodReport, ReporterStatus, Sighting};
+use berthd_facts::audit::{Audit, Kind, ReporterStatus, Sighting};
 use std::net::IpAddr;
 
 pub(super) fn ip(last: u8) -> IpAddr {
@@ -63,7 +63,7 @@ impl World {
 #[test]
 fn an_unknown_address_is_withheld_while_it_is_used() {
     let (mut world, ipv6) = (world(), "fd00::7".parse().expect("an address"));
-    world.audit.report_pod(pod("old"), Some(status(2, ip(8))));
+    world.report_pod(pod("old"), Some(status(2, ip(8))));
     world.run(
         1,
         &[&[seen(ip(7), 1, Kind::Foreign), seen(ipv6, 1, Kind::Foreign)]],
@@ -91,16 +91,14 @@ fn late_reports_are_no_difference() {
     for last in 10..20 {
         let name = format!("web-{last}");
         world.bind(&name, 1, ip(last));
-        world
-            .audit
-            .report_pod(pod(&name), Some(status(1, ip(last))));
+        world.report_pod(pod(&name), Some(status(1, ip(last))));
         assert_eq!(
             world.run(1, &[&[seen(ip(last), last.into(), Kind::Assigned)]]),
             0
         );
         world.release(ip(last));
         assert_eq!(world.run(14, &[]), 0);
-        world.audit.report_pod(
+        world.report_pod(
             pod(&name),
             Some(PodReport {
                 is_terminating: true,
@@ -152,8 +150,8 @@ fn only_real_second_users_are_duplicates() {
     ] {
         let (mut world, case) = (world(), format!("{here:?} {there:?} {other:?}"));
         world.bind("web", 1, ip(7));
-        world.audit.report_pod(pod("web"), Some(status(1, ip(7))));
-        world.audit.report_pod(pod("other"), other);
+        world.report_pod(pod("web"), Some(status(1, ip(7))));
+        world.report_pod(pod("other"), other);
         assert_eq!(world.run(30, &[&here, &there]), 0, "the holder keeps it");
         assert_eq!(
             world.reasons(),
@@ -181,7 +179,7 @@ fn a_fenced_pod_is_no_user_of_its_claim() {
         policy: Policy::Never,
         security_groups: Vec::new(),
     }));
-    world.audit.report_pod(pod("db-0"), Some(status(1, ip(7))));
+    world.report_pod(pod("db-0"), Some(status(1, ip(7))));
     world.run(60, &[&[seen(ip(7), 1, Kind::Silent)]]);
     assert_eq!(world.reasons(), []);
     world.run(30, &[&[], &[seen(ip(7), 2, Kind::Foreign)]]);
@@ -207,9 +205,7 @@ fn annotations_cannot_drain_a_subnet() {
                 annotated: vec![ip(last)],
                 ..status(2, ip(last))
             };
-            world
-                .audit
-                .report_pod(pod(&format!("liar-{last}")), Some(report));
+            world.report_pod(pod(&format!("liar-{last}")), Some(report));
         }
         world.run(60, &[&[seen(ip(7), 7, Kind::Assigned)]]);
         assert_eq!(withheld(&world), 126);
@@ -241,7 +237,7 @@ fn an_election_does_not_renew_the_limit() {
                 ..status(3, ip(last))
             };
             let key = pod(&format!("liar-{last}"));
-            world.audit.report_pod(key, Some(report));
+            world.report_pod(key, Some(report));
         }
         world.run(60, &[&[]]);
     }
@@ -342,4 +338,42 @@ fn a_lent_address_waits_for_its_agent() {
         assert_eq!(world.is_withheld(ip(8)), is_withheld);
     }
     assert_eq!(berth_domain::invariant::check_all(&world.ledger), []);
+}
+
+/// Promise: the audit compares nothing while nothing changes. A change to the ledger makes it
+/// compare only the changed address, unless the audit has missed the change.
+#[test]
+fn only_changes_cause_comparisons() {
+    let compared = |world: &mut World| world.audit.compare(&world.ledger, world.now_ms).compared;
+    let mut world = world();
+    for last in 7..10 {
+        let name = format!("web-{last}");
+        world.bind(&name, 1, ip(last));
+        world.report_pod(pod(&name), Some(status(1, ip(last))));
+    }
+    assert_eq!([compared(&mut world), compared(&mut world)], [3, 0]);
+
+    let release = |world: &mut World, last| {
+        let row = world
+            .ledger
+            .holder(ip(last))
+            .expect("an allocation")
+            .clone();
+        world.apply(Command::Release(Release {
+            key: row.key.as_ref().clone(),
+            node: row.node,
+            boot: row.boot.clone(),
+            invoked_at_ms: 1,
+            generation: Some(row.generation),
+            proof: Proof::Del,
+            pod_gone: false,
+        }));
+    };
+    release(&mut world, 7);
+    assert_eq!(compared(&mut world), 1);
+
+    let uninformed = std::mem::take(&mut world.audit);
+    release(&mut world, 8);
+    world.audit = uninformed;
+    assert_eq!(compared(&mut world), 3);
 }

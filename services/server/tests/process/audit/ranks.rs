@@ -1,13 +1,13 @@
 //! Which witness counts when they disagree, and what a namespace can withhold and learn.
 
 use super::decisions::{ip, world};
-use super::world::{World, node, pod, seen, status};
+use super::world::{PodReport, World, node, pod, seen, status};
 use berth_conventions::reason::Reason;
 use berth_domain::address::AddressRange;
 use berth_domain::command::{Command, Note, NoteVSwitch};
 use berth_domain::id::{Namespace, NetworkName, VSwitchName};
 use berth_domain::row::{NetworkRanges, Quota};
-use berthd_facts::audit::{Audit, Kind, Object, PodKey, PodReport};
+use berthd_facts::audit::{Audit, Kind, Object, PodKey};
 
 fn annotation(addresses: impl IntoIterator<Item = u8>) -> PodReport {
     PodReport {
@@ -67,7 +67,7 @@ fn a_scan_refutes_a_pod_without_a_sandbox() {
     ] {
         let mut world = world();
         world.run(1, &[&scan]);
-        world.audit.report_pod(pod("db"), Some(report.clone()));
+        world.report_pod(pod("db"), Some(report.clone()));
         world.run(10, &[]);
         world
             .audit
@@ -86,7 +86,7 @@ fn an_annotation_neither_blocks_its_pod_nor_wins_an_address() {
     for (last_holder, is_allowed) in [("db", true), ("other", false)] {
         let mut world = world();
         world.bind(last_holder, 1, ip(7));
-        world.audit.report_pod(pod("db"), Some(annotation([7])));
+        world.report_pod(pod("db"), Some(annotation([7])));
         world.round();
         world.release(ip(7));
         world.run(20, &[]);
@@ -97,7 +97,7 @@ fn an_annotation_neither_blocks_its_pod_nor_wins_an_address() {
         world.run(1, &[&[seen(ip(7), 1, Kind::Foreign)]]);
         assert!(!may_take(&mut world, "db"));
         world.audit = Audit::default();
-        world.audit.report_pod(pod("db"), Some(annotation([7])));
+        world.report_pod(pod("db"), Some(annotation([7])));
         world.round();
         assert!(!may_take(&mut world, "db"));
     }
@@ -124,9 +124,7 @@ fn a_namespace_withholds_only_what_it_could_get() {
     ] {
         for seconds_without_limit in [0, 5] {
             let mut world = world();
-            world
-                .audit
-                .report_pod(in_lab("copy"), Some(annotation(10..20)));
+            world.report_pod(in_lab("copy"), Some(annotation(10..20)));
             world.run(seconds_without_limit, &[]);
             world.apply(limit.clone());
             world.round();
@@ -137,9 +135,7 @@ fn a_namespace_withholds_only_what_it_could_get() {
                 world.reasons().contains(&Reason::NetworkStatusIgnored),
                 expected < 10
             );
-            world
-                .audit
-                .report_pod(pod("db"), Some(annotation([10, 19])));
+            world.report_pod(pod("db"), Some(annotation([10, 19])));
             world.round();
             assert!(world.is_withheld(ip(10)) && world.is_withheld(ip(19)));
         }
@@ -166,7 +162,7 @@ fn a_duplicate_names_no_other_tenant() {
     for report in [Some(status(2, ip(7))), None] {
         let mut world = world();
         world.bind("db", 1, ip(7));
-        world.audit.report_pod(in_lab("copy"), report);
+        world.report_pod(in_lab("copy"), report);
         let mut second = seen(ip(7), 2, Kind::Foreign);
         second.user = "pod lab/copy".into();
         world.run(30, &[&[seen(ip(7), 1, Kind::Assigned)], &[second]]);

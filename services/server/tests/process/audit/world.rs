@@ -7,8 +7,20 @@ use berth_domain::id::*;
 use berth_domain::invariant;
 use berth_domain::row::{Announce, Outside};
 use berth_domain::version::V7;
-use berthd_facts::audit::{Audit, Kind, PodKey, PodReport, Sighting};
+use berthd_facts::audit::{Audit, Kind, PodKey, Sighting};
+use berthd_facts::{PodFact, PodNode, PodTemplate};
 use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The parts of a pod's state in Kubernetes that the audit reads.
+#[derive(Clone, Debug)]
+pub struct PodReport {
+    pub node: NodeName,
+    pub status: Vec<IpAddr>,
+    pub annotated: Vec<IpAddr>,
+    pub is_terminating: bool,
+    pub has_own_kernel: bool,
+}
 
 pub struct World {
     pub ledger: Ledger,
@@ -80,6 +92,24 @@ impl World {
             }));
         }
         world
+    }
+
+    pub fn report_pod(&mut self, key: PodKey, report: Option<PodReport>) {
+        let fact = report.map(|report| {
+            let unconfined = report.has_own_kernel.then(|| "virtual machine".to_owned());
+            Arc::new(PodFact {
+                node: Arc::new(PodNode::new(report.node.as_str())),
+                template: Arc::new(PodTemplate {
+                    unconfined: unconfined.unwrap_or_default(),
+                    ..PodTemplate::default()
+                }),
+                addresses: report.status.into(),
+                annotated_addresses: report.annotated.into(),
+                is_terminating: report.is_terminating,
+                ..PodFact::default()
+            })
+        });
+        self.audit.report_pod(key, fact);
     }
 
     pub fn node_id(&self, number: u32) -> NodeId {
@@ -156,6 +186,7 @@ impl World {
         let applied = self.ledger.apply(&header, vec![proposal]);
         assert!(applied.answers[0].result.is_ok(), "{:?}", applied.answers);
         for group in &applied.groups {
+            self.audit.report_ledger_change(group);
             assert_eq!(
                 invariant::steps_allowed(group).and(invariant::cooling_period_respected(group)),
                 Ok(())

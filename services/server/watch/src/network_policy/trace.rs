@@ -230,7 +230,7 @@ impl Tracer<'_> {
                     "Pod {name} uses the host network or has finished, so it is treated as its node."
                 )),
                 ..End::new(
-                    Owner::Node(fact.node.clone()),
+                    Owner::Node(fact.node.to_string()),
                     addresses.unwrap_or_default(),
                 )
             });

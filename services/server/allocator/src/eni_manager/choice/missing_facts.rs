@@ -133,9 +133,8 @@ pub(super) fn with_runtime(add: &Add, fact: Option<Arc<PodFact>>) -> Option<Arc<
         .iter()
         .any(|(key, value)| fact.annotations.get(key) != Some(value))
     {
-        Arc::make_mut(&mut fact)
-            .annotations
-            .extend(from_runtime.clone());
+        let template = Arc::make_mut(&mut Arc::make_mut(&mut fact).template);
+        template.annotations.extend(from_runtime.clone());
     }
     Some(fact)
 }

@@ -127,6 +127,8 @@ impl World {
             wall_time_ms: 0,
         };
         let applied = self.ledger.apply(&header, vec![proposal]);
+        let changes = applied.groups.iter().flat_map(|group| &group.changes);
+        changes.for_each(|change| self.orphans.observe(change));
         applied.answers[0].result.clone().expect("done")
     }
 
@@ -173,7 +175,7 @@ impl World {
         if self.is_told {
             self.say(Report::Heartbeat(self.heartbeat));
         }
-        let seen = self.evidence.scan(&self.ledger, self.orphans.after);
+        let seen = self.evidence.scan(&self.ledger, self.orphans.start_scan());
         let now_ms = self.evidence.sessions.served_ms().expect("it leads");
         self.orphans.take(seen, now_ms)
     }
@@ -461,7 +463,7 @@ fn a_deleted_and_silent_node_loses_its_endpoint() {
     let is_stale_after = |world: &mut World, silence_s| {
         sessions.extend(epoch).expect("it is open");
         assert_eq!(world.free_after_s_within(silence_s), None);
-        let seen = world.evidence.scan(&world.ledger, NodeId::default());
+        let seen = world.evidence.scan(&world.ledger, ScanScope::default());
         !seen.stale_endpoints.is_empty()
     };
     assert!(!is_stale_after(&mut world, 60));
@@ -472,4 +474,30 @@ fn a_deleted_and_silent_node_loses_its_endpoint() {
     assert!(is_stale_after(&mut world, 45));
     sessions.lock_out([(world.node(), Some(epoch))].into());
     assert!(!is_stale_after(&mut world, 60));
+}
+
+/// Promise: a node on which everything is in order is skipped, until the node or one of its pods
+/// changes, or the reports from Kubernetes stop.
+#[test]
+fn an_unchanged_node_is_skipped() {
+    let changes: [fn(&mut World); 5] = [
+        |world| world.say(pod("uid-c1", true)),
+        |world| world.say(node(false, true, "boot-2")),
+        |world| world.say(node(true, false, "")),
+        |world| world.clock.advance(30_001),
+        |world| _ = world.open("boot-1"),
+    ];
+    for change in changes {
+        let mut world = World::new();
+        world.say(node(false, true, "boot-1"));
+        let is_skipped = |world: &mut World| {
+            assert!(world.looks().is_empty());
+            world.orphans.settled.contains(&world.node())
+        };
+        assert!(is_skipped(&mut world) && is_skipped(&mut world));
+        change(&mut world);
+        let mut settled = world.orphans.start_scan().settled;
+        world.evidence.unsettle_changed(&world.ledger, &mut settled);
+        assert!(settled.is_empty());
+    }
 }

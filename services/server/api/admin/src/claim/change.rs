@@ -36,7 +36,7 @@ pub(crate) async fn extend(
         for_ms: (request.for_ms > 0).then_some(request.for_ms),
     });
     service.propose(caller, change, command).await?;
-    find_after_change(service, claim).await
+    find_after_change(service, caller, claim).await
 }
 
 pub(crate) async fn transfer(
@@ -61,7 +61,7 @@ pub(crate) async fn transfer(
         override_holder: request.override_holder,
     });
     service.propose(caller, change, command).await?;
-    find_after_change(service, to).await
+    find_after_change(service, caller, to).await
 }
 
 /// Moves a claim to another vSwitch, where it gets a new address. If the claim only lacks an IP
@@ -100,7 +100,7 @@ pub(crate) async fn relocate(
         }))
     };
     service.propose_chosen(caller, change, choose).await?;
-    find_after_change(service, claim).await
+    find_after_change(service, caller, claim).await
 }
 
 /// Returns the claim's address if a move to `vswitch` only has to add the missing IP family.
@@ -148,7 +148,11 @@ async fn id_of(service: &AdminService, claim: &ClaimName) -> Result<ClaimId, Fai
     query.await?.ok_or(Failure::Refused(missing))
 }
 
-async fn find_after_change(service: &AdminService, claim: ClaimName) -> Result<v1::Claim, Failure> {
-    let changed = find(service, claim, false).await;
+async fn find_after_change(
+    service: &AdminService,
+    caller: &Caller,
+    claim: ClaimName,
+) -> Result<v1::Claim, Failure> {
+    let changed = find(service, caller, claim, false).await;
     changed.map_err(Failure::into_unknown_outcome)
 }

@@ -63,7 +63,7 @@ pub(crate) async fn set(
         change: EgressChange::Configure(spec),
     });
     service.propose(caller, change, command).await?;
-    let changed = find(service, name, false).await;
+    let changed = find(service, caller, name, false).await;
     changed.map_err(Failure::into_unknown_outcome)
 }
 

@@ -2,13 +2,14 @@
 
 use crate::{AdminService, view};
 use berth_domain::Ledger;
-use berth_domain::id::{ClaimId, Namespace};
+use berth_domain::id::Namespace;
 use berth_domain::row::Claim;
 use berth_proto::v1;
 use berthd_api::grpc::decode::invalid;
 use berthd_diagnostics::workloads::Workloads;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
 
 /// Returns one page of the claims whose workload or namespace no longer exists. Fails if the
 /// operator's report of the Kubernetes state is out of date, because an empty list would wrongly
@@ -31,22 +32,24 @@ pub(super) async fn list(
             "needs current facts about Kubernetes; check that berth-operator runs, and try again";
         return Err(invalid("orphaned", reason).into());
     }
-    let page = tokio::task::spawn_blocking(move || {
+    let page = blocking(move || {
         let workloads = Workloads::new(&ledger, &facts, now_wall_ms());
-        let rows = ledger
-            .claims_from(ClaimId(after.saturating_add(1)))
-            .filter(|row| namespace.iter().all(|wanted| *wanted == row.name.namespace));
+        let rows = view::claims_after(&ledger, namespace.as_ref(), after);
         let orphan = |row: &Claim| {
             Some(v1::Claim {
                 orphaned_by: workloads.orphaned_by(row)?,
                 ..view::claim_named(&ledger, &row.name)?
             })
         };
-        view::page(&ledger, rows, size, |row| row.id.0, |row| orphan(row))
+        Ok(view::page(
+            &ledger,
+            rows,
+            size,
+            |row| row.id.0,
+            |row| orphan(row),
+        ))
     });
-    let (claims, next_page_token, revision) = page.await.map_err(|_| Failure::Unavailable {
-        reason: "the server was interrupted while looking for orphaned claims; try again".into(),
-    })?;
+    let (claims, next_page_token, revision) = page.await?;
     Ok(v1::ListClaimsResponse {
         claims,
         next_page_token,

@@ -57,6 +57,16 @@ pub(super) fn vswitch(row: &VSwitch, _: &Names) -> Settings {
     settings
 }
 
+/// Returns the settings of a vSwitch whose row has only the reservations that an event changed. The
+/// vSwitch has other reservations too, so an empty list must not be shown as "no reservations".
+pub(super) fn trimmed_vswitch(row: &VSwitch, names: &Names) -> Settings {
+    let mut settings = vswitch(row, names);
+    settings
+        .0
+        .retain(|(name, values)| *name != "reservations" || !values.is_empty());
+    settings
+}
+
 pub(super) fn bgp_peer(row: &BgpPeer, _: &Names) -> Settings {
     let seconds = |count: u16| (count > 0).then(|| duration(u64::from(count) * 1_000));
     let mut settings = Settings::default();

@@ -4,7 +4,6 @@
 
 use super::port_blocks::PortBlocks;
 use super::{AdminService, RECORDS_MAX, holders, of_addresses};
-use crate::holders::rewind;
 use berth_domain::Ledger;
 use berth_domain::address::NetworkKind;
 use berth_domain::id::{NodeName, VSwitchId};
@@ -271,7 +270,10 @@ async fn unmasqueraded(
         }
         _ => row.kind != NetworkKind::Vpc,
     };
-    let then = rewind(service, rows.clone(), wall_ms, revision).await?;
+    let history = service.backend.reads.history();
+    let then = history
+        .vswitches_at(wall_ms, rows.clone(), revision, 0..=u128::MAX)
+        .await?;
     let is_masqueraded = |now: &VSwitch| {
         let then = then.get(&now.id).map_or(now, Arc::as_ref);
         [then, now]

@@ -15,6 +15,7 @@ use berthd_api::grpc::principal::Caller;
 use berthd_diagnostics::mismatches;
 use berthd_facts::{Facts, Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
 use std::sync::Arc;
 
 /// The maximum number of example pods that are listed along with the counts.
@@ -31,8 +32,11 @@ pub(super) async fn reach(
     let facts = service.backend.reads.facts().clone();
     // Count on a blocking thread. There may be a hundred thousand pods, and the current thread
     // serves all requests.
-    let counted =
-        tokio::task::spawn_blocking(move || Some(count(&ledger, &facts, &name, &facts.pods()?)));
+    let counted = blocking(move || {
+        Ok(facts
+            .pods()
+            .map(|pods| count(&ledger, &facts, &name, &pods)))
+    });
     counted.await.ok()?
 }
 
@@ -194,7 +198,7 @@ fn applicable_rule(
     let facts = service.backend.reads.facts();
     let (namespace, _) = facts.namespace(&pod.cluster, &pod.namespace);
     let subject = Subject {
-        labels: &fact.labels,
+        labels: fact,
         namespace: &namespace,
         owner: &fact.owner,
     };

@@ -11,7 +11,7 @@ use berth_proto::v1;
 use berthd_allocator::capacity::InstanceTypes;
 use berthd_allocator::eni_model::{Need, NodeEnis, NodeSpec};
 use berthd_allocator::request::Pod;
-use berthd_facts::{NamedPod, PodFact, annotations};
+use berthd_facts::{NamedPod, PodFact, PodTemplate, annotations};
 use berthd_leader::scheduling::{Needs, never_served};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,8 +46,11 @@ pub(super) fn needs(
         namespace_labels: Arc::new(labels),
         fact: Arc::new(PodFact {
             labels: Arc::new(fact.labels.into_iter().collect()),
-            annotations: annotations::normalize(fact.annotations),
-            owner: fact.owner,
+            template: Arc::new(PodTemplate {
+                annotations: annotations::normalize(fact.annotations),
+                owner: fact.owner,
+                ..PodTemplate::default()
+            }),
             ..PodFact::default()
         }),
     };

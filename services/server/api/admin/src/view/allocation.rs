@@ -38,7 +38,15 @@ pub(crate) fn allocations(
                 .is_none_or(|namespace| row.pod.namespace == *namespace)
             && filter.pod.as_ref().is_none_or(|pod| row.pod.name == *pod)
     };
-    let Page { allocations, next } = ledger.page(&selection, after, size);
+    let Page {
+        mut allocations,
+        next,
+    } = ledger.page(&selection, after, size);
+    if matches!(selection, Selection::Pod(..)) {
+        // The ledger returns a pod's allocations oldest first. Sort them by address, as earlier
+        // releases did.
+        allocations.sort_by_key(|row| row.addresses.first().copied());
+    }
     let rows = allocations.iter().filter(|row| fits(row));
     Ok((rows.map(|row| allocation(ledger, row)).collect(), next))
 }
@@ -59,10 +67,11 @@ fn selection(ledger: &Ledger, filter: &Filter) -> Result<Selection, Refusal> {
             .ok_or_else(|| missing("node", name.to_string()))?;
         return Ok(Selection::Node(row.id));
     }
-    Ok(match (vswitch, &filter.namespace) {
-        (Some(id), _) => Selection::VSwitch(id),
-        (None, Some(namespace)) => Selection::Namespace(None, namespace.clone()),
-        (None, None) => Selection::All,
+    Ok(match (&filter.namespace, &filter.pod, vswitch) {
+        (Some(namespace), Some(pod), _) => Selection::Pod(None, namespace.clone(), pod.clone()),
+        (Some(namespace), None, _) => Selection::Namespace(None, namespace.clone()),
+        (None, _, Some(id)) => Selection::VSwitch(id),
+        (None, _, None) => Selection::All,
     })
 }
 

@@ -9,6 +9,8 @@ use berth_proto::v1;
 use berthd_allocator::hand_over;
 use berthd_allocator::release_policy;
 use berthd_api::grpc::encode;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 pub(crate) fn claim_id(ledger: &Ledger, name: &ClaimName) -> Option<ClaimId> {
     ledger.claim_named(name).map(|row| row.id)
@@ -39,11 +41,17 @@ pub(crate) fn claims(
     after: u64,
     size: usize,
 ) -> Page<v1::Claim> {
-    let rows = ledger.claims_from(ClaimId(after.saturating_add(1)));
+    let rows = if namespace.is_none() && ending_within_ms > 0 {
+        let until_ms = ledger.ledger_time_ms().saturating_add(ending_within_ms);
+        let ending =
+            BTreeSet::from_iter(ledger.claims_ending_by(until_ms).filter(|id| id.0 > after));
+        Box::new(ending.into_iter().filter_map(|id| ledger.claim(id)))
+    } else {
+        claims_after(ledger, namespace, after)
+    };
     let fits = |row: &Claim| {
-        let ends = ends_in_ms(ledger, row).is_some_and(|in_ms| in_ms <= ending_within_ms);
-        namespace.is_none_or(|namespace| row.name.namespace == *namespace)
-            && (ending_within_ms == 0 || ends)
+        ending_within_ms == 0
+            || ends_in_ms(ledger, row).is_some_and(|in_ms| in_ms <= ending_within_ms)
     };
     page(
         ledger,
@@ -52,6 +60,21 @@ pub(crate) fn claims(
         |row| row.id.0,
         |row| fits(row).then(|| claim(ledger, row)),
     )
+}
+
+/// Returns the claims whose ID is greater than `after`, in order of ID. If a namespace is given,
+/// only its claims are read.
+pub(crate) fn claims_after<'a>(
+    ledger: &'a Ledger,
+    namespace: Option<&'a Namespace>,
+    after: u64,
+) -> Box<dyn Iterator<Item = &'a Arc<Claim>> + 'a> {
+    let from = ClaimId(after.saturating_add(1));
+    let Some(namespace) = namespace else {
+        return Box::new(ledger.claims_from(from));
+    };
+    let rows = ledger.search_namespace_claims(namespace.as_str(), from);
+    Box::new(rows.filter(move |row| row.name.namespace == *namespace))
 }
 
 /// Returns the ledger time left until the claim's release policy deletes it, or `None` if no such

@@ -18,7 +18,7 @@ pub(crate) fn node_named(ledger: &Ledger, name: &NodeName) -> Option<v1::Node> {
 }
 
 pub(crate) fn nodes(ledger: &Ledger, after: u64, size: usize) -> Page<v1::Node> {
-    let rows = ledger.nodes().skip_while(|row| row.id.0 <= after);
+    let rows = ledger.nodes_after(NodeId(after));
     page(
         ledger,
         rows,

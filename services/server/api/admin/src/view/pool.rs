@@ -3,11 +3,12 @@
 use super::{Page, page};
 use berth_domain::Ledger;
 use berth_domain::capacity::NodeMode;
-use berth_domain::id::{NodeId, NodePoolName, VSwitchId, Zone};
+use berth_domain::id::{EniNumber, JobId, NodeId, NodePoolName, VSwitchId, Zone};
 use berth_domain::row::{Eni, Job, NodePool};
 use berth_proto::v1;
 use berthd_allocator::capacity::InstanceTypes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The recommended minimum number of zones for a pool's vSwitches. With fewer, a zone outage takes
 /// down too many nodes. Alibaba Cloud's Kubernetes service (ACK) gives the same advice.
@@ -33,9 +34,10 @@ pub(crate) fn enis(
     after: u64,
     size: usize,
 ) -> Page<v1::Eni> {
-    let rows = ledger
-        .enis()
-        .filter(|row| row.number.0 > after && node.is_none_or(|node| row.node == node));
+    let rows: Box<dyn Iterator<Item = &Arc<Eni>>> = match node {
+        Some(node) => Box::new(ledger.enis_of(node).filter(|row| row.number.0 > after)),
+        None => Box::new(ledger.enis_after(EniNumber(after))),
+    };
     page(
         ledger,
         rows,
@@ -51,9 +53,10 @@ pub(crate) fn jobs(
     after: u64,
     size: usize,
 ) -> Page<v1::Job> {
-    let rows = ledger
-        .jobs()
-        .filter(|row| row.id.0 > after && node.is_none_or(|node| row.node == node));
+    let rows: Box<dyn Iterator<Item = &Arc<Job>>> = match node {
+        Some(node) => Box::new(ledger.jobs_of(node).filter(|row| row.id.0 > after)),
+        None => Box::new(ledger.jobs_after(JobId(after))),
+    };
     page(
         ledger,
         rows,

@@ -235,16 +235,13 @@ pub(super) fn targets(ledger: &Ledger, request: &Release) -> Rows {
 /// Finds the allocations for a DEL that does not name its node. Container IDs are only unique
 /// within a node, so the boot ID must identify which container is meant.
 async fn targets_by_boot(backend: &Backend, request: &Release) -> Result<Rows, Failure> {
-    let (ledger, _) = backend.reads.freeze().await?;
     let named = request.named.clone();
-    let search = tokio::task::spawn_blocking(move || {
-        let nodes = ledger.nodes();
-        let rows = nodes.flat_map(|node| ledger.node_allocations(node.id));
+    let search = backend.reads.read(move |ledger| {
+        let rows = ledger.container_allocations(&named.container);
         Rows::from_iter(rows.filter(|row| named.matches_sandbox(&row.key)).cloned())
     });
-    let found = search.await.map_err(|_| Failure::Unavailable {
-        reason: "the search for the container was interrupted; try again".into(),
-    })?;
+    let mut found = search.await?;
+    found.sort_by_key(|row| (row.node, row.generation));
     let (same_boot, others): (Rows, Rows) = found
         .into_iter()
         .partition(|row| row.boot == request.boot && !row.boot.as_bytes().is_empty());

@@ -4,14 +4,14 @@
 use super::{Case, NODE_LAG_MS};
 use crate::audit::index::{Credibility, Pod, Use};
 use crate::audit::limits;
-use crate::audit::reports::Kind;
+use crate::audit::reports::{Kind, has_own_kernel};
 
 impl Case<'_> {
     pub(super) fn credibility_of(&self, usage: &Use, all: &[Use]) -> Credibility {
         let Some((pod, since_ms)) = usage.source.pod().zip(usage.differs_since_ms) else {
             return Credibility::Believed;
         };
-        let node = &pod.report.node;
+        let node = &*pod.node;
         let is_annotation = usage.source.is_annotation();
         let has_agent = self
             .ledger
@@ -38,7 +38,7 @@ impl Case<'_> {
     /// reported sandbox could be that pod's. Two kinds of sandbox do not count: the one that the
     /// ledger assigned the address to, and one that may have been deleted since the scan.
     fn confirms(&self, other: &Use, pod: &Pod) -> bool {
-        *other.source.node() == pod.report.node
+        *other.source.node() == *pod.node
             && match other.source.kind() {
                 Some(Kind::Foreign) => other.differs_since_ms.is_some(),
                 Some(Kind::Assigned | Kind::Released) => self.is_repeated(other),
@@ -50,14 +50,14 @@ impl Case<'_> {
     /// Returns true if the pod might use the address in a place that a scan of the node cannot see.
     /// Such a place is a virtual machine, or a secondary interface that is driven through DPDK.
     fn may_be_hidden(&self, usage: &Use, pod: &Pod) -> bool {
-        let report = &pod.report;
+        let has_own_kernel = has_own_kernel(&pod.fact.unconfined);
         if !usage.source.is_annotation() {
-            return report.has_own_kernel;
+            return has_own_kernel;
         }
-        let mut status = report.status.iter();
-        let has_sandbox = status.any(|at| self.scans.has_sandbox_with(&report.node, *at));
+        let mut status = pod.fact.addresses.iter();
+        let has_sandbox = status.any(|at| self.scans.has_sandbox_with(&pod.node, *at));
         // If the annotation already named the address while another pod held it, the annotation was
         // wrong then. Do not assume that this pod uses the address now.
-        usage.is_last_holder != Some(false) && (report.has_own_kernel || has_sandbox)
+        usage.is_last_holder != Some(false) && (has_own_kernel || has_sandbox)
     }
 }

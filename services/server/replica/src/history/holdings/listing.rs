@@ -11,20 +11,13 @@ use crate::history::who_has::changes_address;
 use crate::history::{Reader, posting, unreadable};
 use berth_domain::address::{address, number};
 use berth_domain::event::EventGroup;
-use berth_domain::id::{Namespace, NodeName, PodName};
+use berth_domain::id::{ClaimIdentity, Namespace, NodeName, PodName};
 use berth_store::history::{Scan, Term};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Instant;
-
-/// The estimated size at which a page of holdings ends. It leaves a margin below the 4 MiB that
-/// gRPC clients accept by default.
-const PAGE_BYTES_MAX: usize = 3 << 20;
-/// The estimated encoded size of a holding apart from its names and reason: its numbers, address,
-/// ids, node and vSwitch.
-const FIXED_BYTES: usize = 300;
 
 struct Listing<'a> {
     reader: &'a Reader,
@@ -33,7 +26,6 @@ struct Listing<'a> {
     deadline: Instant,
     oldest_wall_ms: u64,
     holdings: Vec<Holding>,
-    bytes: usize,
 }
 
 pub(super) fn page(reader: &Reader, query: &Query, present: &Present) -> Result<Page, Failure> {
@@ -44,7 +36,6 @@ pub(super) fn page(reader: &Reader, query: &Query, present: &Present) -> Result<
         deadline: Instant::now() + query.page_time,
         oldest_wall_ms: coverage::oldest_wall_ms(&reader.store)?,
         holdings: Vec::new(),
-        bytes: 0,
     };
     let revision = present.cursor.revision;
     Ok(Page {
@@ -97,7 +88,7 @@ impl<'a> Listing<'a> {
     }
 
     fn is_full(&self) -> bool {
-        self.holdings.len() >= self.query.page_size.max(1) || self.bytes >= PAGE_BYTES_MAX
+        self.holdings.len() >= self.query.page_size.max(1)
     }
 
     fn is_past_deadline(&self) -> bool {
@@ -105,6 +96,9 @@ impl<'a> Listing<'a> {
     }
 
     fn timeline(&mut self, count: usize) -> Result<Stage, Failure> {
+        if !self.query.may_match_ranges() {
+            return Ok(Stage::Current(0));
+        }
         let mut all = match self
             .reader
             .timeline(self.present.revision, Some(self.deadline))?
@@ -210,12 +204,14 @@ impl<'a> Listing<'a> {
         let end = self.present.cursor.revision.0;
         // Scan the events stored by earlier releases separately, because they have fewer index
         // keys.
-        let last_untagged = self.reader.last_untagged()?;
-        let last = if first <= last_untagged {
-            last_untagged.min(end)
-        } else {
-            end
-        };
+        let old_parts = [
+            self.reader.last_untagged()?,
+            self.reader.last_without_filter_tags()?,
+        ];
+        let last = old_parts
+            .into_iter()
+            .filter(|last| first <= *last)
+            .fold(end, u64::min);
         let mut scan = self.scan(first..=last, u64::MAX)?;
         if addresses.is_indexed {
             passed.resize(addresses.spans.len().div_ceil(8), 0);
@@ -335,7 +331,6 @@ impl<'a> Listing<'a> {
         if periods.any(|period| period.overlaps(&holding))
             && self.present.matches(self.query, &holding.holder)
         {
-            self.bytes += estimated_bytes(&holding);
             self.holdings.push(holding);
         }
     }
@@ -379,6 +374,9 @@ impl<'a> Listing<'a> {
         if keys.is_none() && *revisions.start() > self.reader.last_untagged()? {
             keys = self.tags()?;
         }
+        if keys.is_none() && *revisions.start() > self.reader.last_without_filter_tags()? {
+            keys = query.filter_tags();
+        }
         Ok(match keys {
             Some(keys) => Box::new(store.index_scan(revisions, vec![Term { keys, wall_ms }])),
             None => Box::new(store.full_scan(revisions, from_wall_ms, |key| query.wants_key(key))),
@@ -403,15 +401,17 @@ impl<'a> Listing<'a> {
         Ok(self.query.tags(existing.chain(deleted)))
     }
 
-    /// Returns the index keys to search if the query names exactly one pod or node, and `None`
-    /// otherwise.
+    /// Returns the index keys to search if the query names exactly one pod, claim or node, and
+    /// `None` otherwise.
     fn keys(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
         let query = self.query;
-        let namespace = query
-            .namespaces
-            .iter()
-            .find_map(|pattern| pattern.literal());
-        if let Some((namespace, pod)) = namespace.zip(query.pod.literal()) {
+        // The events of a pod's claim are also indexed under the pod's name.
+        let identity = query.claim_identity();
+        let pod = match &identity {
+            Some(ClaimIdentity::Pod(pod)) => Some(pod.as_str()),
+            _ => query.pod.literal(),
+        };
+        if let Some((namespace, pod)) = query.namespace().zip(pod) {
             let key = |namespace: &str, pod: &str| {
                 Some(posting::pod(
                     &Namespace::new(namespace).ok()?,
@@ -439,18 +439,4 @@ impl<'a> Listing<'a> {
         );
         Ok(Some(ids.into_iter().map(posting::node).collect()))
     }
-}
-
-fn estimated_bytes(holding: &Holding) -> usize {
-    // Count each name three times, because the result repeats it in its workload and claim fields.
-    let names = match &holding.holder {
-        Holder::Reservation { owner, .. } => owner.as_str().len(),
-        holder => holder.names().iter().map(|name| 3 * name.len()).sum(),
-    };
-    let end = holding.end.as_ref();
-    FIXED_BYTES
-        + names
-        + end.map_or(0, |end| {
-            end.reason.as_str().len() + end.principal.as_str().len()
-        })
 }

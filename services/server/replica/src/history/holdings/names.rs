@@ -29,8 +29,16 @@ impl Pattern {
 
     /// Returns the pattern's text if it is a plain name, and `None` if it is empty or has a
     /// wildcard.
-    pub(super) fn literal(&self) -> Option<&str> {
+    pub fn literal(&self) -> Option<&str> {
         Some(self.0.as_str()).filter(|text| !text.is_empty() && !text.contains(['*', '?']))
+    }
+
+    /// Returns the text before the pattern's first wildcard, or `None` if there is no such text.
+    pub fn prefix(&self) -> Option<&str> {
+        self.0
+            .split(['*', '?'])
+            .next()
+            .filter(|text| !text.is_empty())
     }
 
     /// Returns true if `name` matches the pattern. An empty name matches only the empty pattern,

@@ -2,7 +2,7 @@
 //! then does not have to stay borrowed while the history is read from disk.
 
 use super::cursor::{Cursor, Stage};
-use super::{Holder, Query};
+use super::{Holder, Query, candidates};
 use berth_domain::Ledger;
 use berth_domain::address::address;
 use berth_domain::id::{NodeId, NodeName, Revision, VSwitchId};
@@ -23,7 +23,7 @@ pub struct Present {
     pub(super) revision: Revision,
     pub(super) cursor: Cursor,
     pub(super) vswitches: BTreeMap<VSwitchId, Arc<VSwitch>>,
-    /// The ledger's nodes by id. Empty unless the query includes nodes or filters by node.
+    /// The ledger's nodes that matter to the query, by id. See `relevant_nodes`.
     pub(super) nodes: BTreeMap<NodeId, Arc<Node>>,
     /// The node addresses that Kubernetes reports but the ledger does not store, each with its
     /// node.
@@ -62,12 +62,8 @@ impl Present {
             current_holders: BTreeMap::new(),
             first_unexamined: None,
         };
-        if query.with_nodes || !query.node.is_empty() {
-            present.nodes = ledger
-                .nodes()
-                .map(|row| (row.id, Arc::clone(row)))
-                .collect();
-        }
+        let nodes = relevant_nodes(ledger, query).into_iter();
+        present.nodes = nodes.map(|row| (row.id, Arc::clone(row))).collect();
         match present.cursor.stage {
             Stage::Timeline(_) => present.read_current_holders(ledger, query, 0),
             Stage::Current(first) => present.read_current_holders(ledger, query, first),
@@ -79,13 +75,15 @@ impl Present {
     /// Adds the node addresses that Kubernetes reports but the ledger does not store. The ledger
     /// stores a node's addresses only if other nodes route to that node. It never stores a node's
     /// external addresses.
-    pub fn add_reported_addresses(&mut self, addresses_of: impl Fn(&NodeName) -> Vec<IpAddr>) {
-        for row in self.nodes.values() {
-            for address in addresses_of(&row.name) {
-                let endpoint = row.endpoint.as_ref();
-                if !endpoint.is_some_and(|endpoint| endpoint.addresses.contains(&address)) {
-                    self.reported_addresses.insert((address, row.id));
-                }
+    pub fn add_reported_addresses(&mut self, ledger: &Ledger, reported: &[(IpAddr, NodeName)]) {
+        for (address, name) in reported {
+            if let Some(row) = ledger.node_named(name)
+                && !row
+                    .endpoint
+                    .iter()
+                    .any(|endpoint| endpoint.addresses.contains(address))
+            {
+                self.reported_addresses.insert((*address, row.id));
             }
         }
     }
@@ -93,31 +91,26 @@ impl Present {
     fn read_current_holders(&mut self, ledger: &Ledger, query: &Query, first: u128) {
         let begun = Instant::now();
         let phases = (!query.addresses.is_indexed).then(|| ledger.phases());
-        let mut examined = 0;
-        for span in query
-            .addresses
-            .spans
-            .iter()
-            .filter(|span| span.last >= first)
-        {
-            let bounds = (span.first.max(first), span.last);
-            let used = phases.iter().flat_map(|phases| phases.span(bounds));
-            let listed = phases.is_none().then_some(span.first);
-            let until_wall_ms = query.corrections.widen(span.period).until_wall_ms;
-            for at in used.map(|(at, _)| at).chain(listed) {
-                examined += 1;
-                let is_late =
-                    examined % DEADLINE_CHECK_EVERY == 0 && begun.elapsed() > query.page_time / 4;
-                if is_late || self.current_holders.len() > query.page_size {
-                    self.first_unexamined = Some(at);
-                    return;
-                }
-                if let Some(holder) = Holder::current(ledger, address(at))
-                    && holder.bound_wall_ms() <= Some(until_wall_ms)
-                    && self.is_relevant(query, &holder)
-                {
-                    self.current_holders.insert(at, holder);
-                }
+        let candidates = match &phases {
+            Some(phases) => candidates::addresses(ledger, query, phases, first),
+            None => {
+                let listed = query.addresses.spans.iter().map(|span| span.first);
+                Box::new(listed.filter(|at| *at >= first))
+            }
+        };
+        for (examined, at) in (1..).zip(candidates) {
+            let is_late =
+                examined % DEADLINE_CHECK_EVERY == 0 && begun.elapsed() > query.page_time / 4;
+            if is_late || self.current_holders.len() > query.page_size {
+                self.first_unexamined = Some(at);
+                return;
+            }
+            if let Some(holder) = Holder::current(ledger, address(at))
+                && self.is_relevant(query, &holder)
+                && let Some(period) = query.addresses.period_of(address(at))
+                && holder.bound_wall_ms() <= Some(query.corrections.widen(period).until_wall_ms)
+            {
+                self.current_holders.insert(at, holder);
             }
         }
     }
@@ -130,9 +123,8 @@ impl Present {
             || self.matches(query, holder)
     }
 
-    /// Returns true if the holder matches all of the query's filters. If the holder's node or
-    /// vSwitch has been deleted, the filter on that name is skipped, because the name is no longer
-    /// in the ledger.
+    /// Returns true if the holder matches all of the query's filters. If the holder's node is
+    /// not in `nodes`, or its vSwitch has been deleted, the filter on that name is skipped.
     pub(super) fn matches(&self, query: &Query, holder: &Holder) -> bool {
         let node = holder.node().and_then(|id| self.nodes.get(&id));
         let vswitch = holder.vswitch().and_then(|id| self.vswitches.get(&id));
@@ -140,4 +132,19 @@ impl Present {
             && node.is_none_or(|row| query.node.matches(row.name.as_str()))
             && vswitch.is_none_or(|row| query.vswitch.matches(row.name.as_str()))
     }
+}
+
+/// Returns the nodes that matter to the query. For a node's name, that is the named node, and for a
+/// pattern it is all nodes. Otherwise, if `with_nodes` is set, it is the nodes whose own addresses
+/// are queried.
+fn relevant_nodes<'a>(ledger: &'a Ledger, query: &Query) -> Vec<&'a Arc<Node>> {
+    if !query.node.is_empty() {
+        return query
+            .named_nodes(ledger)
+            .unwrap_or_else(|| ledger.nodes().collect());
+    }
+    let spans = query.addresses.spans.iter().filter(|_| query.with_nodes);
+    spans
+        .flat_map(|span| ledger.nodes_in_span(span.first, span.last))
+        .collect()
 }

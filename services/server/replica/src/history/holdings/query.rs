@@ -2,10 +2,12 @@
 
 use super::names::stems;
 use super::{Holder, Holding, Pattern};
-use crate::history::Corrections;
 use crate::history::posting::{self, Key};
+use crate::history::{Corrections, tags};
+use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, address, merge, number};
-use berth_domain::id::{VSwitchId, VSwitchName};
+use berth_domain::id::{ClaimIdentity, NodeName, VSwitchId, VSwitchName};
+use berth_domain::row::Node;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -200,7 +202,7 @@ impl Query {
         if let Some(name) = self.workload.literal() {
             return Some(stems(name).map(posting::workload).collect());
         }
-        if let Some(name) = self.namespaces.iter().find_map(Pattern::literal) {
+        if let Some(name) = self.namespace() {
             return Some(vec![posting::namespace(name)]);
         }
         self.vswitch.literal()?;
@@ -208,13 +210,67 @@ impl Query {
         Some(named.map(|(id, _)| posting::vswitch_id(id)).collect())
     }
 
+    /// Returns the index keys for the first of these filters that the index covers: the pod's name,
+    /// its prefix, the address ranges, and the cluster. Returns `None` if it covers none of them.
+    /// Releases up to 0.8.0 did not write these keys.
+    pub fn filter_tags(&self) -> Option<Vec<Vec<u8>>> {
+        let of_claim = || match self.claim_identity()? {
+            ClaimIdentity::Pod(pod) => Some(tags::pod_name(pod.as_str())),
+            _ => None,
+        };
+        let of_pod = self.pod.literal().map(tags::pod_name).or_else(of_claim);
+        if let Some(tag) = of_pod.or_else(|| tags::pod_prefix(self.pod.prefix()?)) {
+            return Some(vec![tag]);
+        }
+        let spans = self.addresses.spans.iter();
+        let ranges =
+            Vec::from_iter(spans.map(|span| AddressRange::from_numbers(span.first, span.last)));
+        tags::for_ranges(&ranges).or_else(|| {
+            let cluster = self.clusters.iter().find_map(Pattern::literal)?;
+            Some(vec![tags::cluster(cluster)])
+        })
+    }
+
     /// Returns true if the query needs only a little data from the ledger. That data (a
     /// [`super::Present`]) may then be copied directly on the raft thread.
     pub fn is_small(&self) -> bool {
         self.addresses.is_indexed
             && self.addresses.spans.len() <= FEW_ADDRESSES
-            && self.node.is_empty()
-            && !self.with_nodes
+            && (self.node.is_empty() || self.node.literal().is_some())
+    }
+
+    /// Returns the namespace, if the query names one without wildcards.
+    pub(super) fn namespace(&self) -> Option<&str> {
+        self.namespaces.iter().find_map(Pattern::literal)
+    }
+
+    /// Returns the last part of the claim's name, if the query gives it without wildcards.
+    pub(super) fn claim_identity(&self) -> Option<ClaimIdentity> {
+        ClaimIdentity::parse(self.claim.literal()?).ok()
+    }
+
+    /// Returns the nodes with the name that the query gives, or `None` if it gives no name or uses
+    /// wildcards. There can be two, because older releases registered names with capital letters.
+    pub(super) fn named_nodes<'a>(&self, ledger: &'a Ledger) -> Option<Vec<&'a Arc<Node>>> {
+        let name = NodeName::new(self.node.literal()?).ok()?;
+        let spellings = [name.to_lowercase(), name];
+        Some(
+            spellings
+                .iter()
+                .filter_map(|name| ledger.node_named(name))
+                .collect(),
+        )
+    }
+
+    /// Returns true if a reservation or a node's own address may match the query.
+    pub(super) fn may_match_ranges(&self) -> bool {
+        let holder_names = [&self.pod, &self.workload, &self.claim];
+        let mut patterns = self
+            .clusters
+            .iter()
+            .chain(&self.namespaces)
+            .chain(holder_names);
+        patterns.all(Pattern::is_empty) && (self.with_nodes || self.node.is_empty())
     }
 
     /// Returns true if the holder matches the filters that can be checked from its own ledger row.

@@ -7,11 +7,12 @@ use super::holder::{Handover, single};
 use super::{Addresses, End, Holder, Holding, Period, Present};
 use crate::failure::Failure;
 use crate::history::lookup::registration_wall_ms;
+use crate::history::vswitch_log::{VSwitchLog, reserved_only_in};
 use crate::history::{Reader, blocking, posting, unreadable};
 use berth_domain::address::{AddressRange, Subnet};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{NodeId, NodeName, Revision, VSwitchId, VSwitchName};
-use berth_domain::row::{Change, Node, Reservation, VSwitch};
+use berth_domain::row::{Change, Node, Reservation};
 use berth_store::history::{Scan, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -29,6 +30,7 @@ pub struct Timeline {
     through: u64,
     /// For each reserved range or node address, the events that changed its holder, oldest first.
     changes: BTreeMap<HeldRange, Vec<(Arc<End>, Handover)>>,
+    pub(in crate::history) vswitches: VSwitchLog,
     pub(super) deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
     removals: Vec<(NodeId, NodeName, Arc<End>)>,
     /// The former subnets of vSwitches that have been changed or deleted. Each is given by the
@@ -88,7 +90,7 @@ impl Reader {
     ///
     /// Returns `None` if the deadline passes first. The next call then continues where this one
     /// stopped.
-    pub(super) fn timeline(
+    pub(in crate::history) fn timeline(
         &self,
         revision: Revision,
         deadline: Option<Instant>,
@@ -132,6 +134,7 @@ impl Timeline {
     fn trim(&mut self, floor: u64) -> bool {
         let has_moved = std::mem::replace(&mut self.floor, floor) != floor;
         if has_moved {
+            self.vswitches.drop_before(floor);
             self.removals
                 .retain(|(_, _, event)| event.revision.0 >= floor);
             self.changes.retain(|_, changes| {
@@ -152,10 +155,13 @@ impl Timeline {
                     if let (Some(row), None) = (before, after) {
                         self.deleted_vswitches.insert(*id, row.name.clone());
                     }
-                    [
-                        reserved_only_in(before, after),
-                        reserved_only_in(after, before),
-                    ]
+                    let before = before.as_deref();
+                    let after = after.as_deref();
+                    self.vswitches.push(group.revision.0, *id, before, after);
+                    [(before, after), (after, before)].map(|(row, other)| {
+                        let changed = reserved_only_in(row, other).into_iter();
+                        Vec::from_iter(changed.map(|changed| reservation_holder(*id, changed)))
+                    })
                 }
                 Change::Node { id, before, after } => {
                     if let (Some(row), None) = (before, after) {
@@ -238,7 +244,7 @@ impl Timeline {
                 .reservations()
                 .iter()
                 .filter(|reservation| is_asked(reservation.range));
-            asked.map(|reservation| reservation_holder(row, reservation))
+            asked.map(|reservation| reservation_holder(row.id, reservation))
         });
         for (place, holder) in
             reserved.chain(present.nodes.values().flat_map(|row| node_holders(row)))
@@ -252,29 +258,12 @@ impl Timeline {
     }
 }
 
-fn reserved_only_in(
-    side: &Option<Arc<VSwitch>>,
-    other: &Option<Arc<VSwitch>>,
-) -> Vec<(HeldRange, Holder)> {
-    let Some(row) = side else {
-        return Vec::new();
-    };
-    let in_other =
-        |reservation: &Reservation| other.as_ref()?.reservation_of(reservation.range.first);
-    let own = row
-        .reservations()
-        .iter()
-        .filter(|reservation| in_other(reservation) != Some(*reservation));
-    own.map(|reservation| reservation_holder(row, reservation))
-        .collect()
-}
-
-fn reservation_holder(row: &VSwitch, reservation: &Reservation) -> (HeldRange, Holder) {
+fn reservation_holder(vswitch: VSwitchId, reservation: &Reservation) -> (HeldRange, Holder) {
     let holder = Holder::Reservation {
-        vswitch: row.id,
+        vswitch,
         owner: reservation.owner.clone(),
     };
-    ((reservation.range, row.id.0), holder)
+    ((reservation.range, vswitch.0), holder)
 }
 
 fn node_holders(row: &Node) -> impl Iterator<Item = (HeldRange, Holder)> {

@@ -183,6 +183,28 @@ impl Past {
         check(&|query| query.workload = Pattern::new("db"), &is_db).await;
         let is_static = |one: &Holding| one.holder.claim().is_some();
         check(&|query| query.claim = Pattern::new("*"), &is_static).await;
+        // With long pages, the current holders come from the ledger's indexes however many there
+        // are.
+        let by_index: [fn(&mut Query); 6] = [
+            |query| query.namespaces = vec![Pattern::new("WEB")],
+            |query| query.pod = Pattern::new("App-1*"),
+            |query| query.pod = Pattern::new("db-0"),
+            |query| query.workload = Pattern::new("train"),
+            |query| query.claim = Pattern::new("vm=one"),
+            |query| {
+                query.namespaces = vec![Pattern::new("web")];
+                query.claim = Pattern::new("DB-1");
+            },
+        ];
+        for narrow in by_index {
+            let mut filter = everything();
+            narrow(&mut filter);
+            let in_long_pages = |query: &mut Query| {
+                narrow(query);
+                query.page_size = filter.page_size;
+            };
+            check(&in_long_pages, &|holding| filter.matches(&holding.holder)).await;
+        }
     }
 }
 

@@ -80,7 +80,12 @@ pub fn command(ledger: &Ledger, step: u64, [kind, first, second]: [u8; 3]) -> Op
         })
     };
     Some(match kind % 32 {
-        2..=6 => Command::Bind(bind),
+        2..=4 => Command::Bind(bind),
+        // The name of this pod does not reveal its workload.
+        5..=6 => Command::Bind(Bind {
+            owners: Some(Owners::new("Job/train").ok()?),
+            ..bind
+        }),
         7..=11 | 29 => {
             // A migration takes three steps in a row.
             let running = ledger

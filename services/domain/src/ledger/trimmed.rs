@@ -1,0 +1,47 @@
+//! Decides whether an event is stored without a vSwitch's unchanged reservations, and adds them
+//! again when such an event is replayed.
+
+use super::Ledger;
+use crate::event::trim;
+use crate::row::Change;
+use crate::version::V12;
+use std::sync::Arc;
+
+/// Returns true if trimming makes these changes smaller, and a replay can restore them exactly.
+/// `ledger` must not contain the changes yet.
+pub(super) fn can_trim(ledger: &Ledger, changes: &[Change]) -> bool {
+    let is_vswitch = |change: &&Change| matches!(change, Change::VSwitch { .. });
+    let mut is_smaller = false;
+    for change in changes.iter().filter(is_vswitch) {
+        let trimmed = trim(change);
+        if restore(ledger, &trimmed) != *change {
+            return false;
+        }
+        is_smaller |= trimmed != *change;
+    }
+    is_smaller && ledger.version() >= V12
+}
+
+/// Returns a trimmed change with whole rows. The unchanged reservations are taken from `ledger`,
+/// which must not contain the change yet.
+pub(super) fn restore(ledger: &Ledger, change: &Change) -> Change {
+    let Change::VSwitch {
+        id,
+        before: Some(before),
+        after: Some(after),
+    } = change
+    else {
+        return change.clone();
+    };
+    let Some(current) = ledger.vswitch(*id) else {
+        return change.clone();
+    };
+    let unchanged = current.reservations_missing_from(before);
+    let mut all = Vec::from_iter(unchanged.chain(after.reservations()).cloned());
+    all.sort_by_key(|reservation| reservation.range);
+    Change::VSwitch {
+        id: *id,
+        before: Some(Arc::clone(current)),
+        after: Some(Arc::new(after.with_only_reservations(all))),
+    }
+}

@@ -1,0 +1,137 @@
+//! Keeps the history's changes to vSwitches in memory, in a compact form.
+//!
+//! The history's index cannot find a reservation by its address. New events store only the changed
+//! reservations, and old events store all of them and are slow to decode. So we compute a past
+//! state of a vSwitch from its current row, by undoing the changes in this log.
+
+use berth_domain::address::{AddressRange, number};
+use berth_domain::id::VSwitchId;
+use berth_domain::row::{Reservation, VSwitch};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// The rows of some vSwitches, by id.
+pub type VSwitches = BTreeMap<VSwitchId, Arc<VSwitch>>;
+
+/// The changes to each vSwitch, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct VSwitchLog(BTreeMap<VSwitchId, Vec<Edit>>);
+
+/// One change to a vSwitch, with the data that is needed to undo it.
+#[derive(Debug)]
+struct Edit {
+    revision: u64,
+    /// The row before the change without its reservations, or `None` if the change created it.
+    settings_before: Option<Arc<VSwitch>>,
+    removed: Vec<Reservation>,
+    added: Vec<AddressRange>,
+}
+
+/// Returns the reservations that `row` has and `other` lacks. `None` stands for a vSwitch that does
+/// not exist.
+pub(super) fn reserved_only_in<'a>(
+    row: Option<&'a VSwitch>,
+    other: Option<&'a VSwitch>,
+) -> Vec<&'a Reservation> {
+    match (row, other) {
+        (Some(row), Some(other)) => row.reservations_missing_from(other).collect(),
+        (Some(row), None) => row.reservations().iter().collect(),
+        (None, _) => Vec::new(),
+    }
+}
+
+impl VSwitchLog {
+    /// Appends a change to the vSwitch `id`. The rows may have all reservations, or only the
+    /// changed ones.
+    pub(super) fn push(
+        &mut self,
+        revision: u64,
+        id: VSwitchId,
+        before: Option<&VSwitch>,
+        after: Option<&VSwitch>,
+    ) {
+        let edits = self.0.entry(id).or_default();
+        let settings = before.map(|row| Arc::new(row.with_only_reservations(Vec::new())));
+        // Most changes concern only reservations, so they can share one copy of the settings.
+        let previous = edits.last().map(|edit| edit.settings_before.clone());
+        let shared = previous.filter(|previous| *previous == settings);
+        let removed = reserved_only_in(before, after);
+        let added = reserved_only_in(after, before);
+        edits.push(Edit {
+            revision,
+            settings_before: shared.unwrap_or(settings),
+            removed: removed.into_iter().cloned().collect(),
+            added: added.iter().map(|reservation| reservation.range).collect(),
+        });
+    }
+
+    /// Drops the changes before the revision `floor`.
+    pub(super) fn drop_before(&mut self, floor: u64) {
+        self.0.retain(|_, edits| {
+            edits.retain(|edit| edit.revision >= floor);
+            !edits.is_empty()
+        });
+    }
+
+    /// Returns the revisions that changed a reservation of `address`, in ascending order.
+    pub(super) fn reservation_revisions(&self, address: IpAddr) -> Vec<u64> {
+        let concerns_address = |edit: &&Edit| {
+            let removed = edit.removed.iter().map(|reservation| &reservation.range);
+            let mut ranges = removed.chain(&edit.added);
+            ranges.any(|range| range.contains(address))
+        };
+        let edits = self.0.values().flatten().filter(concerns_address);
+        let mut revisions = Vec::from_iter(edits.map(|edit| edit.revision));
+        revisions.sort_unstable();
+        revisions.dedup();
+        revisions
+    }
+
+    /// Undoes the changes that these `revisions` made to `rows`.
+    ///
+    /// To save work, the result omits the changed vSwitches, and their reservations, that do not
+    /// overlap `addresses`.
+    pub(super) fn undo(
+        &self,
+        revisions: &RangeInclusive<u64>,
+        addresses: &RangeInclusive<u128>,
+        rows: &mut VSwitches,
+    ) {
+        let overlaps = |first, last| first <= *addresses.end() && last >= *addresses.start();
+        let is_asked = |reservation: &&Reservation| {
+            overlaps(
+                number(reservation.range.first),
+                number(reservation.range.last),
+            )
+        };
+        for (id, edits) in &self.0 {
+            let start = edits.partition_point(|edit| edit.revision < *revisions.start());
+            let end = edits.partition_point(|edit| edit.revision <= *revisions.end());
+            let Some(edits @ [oldest, ..]) = edits.get(start..end) else {
+                continue;
+            };
+            let current = rows.remove(id);
+            let Some(settings) = &oldest.settings_before else {
+                continue;
+            };
+            let mut spans = settings.subnets().map(|subnet| subnet.span());
+            if !spans.any(|(first, last)| overlaps(first, last)) {
+                continue;
+            }
+            let mut reservations = BTreeMap::new();
+            let current = current.iter().flat_map(|row| row.reservations());
+            reservations.extend(current.filter(is_asked).map(|row| (row.range, row)));
+            for edit in edits.iter().rev() {
+                for range in &edit.added {
+                    reservations.remove(range);
+                }
+                let removed = edit.removed.iter().filter(is_asked);
+                reservations.extend(removed.map(|row| (row.range, row)));
+            }
+            let reservations = reservations.into_values().cloned().collect();
+            rows.insert(*id, Arc::new(settings.with_only_reservations(reservations)));
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The in-memory index of the history's newest volume (data file), which has no index file yet.
+
+use super::index::Posting;
+
+/// The number of hash buckets. A full volume has a few hundred thousand different keys, so a lookup
+/// examines only a few entries besides those that it returns.
+const BUCKETS: usize = 1 << 16;
+
+/// A hash table that maps a key's hash to the blocks that contain the key.
+///
+/// Each bucket is a linked list inside one shared vector. Unlike `HashMap`, the table is never
+/// rehashed, which would pause the history's writer, and an entry takes only 12 bytes.
+#[derive(Debug)]
+pub(super) struct Postings {
+    entries: Vec<Posting>,
+    /// For each entry, the position of the previous entry in the same bucket, or `END`.
+    previous: Vec<u32>,
+    /// For each bucket, the position of its newest entry, or `END`.
+    newest: Vec<u32>,
+}
+
+/// Marks the end of a bucket's list. No entry has this position, because volumes are far too small.
+const END: u32 = u32::MAX;
+
+impl Default for Postings {
+    fn default() -> Self {
+        Self {
+            entries: Vec::new(),
+            previous: Vec::new(),
+            newest: vec![END; BUCKETS],
+        }
+    }
+}
+
+impl Postings {
+    pub(super) fn insert(&mut self, posting: Posting) {
+        let newest = &mut self.newest[posting.hash() as usize % BUCKETS];
+        // Many records of one block share a key, and one entry is enough for all of them.
+        if self.entries.get(*newest as usize) != Some(&posting) {
+            self.previous.push(*newest);
+            *newest = self.entries.len() as u32;
+            self.entries.push(posting);
+        }
+    }
+
+    /// Returns the numbers of the blocks that contain a key with this hash. A number may be
+    /// repeated.
+    pub(super) fn blocks(&self, hash: u64) -> impl Iterator<Item = usize> {
+        let newest = self.newest[hash as usize % BUCKETS] as usize;
+        std::iter::successors(Some(newest), |at| Some(*self.previous.get(*at)? as usize))
+            .filter_map(|at| self.entries.get(at))
+            .filter(move |posting| posting.hash() == hash)
+            .map(|posting| posting.block())
+    }
+
+    pub(super) fn to_vec(&self) -> Vec<Posting> {
+        self.entries.clone()
+    }
+}
