@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use berth_client::{Client, Options};
+use berth_client::{Client, Options, PagedRequest};
 use berth_proto::v1;
 use tokio::task::JoinHandle;
 
@@ -11,6 +11,8 @@ use crate::connection::{Connection, TIMEOUT};
 use crate::error::Error;
 use crate::output::Format;
 use crate::output::listing::Listing;
+use crate::output::progress::Progress;
+use crate::output::view::List;
 
 /// The largest page size that the servers accept. A longer list takes several requests.
 pub const PAGE_SIZE: u32 = 500;
@@ -75,6 +77,23 @@ impl Session {
             .first_needed()
             .filter(|_| self.listing.filters().is_empty());
         needed.map_or(PAGE_SIZE, |count| count.min(PAGE_SIZE as usize) as u32)
+    }
+
+    /// Fetches the pages of a list that the command prints, and shows its progress. Stops early
+    /// once there are enough items for `--limit`.
+    pub async fn fetch_list<R: PagedRequest>(&self, request: R) -> Result<List<R::Item>, Error> {
+        let mut list = List::new(Vec::new(), 0);
+        let mut pages = self.client().pages(request);
+        let mut progress = Progress::start();
+        while let Some(page) = pages.next().await? {
+            let rows = R::rows(page);
+            list.extend(rows.items, rows.revision);
+            if self.listing.is_enough(list.items.len()) {
+                break;
+            }
+            progress.show(format_args!("read {} items", list.items.len()));
+        }
+        Ok(list)
     }
 
     /// Returns the options for connecting to the cluster.

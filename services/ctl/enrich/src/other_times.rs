@@ -6,8 +6,7 @@
 
 use super::calendar::Calendar;
 use super::fields::Field;
-use super::session::SESSION_MS_MAX;
-use super::stamp::{Civil, Period, Stamp, Zone};
+use super::stamp::{Civil, Period, SESSION_MS_MAX, Stamp, Zone};
 use super::times;
 use berthctl_common::addresses::separator_length;
 

@@ -5,14 +5,11 @@ use super::calendar::{Calendar, LogWarning};
 use super::fields::Field;
 use super::keys::{self, Key};
 use super::known_formats;
-use super::stamp::{Period, Stamp};
+use super::stamp::{Period, SESSION_MS_MAX, Stamp};
 use super::times;
 use berthctl_common::addresses;
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// The longest plausible session. A start time or duration that implies a longer session is assumed
-/// to mean something else, and is ignored.
-pub const SESSION_MS_MAX: u64 = 31 * 24 * 3_600_000;
 /// The longest expected delay between the end of a session and the time at which a firewall or
 /// cloud logs it.
 pub const LAG_MS_MAX: u64 = 10 * 60_000;

@@ -3,6 +3,10 @@
 
 use jiff::civil::{Date, DateTime, Time};
 
+/// The longest plausible session. A start time or duration that implies a longer session is assumed
+/// to mean something else, and is ignored.
+pub const SESSION_MS_MAX: u64 = 31 * 24 * 3_600_000;
+
 /// An inclusive time range, in milliseconds since 1970. For example, a timestamp with whole seconds
 /// denotes a period of one second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,7 +8,6 @@ use berthctl_common::error::Error;
 use berthctl_common::options::change::Change;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::output::Document;
-use berthctl_common::output::view::List;
 use berthctl_common::session::Session;
 
 /// The subcommands of `berthctl identity`.
@@ -68,5 +67,5 @@ async fn list(session: &Session, stale: bool) -> Result<Box<dyn Document>, Error
         page_token: String::new(),
         stale,
     };
-    Ok(Box::new(List::fetch_for_output(session, request).await?))
+    Ok(Box::new(session.fetch_list(request).await?))
 }

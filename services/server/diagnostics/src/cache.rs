@@ -110,10 +110,10 @@ mod tests {
         assert_eq!(get(1, Duration::ZERO, 3).await, 3);
         assert_eq!(get(1, HOUR, 4).await, 3);
         assert_eq!(get(2, HOUR, 5).await, 5);
-        let late = cache.get(2, Duration::from_nanos(1), pending()).await;
-        assert_eq!(late, Ok(Arc::new(5)));
         // Both readers ask before the first one's computation begins.
         let results = tokio::join!(get(3, HOUR, 6), get(3, Duration::ZERO, 7));
         assert_eq!(results, (6, 7));
+        let late = cache.get(3, Duration::from_nanos(1), pending()).await;
+        assert_eq!(late, Ok(Arc::new(7)));
     }
 }

@@ -17,7 +17,7 @@ pub use reports::{Kind, PodKey, Sighting, has_own_kernel};
 pub use services::ExternalAddresses;
 pub use witnesses::{Gap, ReporterStatus};
 
-use crate::PodFact;
+use crate::pod::PodFact;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
 use berth_domain::event::EventGroup;

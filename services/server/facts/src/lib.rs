@@ -11,15 +11,16 @@
 pub mod annotations;
 pub mod audit;
 
+mod pod;
 mod store;
 
+pub use pod::{PodFact, PodNode, PodTemplate};
 pub use store::age::AGE_EVERY;
 pub use store::declared;
 pub use store::departure::Departure;
 pub use store::list::NamedPod;
 pub use store::network::ClusterNetwork;
 pub use store::place::{NodeRegistrationDetails, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
-pub use store::pod::{PodFact, PodNode, PodTemplate};
 pub use store::pod_ips::{PodIp, is_outside};
 pub use store::policies::{PolicyChanges, PolicyList};
 pub use store::scheduling::SchedulingNode;

@@ -47,15 +47,32 @@ async fn a_large_history_arrives_in_readable_pages() {
     let directory = directory();
     let server = Berthd::dev(directory.path(), &[]);
     let mut admin = server.admin().await;
-    let subnet = vswitch("pods", "10.0.0.0/16");
+    let subnet = v1::CreateVSwitchRequest {
+        cooling_ms: 3_600_000,
+        ..vswitch("pods", "10.0.0.0/16")
+    };
     admin.create_v_switch(subnet).await.expect("a vSwitch");
+    let mut allocator = server.allocator().await;
     for number in 0..NODES {
+        let name = format!("{}n{number}", "long-name.".repeat(24));
         let request = v1::RegisterNodeRequest {
-            name: format!("{}n{number}", "long-name.".repeat(24)),
+            name: name.clone(),
             warm_target: WARM as u32,
             ..node(&format!("n{number}"))
         };
         admin.register_node(request).await.expect("a node");
+        // A node gets its warm addresses after its first ADD.
+        let container = format!("c{number}");
+        let request = v1::AllocateRequest {
+            node: name.clone(),
+            ..add(&container)
+        };
+        allocator.allocate(request).await.expect("an address");
+        let request = v1::ReleaseRequest {
+            node: name,
+            ..del(&container)
+        };
+        allocator.release(request).await.expect("a DEL");
     }
     let get = v1::GetVSwitchRequest {
         name: "pods".into(),

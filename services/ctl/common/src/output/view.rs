@@ -51,9 +51,7 @@ use serde::Serialize;
 
 use crate::output::Document;
 use crate::output::listing::Rows;
-use crate::output::progress::Progress;
 use crate::output::table;
-use crate::session::Session;
 use crate::time::{Moment, zone};
 
 /// An object that can be shown as an item of a list.
@@ -123,26 +121,6 @@ impl<T> List<T> {
     ) -> Result<Self, CallError> {
         let rows = client.list_all(request).await?;
         Ok(Self::new(rows.items, rows.revision))
-    }
-
-    /// Fetches the pages of a list that the command prints, and shows its progress. Stops early
-    /// once there are enough items for `--limit`.
-    pub async fn fetch_for_output<R: PagedRequest<Item = T>>(
-        session: &Session,
-        request: R,
-    ) -> Result<Self, CallError> {
-        let mut list = Self::new(Vec::new(), 0);
-        let mut pages = session.client().pages(request);
-        let mut progress = Progress::start();
-        while let Some(page) = pages.next().await? {
-            let rows = R::rows(page);
-            list.extend(rows.items, rows.revision);
-            if session.listing().is_enough(list.items.len()) {
-                break;
-            }
-            progress.show(format_args!("read {} items", list.items.len()));
-        }
-        Ok(list)
     }
 
     /// Appends a page of items, and updates the revision.

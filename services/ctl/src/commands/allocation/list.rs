@@ -53,5 +53,5 @@ pub async fn all_pages(
     session: &Session,
     request: v1::ListAllocationsRequest,
 ) -> Result<Page<v1::Allocation>, Error> {
-    Ok(Page::fetch_for_output(session, request).await?)
+    session.fetch_list(request).await
 }

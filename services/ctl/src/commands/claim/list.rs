@@ -64,5 +64,5 @@ pub(super) async fn all_pages(
     mut request: v1::ListClaimsRequest,
 ) -> Result<Page<v1::Claim>, Error> {
     request.page_size = session.page_size();
-    Ok(Page::fetch_for_output(session, request).await?)
+    session.fetch_list(request).await
 }

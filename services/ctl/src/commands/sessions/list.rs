@@ -7,7 +7,6 @@ use clap::Args;
 use berthctl_common::error::Error;
 use berthctl_common::options::freshness::Freshness;
 use berthctl_common::output::Document;
-use berthctl_common::output::view::List as Page;
 use berthctl_common::session::Session;
 
 const EXAMPLES: &str = "\
@@ -36,6 +35,6 @@ impl List {
             page_token: String::new(),
             stale: self.freshness.stale,
         };
-        Ok(Box::new(Page::fetch_for_output(session, request).await?))
+        Ok(Box::new(session.fetch_list(request).await?))
     }
 }

@@ -27,7 +27,7 @@ impl List {
             page_token: String::new(),
             stale: self.freshness.stale,
         };
-        Ok(Box::new(Page::fetch_for_output(session, request).await?))
+        Ok(Box::new(session.fetch_list(request).await?))
     }
 
     pub(crate) async fn all(self, session: &Session) -> Result<Page<v1::VSwitch>, Error> {

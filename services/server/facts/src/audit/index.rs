@@ -6,7 +6,7 @@ mod pod;
 pub(super) use pod::Pod;
 
 use super::reports::{Kind, PodKey, Sighting};
-use crate::PodFact;
+use crate::pod::PodFact;
 use berth_domain::id::{ClaimName, NodeName};
 use berth_domain::row::VSwitch;
 use pod::ByKey;

@@ -3,13 +3,13 @@
 
 use super::addresses::Addresses;
 use super::declared;
-use super::interner::Interners;
 use super::network::FailedSandbox;
 use super::pod_ips::PodIps;
 use super::sharded::ShardedMap;
 use super::vms::{self, Vms};
 use super::workloads::Workload;
 use super::{Lookup, OPERATOR_EPOCH_MIN, PodFact, invalid};
+use crate::pod::Interners;
 use berth_conventions::nodes::UNSUPPORTED;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};

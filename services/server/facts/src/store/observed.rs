@@ -4,8 +4,8 @@
 //! - why a pod is still waiting for an address
 //! - why a node is still waiting for a session
 
-use super::pod::PodTemplate;
 use super::{NamedPod, PodFact};
+use crate::pod::PodTemplate;
 use berth_conventions::reason::Reason;
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeName, PodIdentity, PodName, PodUid};
 use berthd_replica::failure::Failure;

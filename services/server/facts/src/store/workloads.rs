@@ -1,10 +1,10 @@
 //! Resolves the workloads that own pods, looks up their replica counts, and determines whether a
 //! workload or namespace has been deleted.
 
-use super::interner::Interners;
 use super::list::List;
-use super::pod::PodTemplate;
 use super::{FRESH_MS, Facts, OPERATOR_EPOCH_MIN, PodFact};
+use crate::pod::Interners;
+use crate::pod::PodTemplate;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Namespace, Owners, PodIdentity, PodName};
 use berth_domain::pod_networking::Labelled;

@@ -33,7 +33,7 @@ pub const INDEXED: &[&str] = &[
     "history --limit 5",
     "history --limit 5 --verbose",
     "history --until $MIDDLE --limit 5",
-    "history --all --since $END -o json",
+    "history --all --since $END --namespace shop -o json",
     "history 10.0.3.7",
     "history --ip 10.0.3.200",
     "history --ip 10.0.3.0/24",
@@ -91,6 +91,9 @@ pub const READ_EVERYTHING: &[&str] = &[
     "history --filter reason~firewall",
     "history --pod *eb-1",
     "holdings --pod *eb-1",
+    "history --workload we*",
+    // The answer begins with everybody who held an address at that time.
+    "history --all --since $END -o json",
     // An index of a cluster's current pods would nearly always hold all of them.
     "holdings --cluster edge",
     // A name that does not exist is compared with all names, to suggest the right spelling.

@@ -156,21 +156,6 @@ fn run(world: &World, line: &str) {
         .args(["--timeout", "100s"]);
     // Other tasks of this runtime serve the simulated cloud, which a command may need.
     let answer = tokio::task::block_in_place(|| Answer::of(&mut command));
-    if std::env::var_os("SHOWME").is_some() {
-        eprintln!(
-            "$ {line}\n{}{}",
-            answer
-                .stdout
-                .lines()
-                .take(5)
-                .map(|l| format!("   {}\n", l.chars().take(140).collect::<String>()))
-                .collect::<String>(),
-            answer.stderr
-        );
-    }
-    if std::env::var_os("SHOWME").is_some() {
-        return;
-    }
     assert_eq!(answer.exit, 0, "berthctl {line}: {}", answer.stderr);
 }
 

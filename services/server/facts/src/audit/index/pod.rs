@@ -1,8 +1,8 @@
 //! Defines the audit's entry for a pod, which points to the pod's row in the store.
 
 use super::Source;
-use crate::PodFact;
 use crate::audit::reports::PodKey;
+use crate::pod::PodFact;
 use berth_domain::id::NodeName;
 use std::borrow::Borrow;
 use std::cmp::Ordering;

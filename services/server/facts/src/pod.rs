@@ -3,7 +3,10 @@
 //! There is one row for each pod. The store's indexes and the audit only point to it. Values that
 //! many pods have in common are stored once, and the rows point to those too.
 
-use super::interner::Interners;
+mod interner;
+
+pub(crate) use interner::Interners;
+
 use crate::annotations;
 use berth_conventions::annotations::TERWAY_ADDRESSES;
 use berth_domain::address::parse;
@@ -93,7 +96,7 @@ pub struct PodNode {
 impl PodFact {
     /// Converts a pod's report into a row. `labels` replaces the report's labels, and `parent` is
     /// the owner of the pod's owner.
-    pub(super) fn from_report(
+    pub(crate) fn from_report(
         pod: v1::PodFact,
         labels: Arc<PodLabels>,
         parent: String,

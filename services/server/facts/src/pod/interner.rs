@@ -1,6 +1,6 @@
 //! Lets pods and workloads share one copy of the values that they have in common.
 
-use super::pod::{PodNode, PodTemplate};
+use super::{PodNode, PodTemplate};
 use berth_policy::PodLabels;
 use foldhash::fast::RandomState;
 use std::collections::{HashMap, HashSet};
@@ -13,7 +13,7 @@ const PRUNE_THRESHOLD_MIN: usize = 256;
 /// The shared values of one Kubernetes cluster. They outlive each list of objects, so a new list
 /// shares them with the list that it replaces.
 #[derive(Default)]
-pub(super) struct Interners {
+pub(crate) struct Interners {
     pub nodes: Interner<PodNode>,
     pub templates: Interner<PodTemplate>,
     labels: Interner<(String, String)>,
@@ -22,7 +22,7 @@ pub(super) struct Interners {
 
 /// A table that holds one copy of each distinct value.
 #[derive(Default)]
-pub(super) struct Interner<T> {
+pub(crate) struct Interner<T> {
     values: HashSet<Arc<T>, RandomState>,
     /// The number of values that were still in use after the last cleanup.
     used: usize,
