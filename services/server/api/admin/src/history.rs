@@ -48,8 +48,10 @@ pub(super) async fn list(
         })
         .await?;
     // Reject a page token whose revision is newer than the ledger's. Accept it in a stale read,
-    // where this replica may simply be behind the one that issued the token.
-    if query.after > revision && !request.page_token.is_empty() && !request.stale {
+    // where this replica may simply be behind the one that issued the token. If the newest event
+    // was split, a listing that runs backwards continues from the revision after that event.
+    let token_max = revision.0 + u64::from(request.newest_first);
+    if query.after.0 > token_max && !request.page_token.is_empty() && !request.stale {
         let why = "was not issued by this cluster; restart the listing without it";
         return Err(decode::invalid("page_token", why).into());
     }
