@@ -244,8 +244,9 @@ impl Span {
     }
 }
 
-/// Returns true if `event` is a row of a Palo Alto firewall's traffic log. `span` already covers
-/// the times in such a row, without needing to know their zone.
+/// Returns true if `event` is a row of a Palo Alto firewall's traffic log. The caller need not
+/// consider such a row's other timestamps. The function `span` already covers them, even if their
+/// time zone is unknown.
 pub fn is_palo_alto_row(event: &[u8]) -> bool {
     !event.starts_with(b"{") && has_mark(event, &PALO_ALTO_MARKS)
 }

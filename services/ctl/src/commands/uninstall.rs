@@ -1,8 +1,8 @@
-//! Implements `kubectl berth uninstall`, which removes Berth however it was installed.
+//! Implements `kubectl berth uninstall`, which removes Berth regardless of how it was installed.
 //!
-//! The command uses only Kubernetes, so it needs no server and no login. Every step can be
-//! repeated. The first step stores the record of the installation, so that a later run still knows
-//! the image and the pods' settings after the workloads are gone.
+//! The command uses only the Kubernetes API, so it needs no Berth server and no login. Every step
+//! can be repeated. The first step saves the installation's image and pod settings in a ConfigMap,
+//! so that a later run still knows them after Berth's workloads are gone.
 
 mod chart;
 mod cluster;
@@ -64,7 +64,7 @@ struct Uninstalled {
     namespace: String,
     /// True if the clean-up has finished on all nodes.
     nodes_clean: bool,
-    /// True if the ledger was deleted too.
+    /// True if the ledger (Berth's database of addresses) was deleted too.
     purged: bool,
     /// Describes what remains, and what the user can do about it.
     notes: Vec<String>,
@@ -138,8 +138,11 @@ impl Uninstall {
     }
 }
 
-/// Returns an error if Berth has run here, because the nodes cannot be cleaned without an image.
-/// The nodes' lists of images are not used, because any user's pod can add to them.
+/// Handles the case that Berth's image is unknown. Returns an error if Berth has run in this
+/// cluster, because cleaning the nodes requires the image.
+///
+/// The image is not guessed from the Nodes' `status.images`, because any user can add an image to
+/// that list by running a pod.
 fn check_without_image(cluster: &Cluster) -> Result<Outcome, Error> {
     if cluster.get("configmap", "berth-node")?.is_null() && purge::volumes(cluster)?.is_empty() {
         return Ok(Outcome::NothingKnown);

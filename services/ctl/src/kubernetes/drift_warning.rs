@@ -99,7 +99,8 @@ impl<'a> Change<'a> {
             kind,
             options,
         };
-        // An IPClaim declares an egress claim's settings, but no claim's description.
+        // The operator never reverts a claim's description, because an IPClaim object does not
+        // declare one. So `claim set` needs a warning only if it changes egress settings.
         let is_only_description = change.command == "claim set" && !change.has("egress");
         (!change.has("dry_run") && !is_only_description).then_some(change)
     }

@@ -1,5 +1,5 @@
-//! Explains why the cluster has no leader. The operator publishes that finding in a ConfigMap, so
-//! it can be read while no server answers.
+//! Explains why Berth's servers have no leader. The operator publishes its diagnosis in a
+//! ConfigMap, so berthctl can read it even when no server responds.
 
 use berth_conventions::output::note;
 use berth_disks::published::{CONFIG_MAP, WAITING};
@@ -35,7 +35,8 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     }
     let kubectl = Kubectl::new(None);
     let is_ready = |pod: &Value| condition(pod, "Ready") == "True";
-    // A StatefulSet that is scaled to zero has no pods, so it shows the namespace itself.
+    // If no server pods are found, take the namespace from the StatefulSet, which may be scaled to
+    // zero.
     let objects = servers(&kubectl)
         .or_else(|_| kubectl.find("statefulsets", "berth", None))
         .ok()?;
@@ -81,7 +82,8 @@ fn is_lease_abandoned(kubectl: &Kubectl, namespace: &str) -> bool {
     renewed.is_none_or(|renewed| Timestamp::now().duration_since(renewed) > ABANDONED_AFTER)
 }
 
-/// Explains why no operator runs. Its last finding is not shown, because that may be out of date.
+/// Explains why no operator pod is running. The operator's last diagnosis of the servers is not
+/// shown, because it may be out of date.
 fn without_operator(kubectl: &Kubectl, namespace: &str, pod: Option<&Value>) -> Error {
     let nodes = Node::list(kubectl).unwrap_or_default();
     let reachable = Vec::from_iter(nodes.iter().filter(|node| node.is_reachable));

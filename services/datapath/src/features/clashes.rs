@@ -1,6 +1,6 @@
-//! Detects routes and name servers of the node that lie in Berth's subnets. Berth sends a subnet's
-//! packets to its pods, so such a network or name server is cut off. This module changes nothing in
-//! the kernel.
+//! Detects whether the node's routes or name servers overlap Berth's pod subnets. Berth routes all
+//! packets for those subnets to pods, so an overlapping network or name server becomes unreachable.
+//! This module changes nothing in the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,20 +15,22 @@ use crate::kernel::{IPVS_LINK, Link, MAIN};
 use crate::model::settings::overlap;
 use crate::{ClusterState, Error, Host, Outside, PodRanges, Problem, Settings};
 
-/// The number of routes and name servers that a message names.
+/// The maximum number of routes and name servers that one message lists.
 const NAMED_MAX: usize = 3;
 /// The name prefixes of the bridges that Docker, Podman and libvirt create.
 const ENGINE_BRIDGES: [&str; 4] = ["docker", "br-", "podman", "virbr"];
 const MOVE: &str = "add a subnet with a free range, set autoAssign=false on this one, restart its workloads one at a time, and delete it \
     (\"Move to another range\" in the manual)";
 
-/// A copy of the cluster state that one comparison needs. The comparison can take a second, and
-/// must not hold the state's lock for that long.
+/// The part of the cluster state that [`Clashes::check`] needs. It is a copy, because the check can
+/// take a second and must not hold the state's lock for that long.
 #[derive(Debug, Default)]
 pub struct Subnets {
-    /// Maps each subnet to whether outside routers are meant to have routes to it.
+    /// The subnets to check. The value is true if routers outside the cluster are expected to have
+    /// a route to the subnet.
     compared: BTreeMap<IpNet, bool>,
-    /// The CIDRs of the vSwitches. With `--pod-cidr`, several can lie in one compared subnet.
+    /// The CIDRs of the vSwitches (Berth's address pools). With `--pod-cidr`, one subnet in
+    /// `compared` can contain several of them.
     vswitches: BTreeSet<IpNet>,
     nodes: BTreeSet<IpAddr>,
 }
@@ -36,8 +38,9 @@ pub struct Subnets {
 /// Compares the node's routes and name servers with Berth's subnets.
 #[derive(Debug, Default)]
 pub struct Clashes {
-    /// The name servers that have been seen as pods with a static address. They are remembered
-    /// because such an address is on no node while its pod is being replaced.
+    /// The name server addresses that were seen as the static address of a pod. They are remembered
+    /// because such an address looks unused while its pod is being replaced, and would then be
+    /// reported as a clash.
     static_servers: BTreeSet<IpAddr>,
 }
 
@@ -54,12 +57,14 @@ pub enum Use {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Harmless,
-    /// The route covers more than the subnet. Hosts behind it may or may not use the subnet.
+    /// The route's prefix is larger than the subnet and contains it. We cannot tell whether any
+    /// host behind the route has an address in the subnet.
     Wider,
     Clash,
 }
 
-/// The first few descriptions of what was found, in a stable order.
+/// Collects the descriptions of overlapping routes and name servers for a message. It keeps only
+/// the first [`NAMED_MAX`] in sorted order, so that the message is stable.
 #[derive(Default)]
 struct Examples {
     named: BTreeSet<String>,
@@ -77,8 +82,9 @@ impl Use {
 }
 
 impl Subnets {
-    /// Selects the subnets to compare. A subnet that is meant to be part of a LAN is left out. So
-    /// are those of VPCs and secondary networks, which `ranges` does not list.
+    /// Selects the subnets to check for overlaps. Subnets that are deliberately part of a LAN are
+    /// skipped. Subnets of VPCs and of secondary networks are skipped too, because `ranges` does
+    /// not list them.
     pub fn new(state: &ClusterState, settings: &Settings, ranges: &PodRanges) -> Self {
         let is_routed = settings.overlay.is_none();
         let is_in_lan = |subnet: &IpNet| {
@@ -118,14 +124,15 @@ impl Subnets {
             let is_in_cluster = |gateway| self.nodes.contains(&gateway);
             pod_links.contains(&hop.link) || hop.gateway.is_some_and(is_in_cluster)
         };
-        // A route without next hops, such as a blackhole, leads to no other network either.
+        // The route is harmless if all its next hops lead to pods. This includes a route without
+        // next hops, such as a blackhole route, because it leads to no other network.
         if route.hops.iter().all(leads_to_pods) {
             return Verdict::Harmless;
         }
         let is_wider = route.to.prefix_len() < subnet.prefix_len();
         let is_whole = route.to == subnet || self.vswitches.contains(&route.to);
-        // Outside routers have a route to a routable subnet, and may advertise it back to the
-        // nodes. Such a route leads to Berth's pods, so it is no clash.
+        // If routers outside the cluster have a route to the subnet, they may advertise it back to
+        // the nodes. The advertised route leads to Berth's own pods, so it is not a clash.
         let is_routable = self.compared.get(&subnet) == Some(&true);
         if is_routable && (is_wider || is_whole || is_learned) {
             Verdict::Harmless
@@ -198,10 +205,12 @@ impl Clashes {
         Ok(clash.into_iter().chain(note).collect())
     }
 
-    /// Returns each name server that lies in a subnet, with that subnet.
+    /// Returns the name servers that Berth's subnets make unreachable, each with the subnet that
+    /// contains it.
     ///
-    /// Only a static address counts as a pod that is meant to be the name server. A dynamic one is
-    /// no proof, because Berth may have handed out the real name server's address.
+    /// A name server at a pod's static address is skipped, because that pod is assumed to be the
+    /// name server. One at a pod's dynamic address is reported, because Berth may have given the
+    /// real name server's address to an unrelated pod.
     fn hidden_servers(
         &mut self,
         mut servers: BTreeSet<IpAddr>,
@@ -239,7 +248,9 @@ impl Examples {
 /// Returns the interfaces that lead to pods or Services. An overlap with another CNI plugin is not
 /// reported here, because the install's checks and the servers already report it.
 fn pod_links(links: &[Link], addresses: &[(u32, IpNet)], subnets: &Subnets) -> BTreeSet<u32> {
-    // A bridge with exactly one of the subnets serves the pods of the previous `bridge` plugin.
+    // If a bridge's network equals one of Berth's subnets, the bridge was left by the CNI plugin
+    // `bridge` that Berth replaced, and leads to that plugin's pods. The bridges of Docker, Podman
+    // and libvirt are an exception.
     let is_inherited = |link: &Link| {
         let has_subnet = |(index, address): &(u32, IpNet)| {
             *index == link.index && subnets.compared.contains_key(&address.trunc())

@@ -85,7 +85,8 @@ impl<'a> Plan<'a> {
                     .find(|subnet| subnet.contains(&address));
                 subnets.extend(subnet.map(|subnet| (address, *subnet)));
                 for (node, blocks) in &claim.ports.others {
-                    // All blocks of a node share the route of its first block.
+                    // Another node can own several port ranges (blocks). They all use one routing
+                    // table, whose number is derived from the first range.
                     let slot = table::slot(&blocks[0]);
                     let table = ADDRESS_TABLE + slot;
                     let route = ids

@@ -61,10 +61,11 @@ pub struct NatBypass {
     checked: Option<Checked>,
     /// True if the NAT rules have changed since the last check.
     has_rule_change: bool,
-    /// The result of an earlier check, which may have let flows skip a newer rule. It is kept until
-    /// those flows have been restarted.
+    /// The result of an earlier check of the NAT rules. Flows that it allowed to bypass NAT may
+    /// have skipped a rule that was added since. It is kept until their conntrack entries are
+    /// deleted.
     superseded: Option<Checked>,
-    /// True if a failure to restart flows has been logged.
+    /// True if we have already warned that outdated conntrack entries could not be deleted.
     has_warned: bool,
     pace: Pace,
     /// The last logged reason why some connections cannot skip the NAT chains. It is stored so that
@@ -123,10 +124,11 @@ impl NatBypass {
             .as_ref()
             .is_none_or(|last| last.classes != classes);
         let is_outdated = self.has_rule_change || has_new_classes;
-        // Ignore errors in this renewal and in the write below. If they persist, they are logged
-        // after the next check of the rules.
+        // Ignore errors from this lease renewal and from `self.write` below. If they persist, they
+        // are logged after the next check of the NAT rules.
         let _ = self.renew_lease();
-        // An empty scope never waits, because its check reads no rules.
+        // Checks of the NAT rules are rate-limited. But if no traffic is eligible for the bypass,
+        // the check reads no rules, so it may run at once.
         let may_check = self.pace.has_waited_enough() || classes.is_empty();
         if self.pace.is_due() || is_outdated && may_check {
             let obstacle = self.prove(host, classes);
@@ -179,10 +181,12 @@ impl NatBypass {
         obstacle
     }
 
-    /// Puts the result of the last check into effect, also for flows that have already started.
+    /// Writes the bypass table according to the last check of the NAT rules. Also deletes the
+    /// conntrack entries of existing flows that may have skipped a new rule.
     fn apply(&mut self, host: &Host, scope: &Scope) -> Result<(), String> {
         self.write(scope).map_err(|error| error.to_string())?;
-        // Renew the lease first, because a recreated table has none.
+        // Renew the lease before the slow step below. If the table was just recreated, it has no
+        // lease yet, and does nothing without one.
         let renewed = self.renew_lease();
         if let Some(earlier) = &self.superseded {
             match missed::restart_flows(host, earlier) {
@@ -194,14 +198,15 @@ impl NatBypass {
                 }
                 Err(_) => {}
             }
-            // Restarting the flows may have used up much of the lease.
+            // Deleting conntrack entries can take most of the lease's few seconds, so renew it
+            // again.
             let _ = self.renew_lease();
         }
         renewed.map_err(|error| format!("the table's lease cannot be renewed: {error}"))
     }
 
-    /// Writes the bypass table. After a failure the lease is not renewed, so an outdated table
-    /// stops working within seconds.
+    /// Writes the bypass table. If this fails, the table's lease is no longer renewed, so the
+    /// outdated table in the kernel stops working within seconds.
     fn write(&mut self, scope: &Scope) -> Result<(), Error> {
         match &self.checked {
             Some(checked) => self.table.write(table::build(scope, &checked.proofs)),
@@ -209,7 +214,8 @@ impl NatBypass {
         }
     }
 
-    /// Keeps the table working for a few more seconds. Does nothing if there is no table.
+    /// Renews the bypass table's lease, without which its rules stop matching after a few seconds.
+    /// Does nothing if there is no table.
     fn renew_lease(&mut self) -> io::Result<()> {
         let has_table = self
             .table

@@ -1,8 +1,8 @@
 //! Load-balances Kubernetes Services. All methods block.
 //!
 //! [`Services`] manages the eBPF programs in `bpf/services.c`, which replace a Service's address
-//! with a backend's at the socket. The calls that they leave alone go to the node's *proxy*. That
-//! is kube-proxy, or the nftables table with which [`NatTable`] replaces it.
+//! with a backend's at the socket. Connections that these programs do not translate are handled by
+//! the node's *proxy*. The proxy is either kube-proxy or Berth's replacement for it, [`NatTable`].
 
 mod backends;
 mod catalog;
@@ -91,7 +91,7 @@ pub struct Freshness {
 
 #[derive(Debug)]
 struct State {
-    /// The Services. If both are needed, lock this state first, and then the catalog.
+    /// All known Services. To hold both locks, lock this `State` first and the catalog second.
     catalog: &'static SharedCatalog,
     maps: Maps,
     cluster_ips: ClusterIps,

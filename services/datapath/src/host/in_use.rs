@@ -1,8 +1,8 @@
-//! Finds the address ranges that the node can see in use. It only reads what the kernel and files
-//! already show, and sends no packet.
+//! Finds the address ranges that are already in use, as far as this node can tell. It only reads
+//! kernel state and files, and sends no packets.
 //!
-//! A first install avoids all these ranges. Afterwards `features::clashes` keeps comparing the
-//! routes and name servers with Berth's subnets.
+//! When Berth is first installed, it chooses subnets outside these ranges. Afterwards,
+//! `features::clashes` keeps comparing the node's routes and name servers with Berth's subnets.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,8 +16,8 @@ use crate::kernel::conntrack::{self, TCP, UDP};
 use crate::kernel::destinations::ListedRoute;
 use crate::kernel::{Kernel, MAIN, tcp_sockets};
 
-/// The shortest prefix that shows a range in use. A shorter one is a default route, or one of the
-/// parts into which a VPN splits a default route.
+/// The minimum prefix length for a route to count as a range in use. A shorter prefix is a default
+/// route, or a VPN's replacement for one, such as `0.0.0.0/1` and `128.0.0.0/1`.
 const LENGTH_MIN: u8 = 8;
 
 /// Calls `visit` for every range that is in use by something other than Berth, possibly several
@@ -50,7 +50,8 @@ pub fn visit_ranges_in_use(mut visit: impl FnMut(IpNet)) -> Result<(), Error> {
     for server in name_servers() {
         add(server.into());
     }
-    // The pods of an earlier install may still have connections.
+    // Skip peers in Berth's own subnets. They are pods of an earlier Berth installation that still
+    // have open connections.
     let mut add_peer = |peer: IpAddr| {
         if !own_subnets.iter().any(|subnet| subnet.contains(&peer)) {
             add(peer.into());
@@ -66,7 +67,8 @@ pub fn visit_ranges_in_use(mut visit: impl FnMut(IpNet)) -> Result<(), Error> {
     Ok(())
 }
 
-/// Calls `visit` for each route of another program, in any table, that shows a range in use.
+/// Calls `visit` for each route, in any routing table, that Berth did not add. Default routes and
+/// special ranges, such as loopback and multicast, are skipped.
 pub fn visit_routes(mut visit: impl FnMut(&ListedRoute<'_>)) -> Result<(), Error> {
     Kernel::open()?.visit_routes(|route| {
         if is_in_use(route) {

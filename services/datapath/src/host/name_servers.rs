@@ -15,8 +15,8 @@ const UPSTREAM_FILES: [&str; 4] = [
     "run/dnsmasq/resolv.conf",
     "run/resolvconf/resolv.conf",
 ];
-/// The folder in which systemd-resolved keeps a file for each interface. Only these files name a
-/// VPN's servers that answer for just a few domains.
+/// The folder in which systemd-resolved keeps a file for each interface. If a VPN's name servers
+/// are used only for certain domains (split DNS), they are listed nowhere else.
 const LINKS_FOLDER: &str = "run/systemd/resolve/netif";
 
 /// Returns the name servers that the files below `root` list. Missing files are skipped.

@@ -15,7 +15,8 @@ const ROUTE_HEADER_BYTES: usize = 12;
 const LENGTH_OFFSET: usize = 1;
 const PROTOCOL_OFFSET: usize = 5;
 const RTA_DST: u16 = 1;
-/// The highest protocol number that does not belong to a daemon (`RTPROT_STATIC`).
+/// The route protocol number `RTPROT_STATIC`. Higher numbers identify routes that a daemon has
+/// added.
 const STATIC: u8 = 4;
 
 /// A route of which only the destination and the protocol are decoded. A node may have a million

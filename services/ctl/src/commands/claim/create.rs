@@ -1,6 +1,6 @@
-//! Implements `berthctl claim create`, which reserves a static address. The claim is for one
-//! pod, for a key that pods request with the annotation `berth.io/claim`, or for the outgoing calls
-//! of many pods.
+//! Implements `berthctl claim create`, which reserves a static address. A claim can reserve the
+//! address for one pod, or under a key that pods request with the annotation `berth.io/claim`. An
+//! egress claim reserves a source address that many pods share for outgoing connections.
 
 use berth_conventions::output::note;
 use berth_proto::v1;

@@ -12,7 +12,7 @@ use berthctl_common::session::Session;
 use berthctl_common::time::Moment;
 
 const HEADING: &str = "Options of an egress claim (NAMESPACE/egress=NAME)";
-/// The cluster version from which the servers store the list `except`.
+/// The lowest cluster version at which the servers store an egress claim's `except` list.
 const EXCEPT_VERSION: u32 = 12;
 /// How long the servers remember a request ID.
 const REQUEST_ID_LIFETIME_MS: u64 = 10 * 60 * 1_000;
@@ -137,8 +137,9 @@ impl Settings {
         Ok(session.client().set_egress_claim(request).await?)
     }
 
-    /// Returns the spec that results from these options. `current` is `None` for a new claim, and
-    /// for an imported claim, which has only its address so far.
+    /// Applies these options to the claim's `current` spec, and returns the new spec. `current` is
+    /// `None` for a new claim. It is also `None` for an imported claim, because an import stores
+    /// only the address.
     fn apply_to(&self, current: Option<v1::EgressSpec>) -> Result<v1::EgressSpec, Error> {
         if current.is_none() && !self.has_selector() {
             return Err(Error::with_remedy(
@@ -163,8 +164,8 @@ impl Settings {
     }
 }
 
-/// Returns the error for egress options that were given with another kind of claim. `name` has the
-/// form CLUSTER/NAMESPACE/NAME.
+/// Returns the error for a command that uses egress options on a claim that is not an egress claim.
+/// `name` is the claim's name, in the form CLUSTER/NAMESPACE/NAME.
 pub fn not_an_egress_claim(name: &str) -> Error {
     let short = name.split_once('/').map_or(name, |(_cluster, rest)| rest);
     let (namespace, own) = short.split_once('/').unwrap_or(("NAMESPACE", short));
@@ -210,7 +211,8 @@ async fn is_repeated(
     Ok(events.iter().any(|event| event.request_id == id))
 }
 
-/// Fails if the claim was deleted and waits for its nodes. A new spec would undo that deletion.
+/// Fails if the claim is being deleted, which lasts until the nodes have stopped using it. Setting
+/// a new spec during that time would undo the deletion.
 fn check_not_ending(claim: &v1::Claim) -> Result<(), Error> {
     if claim.egress.as_ref().is_some_and(|status| status.is_ending) {
         let name = &claim.name;
@@ -224,10 +226,10 @@ fn check_not_ending(claim: &v1::Claim) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fails if the servers cannot store the spec's list `except`.
+/// Fails if the spec has an `except` list and the servers are too old to store it.
 ///
-/// This is checked first, because a server of release 0.8.0 would apply the rest of the spec
-/// without an error. The hosts that were meant to be left out would then see the claim's address.
+/// Call this before sending the spec, because a server of release 0.8.0 would silently ignore the
+/// list and apply the rest. The excepted hosts would then see the claim's address.
 async fn check_version(session: &Session, spec: &v1::EgressSpec) -> Result<(), Error> {
     if spec.except.is_empty() {
         return Ok(());

@@ -21,7 +21,7 @@ Examples:
 Only the options that you give change. If a change gives a pod's calls to some host another source address, its open
 connections to that host end.";
 
-/// The options of which the command needs at least one.
+/// The command requires at least one of these options.
 const SETTINGS: [&str; 6] = [
     "description",
     "pod_labels",

@@ -19,8 +19,9 @@ const ONE_NODE: &str = "the cluster has only one ready node";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pod {
     Client,
-    /// A server pod on the same node as the client pod. It opts out of translation at the socket,
-    /// so its calls to node ports arrive as packets for that port, like an outside caller's.
+    /// A server pod on the same node as the client pod. It opts out of Berth's socket-level Service
+    /// translation. So its packets to a node port leave the pod untranslated, and the node receives
+    /// them as it would from a client outside the cluster.
     Near,
     /// A server pod on the second node. It is also reachable through a node port and a host port.
     Far,

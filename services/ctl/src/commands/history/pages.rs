@@ -63,7 +63,7 @@ impl Pages<'_> {
         }
     }
 
-    /// Shows the revision at which the next page starts, compared with the `newest` revision.
+    /// Updates the progress line with the revision at which the next page starts, out of `newest`.
     pub fn show_progress(&self, progress: &mut Progress, newest: u64) {
         let token = &self.request.page_token;
         if let Ok(revision) = token.parse::<u64>() {
@@ -134,7 +134,8 @@ impl Pages<'_> {
     }
 }
 
-/// Appends `more` to `events`. The parts of an event that the server had to split are joined again.
+/// Appends `more` to `events`. If the server has split one event into several parts, they are
+/// merged back into one event.
 fn append_joining_parts(events: &mut Vec<v1::EventGroup>, more: Vec<v1::EventGroup>) {
     for event in more {
         match events.last_mut() {

@@ -10,8 +10,8 @@ use berthctl_common::session::Session;
 /// A paged `ListHoldings` query that is being read from the server.
 pub type Pages<'a> = berth_client::Pages<'a, v1::ListHoldingsRequest>;
 
-/// Describes how far the server has got after this page. While the server reads the history, its
-/// page token has the form "LAST_REVISION.e.NEXT_REVISION.MORE".
+/// Returns a progress message for a paged query, based on the next-page token in `page`. While the
+/// server is reading the history, that token has the form "LAST_REVISION.e.NEXT_REVISION.MORE".
 pub fn describe_progress(page: &v1::ListHoldingsResponse) -> String {
     match Vec::from_iter(page.next_page_token.split('.'))[..] {
         [last, "e", next, _] => format!("reading the history, at revision {next} of {last}"),

@@ -31,8 +31,10 @@ fn current(servers: &Servers) -> Result<Option<Value>, Error> {
     Ok(map["binaryData"].get(CURRENT).cloned())
 }
 
-/// Returns the identity of the Berth installation and of its newest cluster, from the operator's
-/// copy of the claims and settings and from its record. Returns `None` if Kubernetes has neither.
+/// Returns the IDs of the Berth installation and of its newest cluster of servers.
+///
+/// The operator stores them in two places in Kubernetes: in its backup copy of the claims and
+/// settings, and in the ConfigMap that lists the servers. Returns `None` if neither has them.
 pub fn lineage(servers: &Servers) -> Result<Option<Lineage>, Error> {
     let bytes = current(servers)?.and_then(|text| BASE64_STANDARD.decode(text.as_str()?).ok());
     let position = bytes.and_then(|bytes| LedgerCopy::decode(&bytes[..]).ok()?.position);

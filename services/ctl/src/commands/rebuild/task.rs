@@ -46,7 +46,9 @@ impl Task {
         let id: String = berth_client::request_id().chars().rev().take(8).collect();
         let name = format!("berth-rebuild-{id}");
         let template = &servers.stateful_set["spec"]["template"];
-        // An admission policy may demand the user's labels. Berth's own would make this a server.
+        // Copy the server pods' labels, because an admission policy may require labels that the
+        // user has added. Remove the name and component labels, or this pod would be selected as a
+        // server.
         let mut labels = template["metadata"]["labels"]
             .as_object()
             .cloned()

@@ -1,4 +1,5 @@
-//! Describes the chart's objects, and adapts its clean-up to an installation.
+//! Lists the objects of Berth's Helm chart, and adapts the chart's node clean-up DaemonSet to the
+//! installation that is being removed.
 //!
 //! `cargo xtask regenerate` renders `chart.json` from the Helm chart. So this command and the hooks
 //! of `helm uninstall` share one definition of the clean-up.
@@ -17,7 +18,7 @@ pub struct Chart {
     /// The objects that `helm uninstall` deletes, as `KIND.GROUP/NAME`. In a name, `*` stands for
     /// the release and `$` for the namespace.
     pub deleted: Vec<String>,
-    /// The objects that outlive a release, in the same form.
+    /// The objects that `helm uninstall` keeps, in the same format as `deleted`.
     pub kept: Vec<String>,
     /// The clean-up's objects, as Helm renders them with the default values. The DaemonSet is last.
     clean_up: Vec<Value>,
@@ -28,8 +29,10 @@ impl Chart {
         serde_json::from_str(include_str!("chart.json")).map_err(Error::Json)
     }
 
-    /// Returns the clean-up's objects for `namespace`. They get everything from the agents that an
-    /// admission policy, a quota or the scheduler may have needed.
+    /// Returns the objects that run the node clean-up in `namespace`.
+    ///
+    /// They inherit the agents' labels, annotations and pod settings from `record`, because an
+    /// admission policy, a quota or the scheduler may require those settings.
     pub fn clean_up(&self, record: &Value, namespace: &str) -> Vec<Value> {
         let mut objects = self.clean_up.clone();
         for object in &mut objects {
@@ -68,7 +71,8 @@ fn adapt_pod(template: &mut Value, record: &Value) {
     for (key, value) in entries(&record["pod"]) {
         pod[key] = value.clone();
     }
-    // The image's user is not root, and the agents' pod leaves the user to its containers.
+    // Run as root explicitly. The image's default user is not root, and the security context copied
+    // from the agents' pod sets no user, because the agents set it per container.
     pod["securityContext"]["runAsUser"] = 0.into();
     let variables = variables(&record["variables"]);
     for list in ["initContainers", "containers"] {
@@ -84,7 +88,7 @@ fn adapt_pod(template: &mut Value, record: &Value) {
     }
 }
 
-/// Translates the agents' variables into those of the clean-up.
+/// Builds the clean-up containers' environment variables from the agents' environment variables.
 fn variables(agents: &Value) -> Vec<Value> {
     let copied = [
         "KUBERNETES_SERVICE_HOST",

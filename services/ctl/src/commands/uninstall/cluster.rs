@@ -19,14 +19,17 @@ pub struct Cluster {
     pub kubectl: Kubectl,
     /// The namespace in which Berth is or was installed.
     pub namespace: String,
-    /// The stored record of the installation in that namespace, or `Null`.
+    /// The description of this installation (image and pod settings) that was saved in a ConfigMap.
+    /// It is `Null` if none was saved for `namespace`.
     stored: Value,
     timeout: Duration,
 }
 
 impl Cluster {
-    /// Finds Berth's namespace. It trusts only objects that need an administrator's rights, because
-    /// the clean-up runs that namespace's image on every node.
+    /// Finds the namespace in which Berth is installed.
+    ///
+    /// This reads only objects that an ordinary user cannot write. Otherwise a user could point it
+    /// to their own namespace, and the clean-up would run their image on every node.
     pub fn find(kubectl: Kubectl, given: Option<String>, timeout: Duration) -> Result<Self, Error> {
         let mut cluster = Self {
             kubectl,
@@ -57,8 +60,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns the record of the installation. It comes from the agents if they still exist, else
-    /// from the stored record, else from the hook of a failed `helm uninstall`.
+    /// Returns a description of the installation, with its image and pod settings. The source is
+    /// the agents' DaemonSet if it still exists, and otherwise the saved description. If both are
+    /// missing, it is the clean-up DaemonSet that a failed `helm uninstall` has left behind.
     pub fn record(&self, image: Option<&str>) -> Result<Value, Error> {
         let mut template = self.get("daemonset", "berth-agent")?;
         let mut record = self.stored.clone();
@@ -74,7 +78,8 @@ impl Cluster {
             let servers = self.get("statefulset", "berth")?;
             record = installation::describe(&namespace, &template, &servers, &services);
             record["namespace"] = self.namespace.as_str().into();
-            // A partial deletion may have taken the StatefulSet or the Services already.
+            // The servers' StatefulSet or Services may have been deleted already. In that case,
+            // keep the folders and Services from the saved record.
             for key in ["folders", "services"] {
                 if record[key] == json!([]) && self.stored[key].is_array() {
                     record[key] = self.stored[key].clone();
@@ -87,7 +92,8 @@ impl Cluster {
         Ok(record)
     }
 
-    /// Stores the record for a later run. A failure does not stop the uninstall.
+    /// Saves the installation's description in a ConfigMap, for a later run of this command. A
+    /// failure is printed, but does not stop the uninstall.
     pub fn store(&self, record: &Value) {
         if record["container"]["image"].is_null() || *record == self.stored {
             return;
@@ -100,7 +106,8 @@ impl Cluster {
         }
     }
 
-    /// Fetches an object of Berth's namespace or of the cluster. Returns `Null` if it is missing.
+    /// Fetches an object that is in Berth's namespace or is cluster-scoped. Returns `Null` if it
+    /// does not exist.
     pub fn get(&self, kind: &str, name: &str) -> Result<Value, Error> {
         self.get_in(&self.namespace, kind, name)
     }
@@ -125,7 +132,8 @@ impl Cluster {
             .collect())
     }
 
-    /// Deletes those of the objects (`KIND/NAME`) that exist, without waiting for them to go.
+    /// Deletes `objects`, given as `KIND/NAME`. Ignores missing objects, and does not wait for the
+    /// deletion to finish.
     pub fn delete(&self, namespace: &str, objects: &[impl AsRef<str>]) -> Result<(), Error> {
         if !objects.is_empty() {
             let mut words = vec!["delete"];

@@ -1,7 +1,9 @@
-//! Starts the DaemonSet that cleans the nodes, and waits until it has done what it can.
+//! Starts the DaemonSet that removes Berth from the nodes. Then waits until each node is clean, is
+//! down, or still has pods that use Berth's network.
 //!
-//! A clean-up pod becomes ready when no pod on its node uses Berth. It removes the node's tunnel
-//! when it is stopped, so the DaemonSet must stay until all its pods are ready.
+//! A clean-up pod becomes ready when no pod on its node uses Berth. When it is stopped, it removes
+//! the node's overlay tunnel, which pods on other nodes may still need. So the DaemonSet must stay
+//! until all its pods are ready.
 
 use berth_conventions::output::note;
 use serde_json::{Value, json};
@@ -18,8 +20,8 @@ pub enum Outcome {
     Clean,
     /// The cluster has neither Berth nor a record of it.
     NothingKnown,
-    /// The DaemonSet in `namespace` waits for the pods on the nodes `in_use`, and for the nodes
-    /// that are `down`.
+    /// The clean-up DaemonSet in `namespace` cannot finish yet. `in_use` lists the nodes whose pods
+    /// still use Berth, and `down` lists the nodes that are unreachable.
     Waiting {
         namespace: String,
         in_use: Vec<String>,
@@ -76,8 +78,8 @@ pub fn clean(
 ) -> Result<Outcome, Error> {
     let mut working = None;
     for namespace in [cluster.namespace.as_str(), SYSTEM] {
-        // Keep an earlier run's DaemonSet if it has a ready pod, because that pod would remove its
-        // node's tunnel while other nodes' pods need it.
+        // Keep an earlier run's DaemonSet if it has a ready pod. Stopping that pod would remove its
+        // node's overlay tunnel, which pods on other nodes may still need.
         let earlier = cluster.get_in(namespace, "daemonset", CLEAN_UP)?;
         let has_ready_pod = earlier["status"]["numberReady"].as_u64() > Some(0);
         if has_ready_pod && !was_installed && !is_terminating(&earlier) {
@@ -131,7 +133,8 @@ pub fn choose_namespace(cluster: &Cluster, chart: &Chart, record: &Value) -> Res
         metadata["name"] = own.as_str().into();
         cluster.apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}))?;
     }
-    // A policy may refuse a user's pod, and still admit that of a DaemonSet.
+    // Use Berth's namespace even if the dry run was refused. An admission policy may refuse a pod
+    // that a user creates, but admit the same pod from the DaemonSet controller.
     Ok(own.clone())
 }
 
@@ -160,7 +163,8 @@ fn admits(
     let output = cluster
         .kubectl
         .output(&words, as_list(&[set, pod]).to_string().as_bytes())?;
-    // The stopping agents may still fill the namespace's quota.
+    // Accept a quota error in Berth's own namespace. The terminating agent pods may still count
+    // against the quota, and will soon be gone.
     let is_full = String::from_utf8_lossy(&output.stderr).contains("exceeded quota");
     Ok(output.status.success() || is_full && namespace == cluster.namespace)
 }
@@ -190,7 +194,8 @@ fn progress(cluster: &Cluster, namespace: &str) -> Result<Result<Outcome, String
             .is_some_and(|node| !node.is_reachable)
     };
     if set.is_null() {
-        // The pods do the last stage while they stop.
+        // The DaemonSet is gone, but its pods do the last stage of the clean-up while they
+        // terminate. Wait for them, except on nodes that are down.
         if let Some(pod) = pods.iter().find(|pod| !is_down(pod)) {
             return Ok(Err(format!(
                 "the pod {namespace}/{} is still stopping",
@@ -204,7 +209,8 @@ fn progress(cluster: &Cluster, namespace: &str) -> Result<Result<Outcome, String
     let has_all_pods = desired_count(&set).is_some_and(|count| pods.len() >= count);
     pods.retain(|pod| condition(pod, "Ready") != "True");
     if has_all_pods && pods.is_empty() {
-        // The hook of Argo CD does not delete itself.
+        // All pods are ready, so delete the DaemonSet. It does not delete itself if it was created
+        // as an Argo CD hook.
         cluster.delete(namespace, &[format!("daemonset/{CLEAN_UP}")])?;
         return Ok(Err("the clean-up is finishing".to_owned()));
     }
@@ -223,8 +229,8 @@ fn progress(cluster: &Cluster, namespace: &str) -> Result<Result<Outcome, String
     }))
 }
 
-/// Returns true if the clean-up pod found pods that use Berth, and is waiting for them to end. Its
-/// container `start` reports their number as its termination message.
+/// Returns true if this clean-up pod is waiting for other pods on its node that still use Berth.
+/// The init container `start` reports the number of such pods in its termination message.
 fn waits_for_pods(pod: &Value) -> bool {
     let state = |container: &str| {
         let mut all = items(&pod["status"]["initContainerStatuses"]);

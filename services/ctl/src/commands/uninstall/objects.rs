@@ -1,5 +1,5 @@
-//! Removes Berth's objects from Kubernetes as `helm uninstall` would, and leaves the others in a
-//! state that both Helm and `kubectl apply` can install over.
+//! Deletes the Kubernetes objects that `helm uninstall` would delete. Berth's remaining objects are
+//! patched so that a later install can reuse them, with either Helm or `kubectl apply`.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -18,10 +18,12 @@ use berthctl_common::kubernetes::json::{items, name, text};
 const FINALIZER: &str = "berth.io/ledger";
 const RELEASE_NAME: &str = "meta.helm.sh/release-name";
 const POLICIES: &str = "validatingadmissionpolicies,validatingadmissionpolicybindings";
-/// The API group of the only kinds in the chart that a cluster may lack.
+/// The API group of the Prometheus Operator. A cluster may lack its CRDs, while all other kinds in
+/// the chart are always available.
 const MONITORING: &str = ".monitoring.coreos.com/";
 
-/// Runs all steps that involve no node. Returns notes for the user.
+/// Runs the uninstall steps that change only Kubernetes objects, not the nodes. Returns notes for
+/// the user.
 pub fn remove(cluster: &Cluster, chart: &Chart, record: &Value) -> Result<Vec<String>, Error> {
     let namespace = &cluster.namespace;
     let agents = cluster.get("daemonset", "berth-agent")?;
@@ -29,7 +31,8 @@ pub fn remove(cluster: &Cluster, chart: &Chart, record: &Value) -> Result<Vec<St
     for kind in ["clusterrolebinding", "clusterrole", "serviceaccount"] {
         deleted.push(format!("{kind}/{SPARE_ACCOUNT}"));
     }
-    // A failed `helm uninstall` leaves these hooks, and an interrupted purge its DaemonSet.
+    // Also delete leftovers of earlier attempts: the hook objects of a failed `helm uninstall`, and
+    // the DaemonSet of an interrupted `--purge`.
     let hooks = ["job", "clusterrolebinding", "clusterrole", "serviceaccount"];
     let mut hooks = Vec::from(hooks.map(|kind| format!("{kind}/berth-uninstall")));
     hooks.push(format!("daemonset/{}", super::purge::DAEMON_SET));
@@ -59,7 +62,8 @@ pub fn remove(cluster: &Cluster, chart: &Chart, record: &Value) -> Result<Vec<St
     Ok(notes)
 }
 
-/// Returns true if the operator last saw ENIs of Berth's in the cloud account.
+/// Returns true if, according to the operator's last report, the cloud account still has network
+/// interfaces (ENIs) that belong to Berth.
 pub fn has_enis(cluster: &Cluster) -> Result<bool, Error> {
     let map = cluster.get("configmap", "berth-cluster")?;
     Ok(map["metadata"]["annotations"]["berth.io/has-enis"] == "true")
@@ -89,7 +93,8 @@ pub fn resolve(cluster: &Cluster, patterns: &[String]) -> Result<Vec<String>, Er
     Ok(all)
 }
 
-/// Lists the objects of these kinds in Berth's namespace or the cluster, as `KIND.GROUP/NAME`.
+/// Lists the objects of the given kinds as `KIND.GROUP/NAME`. Namespaced kinds are listed only in
+/// Berth's namespace.
 pub fn names(cluster: &Cluster, kinds: &str) -> Result<Vec<String>, Error> {
     let output = cluster.run_in(&cluster.namespace, &["get", kinds, "--output=name"])?;
     let output = String::from_utf8_lossy(&output);
@@ -113,7 +118,8 @@ fn delete_releases(cluster: &Cluster) -> Result<Vec<String>, Error> {
     Ok(releases.collect())
 }
 
-/// Decodes a release, which Helm stores as JSON in gzip in base64. A Secret adds its own base64.
+/// Decodes a Helm release from its Secret or ConfigMap. Helm serializes the release as JSON,
+/// compresses it with gzip, and encodes it in base64. A Secret adds a second layer of base64.
 fn decode(record: &Value) -> Option<Value> {
     let mut bytes = BASE64_STANDARD
         .decode(text(&record["data"]["release"]))
@@ -126,14 +132,15 @@ fn decode(record: &Value) -> Option<Value> {
     serde_json::from_slice(&json).ok()
 }
 
-/// Returns true for Berth's chart. A parent chart may have the same name, but not its templates.
+/// Returns true if `chart` is Berth's own chart. This also checks for the agent's template, because
+/// a parent chart may be named `berth` too.
 fn is_berths_chart(chart: &Value) -> bool {
     chart["metadata"]["name"] == "berth"
         && items(&chart["templates"]).any(|file| file["name"] == "templates/agent.yaml")
 }
 
-/// Removes Berth's finalizer from its custom resources, which frees no address. The inner result is
-/// `Ok` once no object has the finalizer.
+/// Removes Berth's finalizer from all of Berth's custom resources. This does not release any IP
+/// address. The inner result is `Ok` once no object has the finalizer.
 fn remove_finalizers(cluster: &Cluster) -> Result<Result<(), String>, Error> {
     let definitions = names(cluster, "customresourcedefinitions")?;
     let kinds = definitions
@@ -144,7 +151,8 @@ fn remove_finalizers(cluster: &Cluster) -> Result<Result<(), String>, Error> {
     if kinds.is_empty() {
         return Ok(Ok(()));
     }
-    // A definition that is being deleted may vanish at any moment, so a failure is retried.
+    // Listing fails if one of the CRDs has just been deleted. Return the inner `Err`, so that the
+    // caller retries.
     let objects = match cluster.list(SYSTEM, &[&kinds, "--all-namespaces"]) {
         Ok(objects) => objects,
         Err(error) => return Ok(Err(error.to_string())),
@@ -175,8 +183,8 @@ fn remove_finalizers(cluster: &Cluster) -> Result<Result<(), String>, Error> {
     Ok(outcome)
 }
 
-/// Creates the servers' Services again if the deletion of a manifest took them. The ledger names
-/// their addresses, so a later install needs the same.
+/// Recreates the servers' Services if they were deleted together with the install manifest. The
+/// servers' database refers to the Services' cluster IPs, so a later install needs the same IPs.
 fn restore_services(cluster: &Cluster, record: &Value) -> Result<(), Error> {
     if cluster.get("configmap", "berth-members")?.is_null()
         || is_terminating(&cluster.get("namespace", &cluster.namespace)?)
@@ -196,8 +204,9 @@ fn restore_services(cluster: &Cluster, record: &Value) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lets any tool install over the remaining objects. Helm refuses objects that are not marked as
-/// its own, and a server-side apply refuses fields that another tool owns.
+/// Rewrites the ownership metadata of the objects that remain, so that any tool can reinstall
+/// Berth. Helm refuses objects that are not marked as its own, and a server-side apply refuses
+/// fields that another tool owns.
 fn disown_kept_objects(cluster: &Cluster, chart: &Chart) -> Result<(), Error> {
     let kept = resolve(cluster, &chart.kept)?;
     let suffix = format!("-members.{}", cluster.namespace);
@@ -217,7 +226,9 @@ fn disown_kept_objects(cluster: &Cluster, chart: &Chart) -> Result<(), Error> {
         } else {
             ownership.clone()
         };
-        // An empty list would make Kubernetes invent an owner of all fields at the next apply.
+        // Replace the field managers with one placeholder. If the list were empty, the next
+        // server-side apply would first assign all existing fields to a default manager, and could
+        // conflict with it.
         metadata["managedFields"] = json!([{
             "manager": "berthctl",
             "operation": "Update",

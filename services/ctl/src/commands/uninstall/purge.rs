@@ -1,5 +1,6 @@
-//! Deletes everything that an ordinary uninstall keeps: the ledger on the nodes, its copy and the
-//! certificates in Kubernetes, and all objects of Berth's kinds.
+//! Deletes everything that an ordinary uninstall keeps. On the nodes, that is the ledger (Berth's
+//! database of addresses). In Kubernetes, it is the ledger's copy, the certificates, and all of
+//! Berth's custom resources.
 
 use std::path::{Component, Path};
 
@@ -22,7 +23,8 @@ const DEFAULT_FOLDERS: [&str; 3] = [
 ];
 /// The ConfigMaps that the operator and berthctl create, without the prefix `berth-`.
 const CONFIG_MAPS: &str = "ca cluster copy decision disks hosts members node rebuild version";
-/// The beginnings of the names of the other objects that they create.
+/// The `KIND/NAME` prefixes of the objects other than ConfigMaps that the operator and berthctl
+/// create.
 const PREFIXES: [&str; 7] = [
     "secret/berth-authority",
     "secret/berth-member-",
@@ -36,8 +38,8 @@ const PREFIXES: [&str; 7] = [
 /// The folders on the nodes in which Berth has data.
 pub struct Folders<'a> {
     pub deleted: Vec<&'a str>,
-    /// Folders from the values whose names do not say that they are Berth's. They stay, because
-    /// other programs may keep their data there too.
+    /// The folders that were configured in the Helm values and do not have "berth" in their name.
+    /// They are not deleted, because other programs may keep their data there too.
     shared: Vec<&'a str>,
 }
 
@@ -140,7 +142,8 @@ pub fn volumes(cluster: &Cluster) -> Result<Vec<String>, Error> {
         .collect())
 }
 
-/// Returns true if the namespace is named after Berth, and holds nothing of value except `doomed`.
+/// Returns true if the namespace can be deleted safely. Its name must contain "berth". It must also
+/// have no workloads, Services or data besides the objects in `doomed`, which are being deleted.
 fn has_only_berth(cluster: &Cluster, doomed: &[String]) -> Result<bool, Error> {
     let kinds = "deployments,statefulsets,daemonsets,cronjobs,pods,services,secrets,configmaps,persistentvolumeclaims";
     let is_known =

@@ -1,5 +1,5 @@
-//! Finds the node's own addresses and the networks that are directly connected to its links. Egress
-//! claims (fixed source addresses for selected pods) do not translate calls to them.
+//! Finds the node's own addresses and its directly connected networks. An egress claim gives
+//! selected pods a fixed source address, but does not apply to connections to these destinations.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,14 +12,15 @@ use crate::kernel::{IPVS_LINK, Kernel, Link};
 use crate::pods::egress_nat::is_link_local;
 use crate::{Error, Host, Settings, Uplink};
 
-/// How many hosts at each end of a network are tried, to find one without a route of its own.
+/// To find the route that the kernel uses for a network, we look up at most this many addresses at
+/// each end of the network. One is not enough, because it may have a more specific route.
 const SAMPLES: usize = 8;
 
 /// The node's links that have an address, except Berth's own and kube-proxy's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLinks {
     links: Vec<NodeLink>,
-    /// The name of the uplink.
+    /// The name of the node's main network interface.
     uplink: String,
     uplink_addresses: Vec<IpAddr>,
 }
@@ -47,7 +48,8 @@ impl NodeLinks {
                 own.push((link, networks));
             }
         }
-        // Most nodes have only the uplink, and then their routes do not matter.
+        // Read the routes only if the node has several links. They are needed only for links other
+        // than the main interface, and most nodes have none.
         let kernel = &mut Kernel::open()?;
         let routes = if own.len() > 1 {
             read_routes(kernel, &own)?
@@ -68,8 +70,8 @@ impl NodeLinks {
         })
     }
 
-    /// Returns the node's addresses. Those of the links with the fewest addresses come first, so a
-    /// caller that shortens the list cuts only the crowded links.
+    /// Returns the node's addresses, starting with the links that have the fewest addresses. If the
+    /// caller truncates the list, it loses addresses of the links that have the most.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let mut links = Vec::from_iter(&self.links);
         links.sort_by_key(|link| link.addresses.len());
@@ -77,9 +79,11 @@ impl NodeLinks {
         addresses.copied().collect()
     }
 
-    /// Returns the networks directly connected to the node's other links. It skips the uplink,
-    /// `interface`, and any link whose networks contain an uplink address or one of `neighbours`
-    /// (the claim's addresses, routers and BGP peers).
+    /// Returns the networks that are directly connected to the node's secondary links.
+    ///
+    /// The main interface (the uplink) and `interface` are skipped. So is any link whose networks
+    /// contain an address of the uplink, or an address in `neighbours`. The caller passes the
+    /// egress claim's addresses, routers and BGP peers as `neighbours`.
     pub fn other_networks(&self, interface: Option<&str>, neighbours: &[IpAddr]) -> Vec<IpNet> {
         let is_other = |link: &&NodeLink| {
             let mut hosts = neighbours.iter().chain(&self.uplink_addresses);
@@ -92,10 +96,12 @@ impl NodeLinks {
     }
 }
 
-/// Returns the main table's routes that lead directly to a network on one of the links, and all
-/// routes within those networks. The rest is not kept, because a node may have a million routes.
+/// Returns the main table's routes to networks that are directly connected to one of `links`, and
+/// all more specific routes inside those networks. Other routes are discarded while reading,
+/// because a node may have a million routes.
 fn read_routes(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)]) -> Result<Vec<Paths>, Error> {
-    // An IPv6 address with the prefix length 128 has a route of its own, which leads to no host.
+    // Ignore the routes to the node's own addresses. The kernel adds such a route for an IPv6 /128
+    // address, and it would look like a directly connected network.
     let addresses = links.iter().flat_map(|(_, networks)| networks);
     let own = BTreeSet::from_iter(addresses.map(|network| IpNet::from(network.addr())));
     let direct = kernel.main_paths(|route| {
@@ -112,8 +118,8 @@ fn read_routes(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)]) -> Result<Vec
 /// holds the link's addresses with their prefix lengths.
 fn is_direct(route: &Paths, link: &Link, networks: &[IpNet]) -> bool {
     let mut hops = route.hops.iter();
-    // The routes of a VPN name no gateway, although the other end of the tunnel is one. So only the
-    // network of the link's own address counts there.
+    // A VPN's routes have no gateway even if they lead to remote networks. So on a link without
+    // ARP, such as a VPN tunnel, only the network of the link's own address is directly connected.
     hops.any(|hop| hop.link == link.index)
         && route.hops.iter().all(|hop| hop.gateway.is_none())
         && route.to.prefix_len() > 0
@@ -121,14 +127,15 @@ fn is_direct(route: &Paths, link: &Link, networks: &[IpNet]) -> bool {
         && (!link.lacks_arp || networks.iter().any(|own| own.trunc() == route.to))
 }
 
-/// Returns true if the kernel does not use the direct route to the network `to` for the hosts in
-/// `part` of that network. Another route may have a lower metric, or the kernel may ignore the
-/// routes of a link without a carrier.
+/// Returns true if the kernel does not use the direct route to the network `to` when it sends to
+/// `part`, a range inside that network. This happens if another route has a lower metric, or if the
+/// kernel ignores the routes of a link without a carrier.
 fn is_bypassed(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)], to: IpNet, part: IpNet) -> bool {
     let hosts = part.hosts();
     let samples = hosts.take(SAMPLES).chain(hosts.rev().take(SAMPLES));
     let mut routes = samples.filter_map(|host| kernel.paths_to(host, None));
-    // A more specific route, such as that to the node's own address, says nothing about the others.
+    // Skip sampled addresses that have a more specific route, such as the node's own address. They
+    // do not show which route the rest of the network uses.
     let chosen = routes.find(|route| route.to.prefix_len() <= to.prefix_len());
     chosen.is_some_and(|route| {
         let mut links = links.iter();
@@ -136,9 +143,11 @@ fn is_bypassed(kernel: &mut Kernel, links: &[(&Link, Vec<IpNet>)], to: IpNet, pa
     })
 }
 
-/// Returns the hosts that the node reaches on `link` without a gateway. A more specific route takes
-/// its hosts out of a network, as it does in the kernel. Each remaining part is left out too if
-/// `is_bypassed` returns true for the network and that part.
+/// Returns the address ranges that the node reaches on `link` without a gateway.
+///
+/// This starts with the networks of the link's direct routes, and subtracts the ranges that have a
+/// more specific route elsewhere. It then drops each remaining range for which
+/// `is_bypassed(network, range)` returns true.
 fn connected(
     link: &Link,
     networks: &[IpNet],

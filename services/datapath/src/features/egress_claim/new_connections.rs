@@ -1,5 +1,5 @@
-//! Counts the connections that this node translates to egress addresses. Reading these counters is
-//! much cheaper than reading the conntrack table.
+//! Counts the new connections whose source this node translates to an egress claim's address. It
+//! reads nftables rule counters, which is much cheaper than reading the conntrack table.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,9 @@ pub struct NewConnections {
 }
 
 impl NewConnections {
-    /// Returns the number of connections that the claim at this index has got since the previous
-    /// call. A chain that does not exist counts as having none. The call blocks.
+    /// Returns the number of new connections that the egress claim at `claim_index` has translated
+    /// since this method was last called for it. A missing nftables chain counts as zero. This
+    /// method blocks.
     pub fn count(&mut self, claim_index: usize) -> u64 {
         let mut total = 0;
         for is_ipv6 in [false, true] {

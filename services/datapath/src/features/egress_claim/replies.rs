@@ -1,5 +1,8 @@
-//! Builds the nftables chains that find the node which holds the destination port of a reply to an
-//! egress address. This module does no I/O.
+//! Builds the nftables chains that direct replies for an egress address to the right node.
+//!
+//! Several nodes share the address as their source address, and each node owns some ranges of its
+//! ports, called *blocks*. So a reply's destination port identifies the node. This module does no
+//! I/O.
 
 use std::ops::RangeInclusive;
 
@@ -9,12 +12,14 @@ use crate::kernel::conntrack::{TCP, UDP};
 use crate::kernel::nftables::{Chain, Field, Rule, Step, Table};
 use crate::pods::egress_nat::ICMP;
 
-/// Up to this many blocks are compared one by one. More are sorted into groups by their ports.
+/// The maximum number of port ranges (blocks) that one chain checks in sequence. If there are more,
+/// they are grouped by port number, and each group gets its own chain.
 const UNGROUPED_BLOCKS_MAX: usize = 32;
 /// The number of ports that one group covers.
 const GROUP_PORTS: u16 = 4_096;
 
-/// A block of ports that another node holds, and the [`slot`] that routes packets to that node.
+/// A port range that another node owns. Its [`slot`] number selects the packet mark that routes
+/// replies to that node.
 struct ForeignBlock<'a> {
     ports: &'a RangeInclusive<u16>,
     slot: u32,
@@ -68,8 +73,8 @@ fn reply_kinds(is_ipv6: bool) -> Vec<ReplyKind> {
     kinds
 }
 
-/// Builds the chain that disables conntrack for packets to an egress address. Only replies to this
-/// node's own blocks of ports are still tracked.
+/// Builds the chain that disables conntrack for packets to an egress address. Only replies to the
+/// port ranges that this node owns are still tracked.
 ///
 /// The other replies belong to connections on other nodes. Conntrack would classify them as
 /// invalid, and kube-proxy would then drop them.
@@ -94,7 +99,8 @@ pub fn add_dispatch(table: &mut Table, claim: &EgressClaim, name: &str, is_ipv6:
         blocks.extend(of_node.iter().map(|ports| ForeignBlock { ports, slot }));
     }
     let mut by_kind = Vec::new();
-    // Kinds that have their port in the same field share one chain.
+    // Kinds of reply that carry the port in the same packet field, such as TCP and UDP, share one
+    // lookup chain.
     let mut fields = Vec::new();
     for mut kind in reply_kinds(is_ipv6) {
         let known = fields.iter().position(|field| *field == kind.port);
@@ -109,10 +115,11 @@ pub fn add_dispatch(table: &mut Table, claim: &EgressClaim, name: &str, is_ipv6:
     table.chains.push(Chain::regular(name, by_kind));
 }
 
-/// Adds the chain `name`, which marks a packet for the block that contains the field `port`.
+/// Adds the chain `name`. It reads a port number from the packet field `port`, finds the port range
+/// (block) that contains it, and marks the packet for the node that owns that range.
 ///
-/// With many blocks, the chain first jumps to a smaller chain for the port's group. A packet then
-/// passes only a few rules, and a changed block rewrites only its own group.
+/// If there are many ranges, they are grouped by port number, and each group gets its own chain. A
+/// packet then passes only a few rules, and a change to a range rewrites only its group's chain.
 fn add_port_lookup(table: &mut Table, name: &str, port: Field, blocks: &[ForeignBlock]) {
     let rules_within = |group: &RangeInclusive<u16>| {
         let within = blocks.iter().filter(|block| {

@@ -124,9 +124,10 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet
     // Set the mark just before routing and clear it right afterwards, so that other programs'
     // chains never see it.
     //
-    // While the kernel replaces this table, a packet passes both its old and its new chains. So all
-    // checks for the mark must have an earlier priority than all chains that clear it. Release
-    // 0.8.0 does both at -1000.
+    // While the kernel replaces this table, a packet passes both the old and the new chains. If one
+    // version cleared the mark before the other checked it, the packet would be dropped. So
+    // `drop_unmarked` must run before `unmark`, even across releases. Release 0.8.0 does both at
+    // priority -1000, so we use -1001 and -999.
     table.chains.extend([
         Chain::filter("untrack", Hook::Prerouting, -300, untrack),
         Chain::filter("mark_route", Hook::Prerouting, 1000, mark),
@@ -137,9 +138,11 @@ pub fn build(claims: &[EgressClaim], routed: &BTreeSet<IpAddr>, nodes: &BTreeSet
     table
 }
 
-/// Adds the chain that marks the packets which NAT will give an address in `routed`, so that they
-/// leave through that address's router. Returns the slots of the marks, and adds nothing if there
-/// are none.
+/// Adds the chain that marks outgoing packets for policy routing. `routed` lists the egress
+/// addresses whose packets must leave through a particular router. A packet is marked if SNAT will
+/// later give it one of those addresses.
+///
+/// Returns the slot numbers that identify the marks used. If no mark is needed, no chain is added.
 fn add_outgoing(
     table: &mut Table,
     claims: &[EgressClaim],
@@ -164,7 +167,8 @@ fn add_outgoing(
                 slots.insert(outgoing_slot(place));
                 rules.push(selection.rule(source, &set_mark(outgoing_slot(place))));
             } else {
-                // Keep a newer claim from marking the packets that this one translates.
+                // This claim needs no mark. Accept its packets anyway, or a later claim that
+                // selects the same packets would mark them.
                 rules.push(selection.rule(source, &[Step::Accept]));
             }
             sets.extend(selection.into_sets());

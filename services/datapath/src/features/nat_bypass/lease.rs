@@ -1,9 +1,10 @@
-//! Ends the bypass a few seconds after the agent has died or frozen, because only a running agent
-//! can notice new NAT rules that must not be skipped.
+//! Turns the NAT bypass off a few seconds after the agent has died or frozen. Only a running agent
+//! can notice new NAT rules that connections must not skip.
 //!
-//! A connection skips the NAT chains only while its IP family is in a set whose elements expire.
-//! The agent renews an element by sending a datagram on the loopback interface, which a rule
-//! records in the set and then drops. So a renewal needs no nftables transaction.
+//! A connection skips the NAT chains only while its IP family is in an nftables set whose elements
+//! expire. Such an element is the *lease*. To renew it, the agent sends a datagram on the loopback
+//! interface. A rule then refreshes the element and drops the datagram. So a renewal needs no
+//! nftables transaction.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
@@ -25,7 +26,8 @@ pub(super) fn set() -> Set {
     Set {
         name: SET.to_owned(),
         key: Key::Family,
-        // Leave room for expired elements, which count until the kernel has collected them.
+        // The set has one element per IP family, but needs more room. Expired elements count
+        // against its size until the kernel garbage-collects them.
         kind: SetKind::RecentFor {
             timeout_ms: LEASE_MS,
             size: 16,
@@ -39,9 +41,10 @@ pub(super) fn is_valid() -> Step {
     Field::Family.is_in(SET)
 }
 
-/// Builds the rule that records a renewal. It belongs in a NAT chain of the output hook, which
-/// sees only the first packet of each connection. Dropping the renewal keeps it out of conntrack
-/// and of the node's filter rules.
+/// Builds the rule that renews the lease when it sees the agent's renewal datagram. The rule
+/// belongs in a NAT chain of the output hook, which sees only the first packet of each connection.
+/// It drops the datagram, which thus creates no conntrack entry and never reaches the node's filter
+/// rules.
 pub(super) fn renewal_rule() -> Rule {
     Rule::from([
         Field::Priority.is(&RENEWAL_PRIORITY.to_ne_bytes()),
@@ -51,8 +54,8 @@ pub(super) fn renewal_rule() -> Rule {
     ])
 }
 
-/// Sends a renewal for one IP family. It is addressed to the socket that sends it, so no other
-/// program receives it if the rule is missing.
+/// Sends the datagram that renews the lease of one IP family. The socket sends it to itself, so no
+/// other program receives it if the nftables rule that should drop it is missing.
 pub(super) fn send_renewal(is_ipv6: bool) -> io::Result<()> {
     let loopback = if is_ipv6 {
         IpAddr::from(Ipv6Addr::LOCALHOST)
@@ -62,7 +65,8 @@ pub(super) fn send_renewal(is_ipv6: bool) -> io::Result<()> {
     let socket = UdpSocket::bind((loopback, 0))?;
     SockRef::from(&socket).set_priority(RENEWAL_PRIORITY)?;
     match socket.send_to(&[], socket.local_addr()?) {
-        // The kernel reports the rule's drop as `EPERM`.
+        // `EPERM` is expected here, because the nftables rule that renews the lease drops the
+        // datagram.
         Err(error) if error.kind() != io::ErrorKind::PermissionDenied => Err(error),
         _ => Ok(()),
     }

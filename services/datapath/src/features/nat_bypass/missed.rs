@@ -15,8 +15,9 @@ use crate::host::rules::{Depth, FAMILIES};
 use crate::kernel::conntrack::untranslated::{self, FirstPacket};
 use crate::kernel::nftables::{Family, Nftables};
 
-/// Deletes the conntrack entries of the flows that `earlier` allowed to skip the NAT chains, and
-/// that one of the current rules may affect. Call this after the table has stopped allowing them.
+/// Deletes the conntrack entries of flows that may have skipped a new NAT rule. Those are the flows
+/// that the `earlier` check allowed to bypass NAT, and that a current rule may affect. Update the
+/// bypass table before calling this, or the flows would bypass NAT again.
 pub(super) fn restart_flows(host: &Host, earlier: &Checked) -> io::Result<()> {
     host.forget_legacy_tables();
     for (family, proof) in FAMILIES.into_iter().zip(&earlier.proofs) {
@@ -52,8 +53,9 @@ pub(super) fn contains(class: &Packets, packet: &FirstPacket) -> bool {
             .contains(packet.port.into())
 }
 
-/// Describes what the table that a killed agent has left in the kernel may have allowed. The
-/// table's exceptions are not read, so the result can include more traffic than the table did.
+/// Reconstructs which traffic could bypass NAT under a table that a killed agent has left in the
+/// kernel. Returns `None` if there is no such table. The destinations and ports that the table
+/// excludes are not read, so the result may include more traffic than the table allowed.
 pub(super) fn read_leftover(socket: &mut Nftables, classes: &Classes) -> Option<Checked> {
     if !socket.has_table(&table::id()).ok()? {
         return None;

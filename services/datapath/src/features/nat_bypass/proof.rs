@@ -57,7 +57,8 @@ impl Classes {
         self.subnets.is_empty() && self.tunnel_port.is_none()
     }
 
-    /// Returns the first packets of connections to pods, or `None` if this IP family has no pods.
+    /// Returns the set of all packets that can open a connection to a pod, or `None` if there are
+    /// no pod addresses in this IP family.
     fn to_pods(&self, is_ipv6: bool) -> Option<Packets> {
         let services = addresses(&self.service_cidrs, is_ipv6);
         let pods = addresses(&self.subnets, is_ipv6).intersection(&services.complement());
@@ -68,7 +69,8 @@ impl Classes {
         })
     }
 
-    /// Returns the first packets of the tunnel's flows, or `None` if there is no tunnel.
+    /// Returns the set of all packets that can start a flow of the VXLAN tunnel, or `None` if there
+    /// is no tunnel.
     fn of_tunnel(&self, is_ipv6: bool) -> Option<Packets> {
         let port = self.tunnel_port?;
         let last = if is_ipv6 { u128::MAX } else { u32::MAX.into() };
@@ -119,9 +121,9 @@ impl Proof {
         Ok(proof)
     }
 
-    /// Returns the packets that this proof allowed to skip the NAT chains, although one of the
-    /// current rules may affect them. The result is empty unless the rules have changed since the
-    /// proof was made.
+    /// Returns the sets of packets that were allowed to skip the NAT chains when `self` was
+    /// computed, but that a current NAT rule may affect. The result is empty unless the rules have
+    /// changed since then.
     pub fn find_missed(
         &self,
         classes: &Classes,
@@ -152,7 +154,8 @@ impl Proof {
 }
 
 impl Exceptions {
-    /// Returns the packets of `class` that are not excepted, or `None` if there are none.
+    /// Removes the excepted destinations and ports from the packet set `class`. Returns `None` if
+    /// no packets remain, or if `self.obstacle` rules out the bypass altogether.
     fn remove_from(&self, mut class: Packets, is_ipv6: bool) -> Option<Packets> {
         let destinations = addresses(&self.destinations, is_ipv6);
         let ports = Values::of(self.ports.iter().copied());

@@ -26,8 +26,9 @@ pub fn id_in_pod() -> TableId {
 pub fn in_pod(interfaces: &[Interface]) -> Table {
     let chain = |interface: &Interface| {
         let hook = Hook::Egress(interface.name.clone());
-        // If the pod has egress rules, accept only packets that the kernel has routed. A packet
-        // without a route, such as one from a packet socket, has never been checked against them.
+        // If a network policy restricts the pod's egress, accept only packets that the kernel has
+        // routed. An unrouted packet, such as one from a packet socket, has bypassed the policy's
+        // rules.
         let rules = frame_rules(&interface.addresses, interface.has_egress_rules);
         Chain::filter(&interface.name, hook, 0, rules)
     };

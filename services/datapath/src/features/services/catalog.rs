@@ -169,7 +169,7 @@ impl Catalog {
         Some((*kind, target.unpack()))
     }
 
-    /// Returns all frontends. One that several Services use is returned once for each of them.
+    /// Returns all frontends. A frontend that several Services use is returned once per Service.
     pub fn frontends(&self) -> impl Iterator<Item = Frontend> {
         self.claims.keys().map(|(frontend, ..)| *frontend)
     }
@@ -239,8 +239,9 @@ impl Catalog {
     fn set_slice(&mut self, name: Name, fact: Option<&EndpointSliceFact>) -> Vec<Name> {
         let service = fact.map(|fact| full_name(&fact.namespace, &fact.service));
         let former = self.service_of_slice.get(&name).cloned();
-        // Keep the last endpoints of the API server. A cluster's only API server removes its
-        // endpoint when it stops, and the operator needs that endpoint to learn that it is back.
+        // Ignore an update that removes all endpoints of the `kubernetes` Service. A cluster's only
+        // API server removes its endpoint when it stops. Without the old endpoint, Berth's operator
+        // could not reconnect and learn that the API server is back.
         let is_emptied = fact.is_some_and(|fact| fact.endpoints.is_empty());
         if is_emptied && former == service && service.as_deref() == Some("default/kubernetes") {
             return Vec::new();

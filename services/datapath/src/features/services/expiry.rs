@@ -21,8 +21,9 @@ impl Services {
         EXPIRY.write(&self.folder, *expiry)
     }
 
-    /// Tells the eBPF programs whether the node has a proxy. If it has none, they translate all
-    /// calls that they can.
+    /// Tells the eBPF programs whether the node has a Service proxy, which is kube-proxy or Berth's
+    /// nftables replacement for it. Without a proxy to fall back on, the programs translate every
+    /// connection that they can.
     pub fn set_has_proxy(&self, has_proxy: bool) -> Result<(), Error> {
         let mut expiry = self.expiry();
         expiry.has_kube_proxy = has_proxy.into();

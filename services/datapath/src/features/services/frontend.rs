@@ -23,8 +23,9 @@ pub struct Frontend {
 pub enum Kind {
     ClusterIp,
     NodePort,
-    /// A node port with `externalTrafficPolicy: Local` on the address of one node. Only the eBPF
-    /// programs need it, because they translate a call before it leaves the caller's node.
+    /// A node port with `externalTrafficPolicy: Local`, on the address of one particular node. Only
+    /// the eBPF programs need this kind. They choose the backend on the client's node, so they must
+    /// know which backends belong to the node that the client addressed.
     NodePortOfOneNode,
     External,
 }
@@ -43,23 +44,25 @@ pub struct Target {
     pub keeps_source: bool,
     /// True if the Service port has a usable endpoint anywhere in the cluster.
     pub has_endpoints: bool,
-    /// The addresses of the backends that may be pods on this node, and so may call themselves.
+    /// The addresses of the backends that may be pods on this node. Such a pod can reach itself
+    /// through the Service, and that hairpin connection must be masqueraded.
     pub own_addresses: Vec<IpAddr>,
     pub outside: Outside,
-    /// The networks that may call the frontend. If the list is empty, everybody may.
+    /// The client networks that may connect to the frontend. An empty list allows all clients.
     pub source_ranges: Vec<IpNet>,
 }
 
 /// Describes how a frontend treats callers outside the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Outside {
-    /// They get the same backends as other callers.
+    /// Outside callers get the same backends as callers inside the cluster.
     #[default]
     SameBackends,
-    /// They get only these backends, which are on this node (`externalTrafficPolicy: Local`).
+    /// Outside callers get only these backends, which are on this node
+    /// (`externalTrafficPolicy: Local`).
     LocalBackends(Vec<SocketAddr>),
-    /// Their calls are not translated, because the operator or a server is too old to report the
-    /// source ranges.
+    /// Connections from outside are not translated. The operator or a server is too old to report
+    /// the Service's `loadBalancerSourceRanges`, so we cannot tell which clients are allowed.
     NotTranslated,
 }
 

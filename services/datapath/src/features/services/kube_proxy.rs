@@ -80,7 +80,8 @@ fn has_process() -> bool {
     })
 }
 
-/// Returns true if the node has what kube-proxy creates in its modes `nftables` or `ipvs`.
+/// Returns true if the node has kube-proxy's nftables table or its IPVS interface. kube-proxy
+/// creates them in its modes `nftables` and `ipvs`, respectively.
 fn has_table_or_link(host: &Host) -> Result<bool, Error> {
     let tables = Nftables::open()?.foreign_tables().during(STEP)?;
     Ok(tables.iter().any(|table| table.name == NFTABLES_TABLE) || host.ipvs_link()?.is_some())

@@ -21,8 +21,9 @@ use contents::{CHECKSUM, Contents, Previous};
 use entry::Entry;
 use stale::Stale;
 
-/// The table's name. An agent of release 0.8.0 deletes any table with this name when it starts,
-/// which is the only way to keep a rollback from leaving outdated Services in the kernel.
+/// The table's name. It is chosen because an agent of release 0.8.0 deletes any table with this
+/// name when it starts. Under another name, a rollback to 0.8.0 would leave outdated Service rules
+/// in the kernel.
 const NAME: &str = "berth-nat-bypass";
 
 /// Writes the Service table in the calling thread's network namespace.
@@ -62,8 +63,9 @@ impl NatTable {
         Self::exists().ok()?.then_some(line)
     }
 
-    /// Returns true if outside callers cannot reach some external address, because the operator or
-    /// a server is too old to report its source ranges.
+    /// Returns true if some Service's external address is not translated for clients outside the
+    /// cluster. This happens if the operator or a server is too old to report the Service's
+    /// `loadBalancerSourceRanges`.
     pub fn has_untranslated(&self) -> bool {
         self.contents.has_untranslated()
     }
@@ -146,8 +148,8 @@ impl NatTable {
         self.table.socket().is_ok_and(has_checksum) && self.table.adopt(wanted).unwrap_or(false)
     }
 
-    /// Deletes the session affinities and the UDP conntrack entries that the last writes have made
-    /// outdated. After an error, the next call tries again.
+    /// Deletes the session affinities and UDP conntrack entries that recent changes to the table
+    /// have made outdated. After an error, the next call tries again.
     pub fn delete_stale(&mut self) -> Result<(), Error> {
         let Self {
             table,

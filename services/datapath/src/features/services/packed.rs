@@ -15,7 +15,8 @@ pub struct PackedTarget {
     affinity_seconds: u32,
     keeps_source: bool,
     has_endpoints: bool,
-    /// `None` if all of these fields have their default values, as they do for most frontends.
+    /// The rarely used fields. This is `None` if they all have their default values, as they do for
+    /// most frontends.
     rare: Option<Box<RareFields>>,
 }
 

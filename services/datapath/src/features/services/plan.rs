@@ -34,7 +34,8 @@ pub fn parse_address(text: &str) -> Option<IpAddr> {
     (!address.is_unspecified()).then_some(address)
 }
 
-/// Parses a source range. Kubernetes accepts spaces around it, and host bits in its address.
+/// Parses an entry of `loadBalancerSourceRanges`. Like Kubernetes, this accepts surrounding spaces,
+/// and a CIDR with host bits set, such as `10.0.0.1/8`.
 fn parse_range(text: &str) -> Option<IpNet> {
     text.trim().parse().ok().map(|range: IpNet| range.trunc())
 }
@@ -185,8 +186,9 @@ impl PortPlanner<'_> {
         }
     }
 
-    /// Returns the networks that may call `address`, one of the Service's external addresses. As
-    /// with kube-proxy, everybody may if no range has the address's IP family.
+    /// Returns the client networks that may connect to `address`, one of the Service's external
+    /// addresses. An empty result allows all clients. As with kube-proxy, that is also the result
+    /// if the Service has source ranges only for the other IP family.
     fn source_ranges(&self, balancer: &LoadBalancerFact, address: IpAddr) -> Vec<IpNet> {
         let mut addresses = balancer.addresses.iter();
         if !addresses.any(|text| parse_address(text) == Some(address)) {
@@ -198,8 +200,9 @@ impl PortPlanner<'_> {
             .filter_map(|text| parse_range(text));
         let mut ranges =
             Vec::from_iter(ranges.filter(|range| range.addr().is_ipv6() == address.is_ipv6()));
-        // If the load balancer's address is assigned to this node, the node's own calls have it as
-        // their source. So allow that source wherever the node is allowed.
+        // If the load balancer's address is assigned to this node, the node's connections to that
+        // address also use it as their source. So if the ranges allow one of the node's addresses,
+        // allow the load balancer's address too.
         let own = self.topology.addresses.get(&self.topology.node);
         let is_allowed = |own: &IpAddr| ranges.iter().any(|range| range.contains(own));
         if own.into_iter().flatten().any(is_allowed) {

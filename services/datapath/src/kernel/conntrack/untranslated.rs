@@ -18,10 +18,11 @@ use crate::kernel::netlink::{Attributes, Socket, find, netfilter_body, netfilter
 
 /// The conntrack state of a TCP connection whose SYN has had no answer.
 const SYN_SENT: u8 = 1;
-/// How long to wait for the replies that were on their way when an entry was deleted.
+/// How long to wait, after deleting conntrack entries, for reply packets that were still in flight.
 const REPLIES_ARRIVE_WITHIN: Duration = Duration::from_millis(50);
-/// How often the entries that such replies create are deleted. Each attempt fails for about half of
-/// the flows that always have a packet on its way.
+/// The maximum number of rounds in which [`delete_reversed`] deletes conntrack entries. If a flow
+/// always has a packet in flight, there is about a 50% chance in each round that a reply creates
+/// its entry in the wrong direction again.
 const ATTEMPTS_MAX: usize = 16;
 
 /// The addresses, protocol and destination port of a flow's first packet.
@@ -34,8 +35,9 @@ pub struct FirstPacket {
     pub port: u16,
 }
 
-/// Deletes the entries for which `should_restart` returns true. Entries with DNAT are kept, and so
-/// are TCP and SCTP connections that have had an answer, because a translation would break them.
+/// Deletes the conntrack entries for which `should_restart` returns true, so that their flows pass
+/// the NAT chains again. Entries with DNAT are kept. TCP and SCTP connections that have had a reply
+/// are kept too, because changing their destination now would break them.
 pub fn restart(is_ipv6: bool, should_restart: impl Fn(&FirstPacket) -> bool) -> io::Result<()> {
     let mut opening = Vec::new();
     let mut replies = BTreeSet::new();
@@ -87,8 +89,9 @@ fn key(entry: &[u8]) -> Option<Attributes> {
     Some(key)
 }
 
-/// Reads each entry again just before deleting it. Listing a large table takes long enough for a
-/// connection to become established in the meantime.
+/// Deletes the conntrack entries in `keys` whose connections have still had no reply. Each entry is
+/// read again just before the deletion, because its connection may have become established while a
+/// large table was being listed.
 fn delete_if_still_opening(is_ipv6: bool, keys: &[Attributes]) -> io::Result<()> {
     let mut socket = Socket::open(NETLINK_NETFILTER)?;
     let family = if is_ipv6 { 10 } else { 2 };

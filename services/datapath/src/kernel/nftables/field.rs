@@ -15,9 +15,9 @@ pub(super) const CONNECTION_MARK: u32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Field {
     Family,
-    /// The frame's type as the kernel has recorded it.
+    /// The EtherType from the kernel's packet metadata (`meta protocol`).
     EtherType,
-    /// The frame's type as its Ethernet header shows it.
+    /// The EtherType as read from the frame's Ethernet header.
     EtherTypeInHeader,
     Protocol,
     Mark,
@@ -81,7 +81,7 @@ pub enum Field {
     /// The type of the destination address, such as local, unicast or broadcast.
     DestinationType,
     SourceType,
-    /// A random one of `count` consecutive numbers, of which the lowest is `first`.
+    /// A random number in the range `first..first + count`.
     Random {
         first: u32,
         count: u32,

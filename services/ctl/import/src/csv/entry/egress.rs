@@ -1,7 +1,8 @@
-//! Reads an egress claim's settings from a row of `berthctl claim list -o csv`.
+//! Reads the settings of an egress claim (a fixed source address for selected pods) from a row of
+//! `berthctl claim list -o csv`.
 //!
-//! An import is one transaction, which can reserve such a claim's address but cannot store its
-//! settings. So the report shows the command that sets them.
+//! An import is one transaction, which can reserve the claim's address but cannot store its
+//! settings. So the import's report shows the command with which the user can restore the settings.
 
 use super::super::columns::Column;
 use super::cells::Cells;
@@ -11,8 +12,9 @@ pub(super) fn completion_note(cells: &mut Cells, name: &str) -> Result<String, S
     let selector = cells.one(Column::EgressSelector)?;
     let ports = cells.one(Column::EgressPortsPerNode)?;
     let mut words = vec![quoted(name)];
-    // Every claim with settings has a number of ports. Without that cell, an empty selector only
-    // means that the file lacks the settings.
+    // An empty selector cell is ambiguous. If the ports cell is filled, the row includes the
+    // claim's settings, so the claim selects all pods. If both cells are empty, the file lacks the
+    // settings, so print a placeholder for the user to fill in.
     words.push(match (selector, ports) {
         ("", "") => "--pod-labels SELECTOR".to_owned(),
         ("", _) => "--all-pods".to_owned(),

@@ -1,12 +1,14 @@
-//! Converts the catalog back into updates, so that the agent can save it on disk.
+//! Converts the node's catalog of Services into a list of `ServiceUpdate` messages, so that the
+//! agent can save it on disk.
 
 use berth_proto::v1::{ServiceNode, ServiceOptOut, ServiceUpdate};
 
 use super::Catalog;
 
 impl Catalog {
-    /// Returns updates that recreate this catalog's Services, nodes and opt-outs. Each update is
-    /// small, so that a large catalog is never fully decoded in memory.
+    /// Returns updates that recreate this catalog: its Services, its nodes, and the pods that have
+    /// opted out of socket-level translation. Each update is small, so that a large catalog is
+    /// never fully decoded in memory.
     pub fn snapshot(&self) -> impl Iterator<Item = ServiceUpdate> {
         let first = ServiceUpdate {
             begins_snapshot: true,

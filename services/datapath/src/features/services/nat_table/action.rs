@@ -1,7 +1,8 @@
-//! The chains to which the Service table's verdict maps lead. This module does no I/O.
+//! Builds the nftables chains that handle a packet after a verdict map has matched it to a
+//! Service's frontend (address, protocol and port). This module does no I/O.
 //!
-//! A chain does not name a Service. It reads the frontend from the packet, so all frontends with
-//! the same number of backends and the same options share one chain.
+//! A chain is not specific to one Service, because it reads the frontend from the packet. So all
+//! frontends with the same number of backends and the same options share one chain.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
@@ -13,10 +14,13 @@ use crate::pods::service_source::KUBE_PROXY_MARK;
 
 /// The chain that marks a packet for masquerading, unless it comes from a pod.
 pub const MASQUERADE_UNLESS_POD: &str = "masquerade_unless_pod";
-/// The chain that refuses a call at once.
+/// The chain that rejects a connection with a TCP reset or an ICMP error.
 pub const REFUSE: &str = "refuse";
-/// A *slot* is a backend's number in the map of backends. This is the first slot of the backends
-/// for callers outside the cluster. The slots for other callers start at 0, and never reach it.
+/// The number of the first node-local backend of a frontend.
+///
+/// The backend map is keyed by a frontend and a number, called a *slot*. Ordinary backends are
+/// numbered from 0, and never reach this value. With `externalTrafficPolicy: Local`, the backends
+/// for callers outside the cluster are numbered from here.
 pub const FIRST_LOCAL_SLOT: u32 = 0x1000_0000;
 
 /// Describes what one chain does with the first packet of a call.
@@ -26,7 +30,8 @@ pub enum Action {
     Pick(Pick),
     /// Refuses the call, because the Service has no endpoints.
     Refuse,
-    /// Drops the packet, because a traffic policy `Local` excludes all endpoints.
+    /// Drops the packet, because the Service's traffic policy is `Local` and this node has none of
+    /// its endpoints.
     Drop,
     /// Leaves the call untranslated.
     Skip,
@@ -45,15 +50,15 @@ pub struct Pick {
     pub has_affinity: bool,
 }
 
-/// Selects the slots that a [`Pick`] uses, and the callers that it masquerades.
+/// Determines which backends a [`Pick`] chooses from, and which callers it masquerades.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mode {
-    /// Uses the ordinary slots, and masquerades all callers except pods. A backend's reply to a pod
-    /// returns through this node anyway.
+    /// Chooses from the ordinary backends, and masquerades all callers except this node's pods.
+    /// Pods need no masquerading, because replies to them pass through this node anyway.
     PodsKeepSource,
-    /// Uses the ordinary slots, and masquerades all callers.
+    /// Chooses from the ordinary backends, and masquerades all callers.
     Masquerade,
-    /// Uses the slots of the backends on this node, and masquerades no caller.
+    /// Chooses only from the backends on this node, and masquerades no caller.
     Local,
 }
 
@@ -152,9 +157,9 @@ impl Pick {
             let fields = [vec![Field::Source { is_ipv6 }], dialed.fields()];
             rules.push(translate(fields.concat(), maps::affinities(is_ipv6)));
         }
-        // A transaction may remove the chosen slot while a packet is in this chain. The packet then
-        // takes the first slot, or is dropped. If it passed untranslated, its conntrack entry would
-        // keep its retransmissions untranslated too.
+        // Pick a random backend. A concurrent update may have just removed it, so fall back to the
+        // first backend, and then to dropping the packet. The packet must not pass untranslated,
+        // because its conntrack entry would keep its retransmissions untranslated too.
         rules.extend([pick(self.count), pick(1), [Step::Drop].into()]);
         rules
     }

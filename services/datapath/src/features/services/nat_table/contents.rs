@@ -27,20 +27,22 @@ type SharedAddress = (AddressSet, IpAddr);
 #[derive(Debug, Default)]
 pub struct Contents {
     entries: BTreeMap<Frontend, Entry>,
-    /// The chains that the entries use, each with the number of its users.
+    /// The chains that `entries` refer to, each with a reference count.
     chains: BTreeMap<Action, (Chain, usize)>,
-    /// The elements of the shared sets, each with the number of its users.
+    /// The elements of the address sets that all frontends share, each with a reference count.
     addresses: BTreeMap<SharedAddress, usize>,
-    /// The XOR of all entries' hashes, which can be updated for one entry at a time.
+    /// The XOR of all entries' hashes. With XOR, changing one entry does not require rehashing the
+    /// rest.
     entries_hash: u64,
 }
 
 /// The previous state of everything that has changed since the last transaction.
 #[derive(Debug, Default)]
 pub struct Previous {
-    /// The previous entries. A frontend that did not exist has an empty one.
+    /// The previous entry of each changed frontend. For a new frontend, that entry is empty.
     pub entries: BTreeMap<Frontend, Entry>,
-    /// Maps each address whose users have changed to whether it was in its set.
+    /// The addresses whose reference count has changed. The value is true if the address was in its
+    /// nftables set before the change.
     addresses: BTreeMap<SharedAddress, bool>,
 }
 
@@ -103,14 +105,17 @@ impl Contents {
         }
     }
 
-    /// Returns true if outside callers cannot reach some frontend, because its source ranges are
-    /// unknown.
+    /// Returns true if some frontend is not translated for clients outside the cluster, because its
+    /// Service's `loadBalancerSourceRanges` are unknown.
     pub fn has_untranslated(&self) -> bool {
         self.chains.contains_key(&Action::Skip)
     }
 
-    /// Returns the Service CIDRs among `networks`: the narrowest ones that contain a cluster IP.
-    /// The other networks may contain real hosts, so calls to their unknown addresses must pass.
+    /// Returns those of `networks` that are Service CIDRs. A network qualifies if it contains a
+    /// cluster IP, and no smaller network in the list lies inside it and contains one too.
+    ///
+    /// The table drops connections to unknown addresses in a Service CIDR. It must not do that in
+    /// the other networks, which may contain real hosts.
     fn find_service_cidrs(&self, networks: &[IpNet]) -> Vec<IpNet> {
         let has_cluster_ip = |network: &&IpNet| {
             let first = (AddressSet::ClusterIps, network.network());
@@ -126,10 +131,12 @@ impl Contents {
         candidates.iter().copied().filter(is_narrowest).collect()
     }
 
-    /// Builds the table without the frontends' elements. Also returns the key of its checksum.
+    /// Builds the table's chains and sets, without the map elements for the frontends. Also returns
+    /// the table's checksum, encoded as the element of the set [`CHECKSUM`].
     pub fn table(&self, id: TableId, scope: &NatScope) -> (Table, Vec<u8>) {
         let mut chains = hooks::chains(scope, &self.find_service_cidrs(&scope.node_cidrs));
-        // Include the release, because another one may write other rules for the same entries.
+        // Include Berth's version in the checksum, because another version may generate different
+        // rules from the same entries.
         let rules = Vec::from_iter(chains.iter().map(|chain| &chain.rules));
         let checksum = stable_hash((env!("CARGO_PKG_VERSION"), rules, self.entries_hash));
         let checksum = checksum.to_ne_bytes().to_vec();

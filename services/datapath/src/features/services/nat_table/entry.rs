@@ -14,10 +14,11 @@ use crate::kernel::nftables::Element;
 pub struct Entry {
     /// The verdict maps that list the frontend, each with the chain to which it leads.
     pub actions: Box<[(Map, Action)]>,
-    /// The addresses that the frontend needs in the shared sets.
+    /// The addresses that this frontend adds to the address sets which all frontends share.
     pub addresses: Box<[(AddressSet, IpAddr)]>,
     backends: Packed,
-    /// The backends for callers outside the cluster, if those get their own.
+    /// The backends on this node, which serve callers outside the cluster if the Service has
+    /// `externalTrafficPolicy: Local`. Otherwise the list is empty.
     local_backends: Packed,
 }
 
@@ -98,7 +99,8 @@ impl Entry {
             return self.slots().map(element).collect();
         }
         let listed = self.actions.iter().filter(|(listed, _)| *listed == map);
-        // Only the check of source ranges returns, because the call must still be translated.
+        // The chain that checks source ranges needs `jump`, because an allowed packet must return
+        // to be translated. The other chains do not return, so they use `goto`.
         let element = if map == Map::Guarded {
             Element::jump
         } else {

@@ -1,8 +1,8 @@
-//! Builds the chains of the Service table that do not depend on any Service. This module does no
-//! I/O.
+//! Builds the fixed chains of the nftables table that replaces kube-proxy. They do not depend on
+//! any Service. This module does no I/O.
 //!
-//! The NAT priorities and the masquerading mark are kube-proxy's, because Berth's other tables
-//! expect them.
+//! The chains use the same NAT priorities and masquerading mark as kube-proxy, because Berth's
+//! other nftables tables rely on those values.
 
 use ipnet::IpNet;
 
@@ -29,7 +29,8 @@ const UNKNOWN_SERVICE: &str = "unknown_service";
 pub struct NatScope {
     /// The networks that pods reach through the node. They include the Service CIDRs.
     pub(crate) node_cidrs: Vec<IpNet>,
-    /// The pod ranges of another CNI plugin. Its pods cannot be recognised by their interfaces.
+    /// The pod CIDRs of another CNI plugin. That plugin's pods are recognised by their source
+    /// address, because their interfaces cannot be recognised.
     pub(crate) other_pods: Vec<IpNet>,
 }
 
@@ -91,8 +92,9 @@ fn if_from_pod(scope: &NatScope, verdict: &Step) -> Vec<Rule> {
     by_link.into_iter().chain(by_source).collect()
 }
 
-/// Builds the rules that look the destination up in `maps`: first with its address, and then as a
-/// node port if the address belongs to this node.
+/// Builds the rules that look up a packet's destination in `maps`. The first lookup uses the
+/// address, protocol and port. If it finds nothing and the address belongs to this node, a second
+/// lookup treats the port as a node port.
 fn lookups(maps: &[Map]) -> Vec<Rule> {
     let all = |classes| maps.iter().flat_map(move |map| dispatch(*map, classes));
     // Node ports do not work on loopback addresses, because a backend could not reply to them.
@@ -132,14 +134,16 @@ fn is_local() -> Step {
 fn after_nat(service_cidrs: &[IpNet]) -> Vec<Rule> {
     let mut rules = vec![
         Rule::from([!Field::ConnectionState.has_any(NEW), Step::Accept]),
-        // Skip retransmissions, or they would restore a deleted affinity to a removed backend.
+        // Skip retransmissions of the first packet. They still go to the original backend, so they
+        // would record its session affinity again even if that backend has since been removed.
         Rule::from([Field::ConnectionStatus.has_any(CONFIRMED), Step::Accept]),
         Rule::from([
             Field::ConnectionStatus.has_any(DNAT),
             Step::Goto(TRANSLATED.into()),
         ]),
     ];
-    // Exclude local addresses. NodeLocal DNSCache and IPVS assign cluster IPs to the node.
+    // Handle untranslated connections to a Service CIDR, unless the address is local. NodeLocal
+    // DNSCache and IPVS assign cluster IPs to the node itself, and those must stay reachable.
     rules.extend(service_cidrs.iter().map(|cidr| {
         Rule::from([
             Step::family(cidr.addr().is_ipv6()),
@@ -151,8 +155,9 @@ fn after_nat(service_cidrs: &[IpNet]) -> Vec<Rule> {
     rules
 }
 
-/// Builds the rules that masquerade a pod's call to itself, and that record session affinities.
-/// Without masquerading, the pod would drop a packet that has its own address as the source.
+/// Builds the rules that masquerade hairpin connections, and that record session affinities. In a
+/// hairpin connection, a pod reaches itself through a Service. Without masquerading, the pod would
+/// drop the packets, because their source is its own address.
 fn translated() -> Vec<Rule> {
     let hairpins = [false, true].map(|is_ipv6| {
         let pair = vec![Field::Source { is_ipv6 }, Field::Destination { is_ipv6 }];
@@ -169,9 +174,10 @@ fn translated() -> Vec<Rule> {
     hairpins.into_iter().chain(affinities).collect()
 }
 
-/// Builds the rules that refuse a wrong port of a known Service, and drop all other calls. A
-/// dropped packet leaves no conntrack entry, so its retransmission reaches a Service that has just
-/// been created.
+/// Builds the rules for packets to a Service CIDR that match no Service port. If the address is a
+/// known cluster IP, the connection is rejected. Otherwise the packet is dropped, because its
+/// Service may have just been created. A dropped packet leaves no conntrack entry, so a
+/// retransmission can still be translated.
 fn unknown_service() -> Vec<Rule> {
     let known = [false, true].map(|is_ipv6| {
         let is_known = Field::Destination { is_ipv6 }.is_in(&AddressSet::ClusterIps.name(is_ipv6));

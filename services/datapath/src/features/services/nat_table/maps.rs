@@ -154,8 +154,8 @@ impl AddressSet {
     }
 }
 
-/// Returns the name of the map that stores, for each client and dialed address and port, the
-/// backend that the client stays with.
+/// Returns the name of the session affinity map. Its key is a client's address plus the Service
+/// address, protocol and port. Its value is the backend that this client keeps using.
 pub fn affinities(is_ipv6: bool) -> String {
     versioned("affinities", is_ipv6)
 }
@@ -229,7 +229,8 @@ pub fn decode_backend(value: &[u8]) -> Option<SocketAddr> {
     ))
 }
 
-/// Returns the address, protocol and port that the client dialed, from the key of an affinity.
+/// Decodes a key of the session affinity map, and returns the address, protocol and port to which
+/// the client connected.
 pub fn decode_dialed(key: &[u8]) -> Option<Frontend> {
     let (addresses, [protocol, _, _, _, high, low, _, _]) = key.split_last_chunk()?;
     let mut transports = [Transport::Tcp, Transport::Udp, Transport::Sctp].into_iter();

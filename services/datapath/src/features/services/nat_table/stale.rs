@@ -14,7 +14,8 @@ use crate::kernel::conntrack::services::UdpFlow;
 /// The frontends whose conntrack entries or affinities have yet to be checked.
 #[derive(Debug, Default)]
 pub struct Stale {
-    /// The changed UDP frontends, each with the sorted backends that a flow may stay with.
+    /// Maps each changed UDP frontend to the sorted list of backends that existing flows may keep
+    /// using.
     pub udp: BTreeMap<Frontend, Vec<SocketAddr>>,
     /// The frontends that may have affinities to a removed backend.
     pub affinities: BTreeSet<Frontend>,
@@ -46,7 +47,9 @@ impl Stale {
         self.reset.clear();
     }
 
-    /// Returns true if the flow's conntrack entry keeps it from reaching a serving backend.
+    /// Returns true if the UDP flow's conntrack entry must be deleted. That is the case if the
+    /// entry sends the flow to a backend that is no longer serving, or keeps it from being
+    /// translated.
     pub fn is_flow_stale(&self, contents: &Contents, flow: &UdpFlow) -> bool {
         let dialed = Frontend {
             address: flow.dialed.ip(),
@@ -58,15 +61,17 @@ impl Stale {
             return false;
         };
         if flow.reached == flow.dialed {
-            // The flow began before the frontend existed. But a node port is matched by its number
-            // alone. An answered flow to that number probably goes to another host, so keep it.
+            // The flow is untranslated, so it began before the frontend existed, and is stale. Node
+            // ports are an exception, because we match them only by port number. If such a flow has
+            // had replies, it probably goes to the same port on an unrelated host, so keep it.
             return contents.get(frontend).is_some()
                 && !(frontend.is_node_port() && flow.is_answered);
         }
         serving.binary_search(&flow.reached).is_err()
     }
 
-    /// Returns true if a client that dials `dialed` must no longer stay with `backend`.
+    /// Returns true if a session affinity from the destination `dialed` to `backend` is outdated
+    /// and must be deleted.
     pub fn is_affinity_stale(
         &self,
         contents: &Contents,
@@ -85,8 +90,8 @@ impl Stale {
     }
 }
 
-/// Returns `dialed` if it is a frontend or has just been one, and otherwise the node port with the
-/// same number.
+/// Finds the frontend for the destination `dialed`. That is `dialed` itself if it is a current or
+/// just removed frontend. Otherwise it is the node port with the same port number.
 fn resolve(
     contents: &Contents,
     dialed: Frontend,
