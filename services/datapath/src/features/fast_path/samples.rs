@@ -12,7 +12,7 @@ use crate::pods::netfilter::REPLY;
 /// conntrack classifies it as a reply. The value must match `bpf/datagrams.h`.
 const ONLY_AS_REPLY_PRIORITY: u32 = 0x6272_0002;
 
-/// Builds the chain that drops packets with [`ONLY_AS_REPLY_PRIORITY`] unless they are replies. It
+/// Builds the chain that drops packets with `ONLY_AS_REPLY_PRIORITY` unless they are replies. It
 /// runs just after the conntrack lookup. The kernel stores a new conntrack entry only when the
 /// packet leaves the stack, so a dropped packet creates no entry.
 pub fn chain() -> Chain {

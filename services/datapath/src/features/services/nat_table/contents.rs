@@ -113,6 +113,7 @@ impl Contents {
 
     /// Returns those of `networks` that are Service CIDRs. A network qualifies if it contains a
     /// cluster IP, and no smaller network in the list lies inside it and contains one too.
+    /// Networks with a prefix shorter than [`SERVICE_PREFIX_MIN`] never qualify.
     ///
     /// The table drops connections to unknown addresses in a Service CIDR. It must not do that in
     /// the other networks, which may contain real hosts.
