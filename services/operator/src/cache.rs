@@ -44,7 +44,8 @@ impl<K: Resource + Clone + PartialEq + Send + Sync + 'static> Cached for K {
         Key::of(self.meta())
     }
 
-    /// Ignores the resource version, because it also changes when only trimmed fields change.
+    /// Ignores the resource version, because it also changes when Kubernetes updates a field that
+    /// the cache does not store.
     fn differs(&self, new: &Self) -> bool {
         let mut old = self.clone();
         old.meta_mut()
@@ -74,9 +75,9 @@ pub struct Store<V>(Mutex<HashMap<Key, Arc<V>>>);
 /// Lists and watches Kubernetes objects, and writes them to a [`Cache`].
 pub struct Reflector<V> {
     store: Arc<Store<V>>,
-    /// The objects that the running list has returned so far. They replace the store's contents
-    /// only when the list is complete. Unchanged objects are shared with the store, so that a list
-    /// does not double the memory.
+    /// The objects that the list request in progress has returned so far. They replace the store's
+    /// contents only when the list is complete. Unchanged objects are shared with the store, so
+    /// that listing does not double the memory use.
     incoming: Vec<Arc<V>>,
     listed: watch::Sender<Listed>,
     queues: Vec<ChangeQueue>,

@@ -50,7 +50,8 @@ const EARLIER_RUN_MARKERS: [&str; 2] = [certificates::PUBLIC, subnets::CLUSTER_C
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
 const TASK: &str = "write the network configuration for nodes";
 const SUBJECT: &str = "install";
-/// The subject of the finding about a value below `network` that cannot be applied.
+/// The subject of the finding that is reported when one of the Helm values `network.*` cannot be
+/// applied.
 const VALUES: &str = "network";
 /// How often the cluster's Service CIDRs are looked up again.
 const SERVICE_CIDRS_EVERY: Duration = Duration::from_secs(60);
@@ -165,7 +166,8 @@ impl Network {
             recorded => recorded.ok().flatten(),
         };
         let choice = values.choose(recorded, has_run);
-        // A decision still counts after the user has added `subnets` to the Helm values.
+        // Read the subnets and settings that the operator chose automatically at the first install.
+        // They still apply after the user has added `subnets` to the Helm values.
         let known = first_install::read(&maps).await?;
         let mut decided = None;
         if values.subnets.is_automatic && known.is_none() {

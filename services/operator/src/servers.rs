@@ -41,7 +41,9 @@ use controller::Controller;
 /// changes several times a second, and one round should cover those changes.
 const DEBOUNCE: Duration = Duration::from_millis(500);
 
-/// Runs the task that does not call Berth's servers, and that they need in order to start.
+/// Runs the task that Berth's servers need in order to start, and which therefore never calls them.
+/// With `--servers`, the task publishes the servers' addresses. With only `--volumes`, it
+/// provisions their volumes.
 pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runner) -> Infallible {
     let apis = &Apis::new(arguments, kubernetes);
     match &arguments.chart.servers {

@@ -179,8 +179,9 @@ fn read(file: &Path) -> Result<Vec<Declared>, Trouble> {
     serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))
 }
 
-/// Applies each entry. Those that Kubernetes refuses become a finding, and their objects get an
-/// annotation, so that they do not claim to match the Helm values.
+/// Applies each entry in `declared` as a Kubernetes object. If Kubernetes refuses an entry, the
+/// operator reports a finding. It also annotates the existing object, so that the object's status
+/// shows that it does not match the Helm values.
 async fn apply(
     objects: &Resources,
     berth: &Client,
@@ -220,7 +221,8 @@ async fn try_apply(
     let labels = json!({MANAGED_BY: OPERATOR});
     let status = match objects.apply(entry.manager, name, labels, entry.spec).await {
         Ok(()) => return Ok(None),
-        // A status from 500 on is an outage, and says nothing about the values.
+        // A 5xx status means that the API server has a problem, and not that the Helm values are
+        // wrong.
         Err(Failure::Refused(status)) if status.code < 500 => status,
         Err(failure) => return Err(failure.into()),
     };

@@ -34,7 +34,8 @@ pub fn fixes_for_node(facts: &Facts, name: &str) -> Vec<Fix> {
         .collect()
 }
 
-/// Returns the fewest fixes after which one of the nodes without a server is usable.
+/// Picks the node without a server that is easiest to make usable, and returns the fixes for it. If
+/// every node has a server, the fix is to add a node.
 pub fn fixes_for_any_free_node(facts: &Facts) -> Vec<Fix> {
     let is_free = |name: &str| facts.servers.iter().all(|own| own.pod_node() != Some(name));
     let free = facts.nodes.iter().filter(|(name, _)| is_free(name));
@@ -42,7 +43,9 @@ pub fn fixes_for_any_free_node(facts: &Facts) -> Vec<Fix> {
     best.map_or(vec![Fix::AddNode], |(name, _)| fixes_for_node(facts, name))
 }
 
-/// Returns the fixes after which the StatefulSet can create a new pod for this server.
+/// Returns the fixes that the StatefulSet needs before it can create a new pod for this server. The
+/// old pod must not be stuck on an unreachable node, and the replica count must be high enough to
+/// include the server's ordinal.
 pub fn fixes_for_pod_name(facts: &Facts, server: &Server) -> Vec<Fix> {
     let settings = &facts.settings;
     let silent = facts.silent_node_of(server);
@@ -65,7 +68,8 @@ pub fn fixes_for_server(facts: &Facts, server: &Server, node: Option<&str>) -> V
         Some(node) => fixes.extend(fixes_for_node(facts, node)),
         None => fixes.extend(fixes_for_any_free_node(facts)),
     }
-    // A pod that already has its node is not kept from running by the scheduler's rules.
+    // Obstacles that only affect scheduling, such as a cordon or a taint, do not stop a pod that is
+    // already on the node. So drop their fixes, unless the pod has failed or is being deleted.
     fixes.retain(|fix| match fix {
         Fix::Node(_, Obstacle::Silent | Obstacle::ReadOnly(_)) => true,
         Fix::Node(..) => !is_there || server.live_pod().is_none() || has_failed(server),
@@ -110,11 +114,13 @@ pub fn describe(server: &Server) -> String {
     format!("{} {state}", place(server))
 }
 
-/// Returns the fixes after which the server can run on these data.
+/// Returns the fixes that are needed before the server can run on the node and folder that hold
+/// `data`.
 pub fn fixes_for_data(facts: &Facts, server: &Server, data: &Data) -> Vec<Fix> {
     let mut fixes = fixes_for_server(facts, server, Some(data.node));
     if !data.placement(server).is_met() {
-        // The server needs a new pod, even if its present one is on the same node.
+        // The server must switch to another volume, which takes a new pod. So the node must accept
+        // new pods and the pod template must work, even if the present pod is on the same node.
         fixes.extend(
             fixes_for_node(facts, data.node)
                 .into_iter()
@@ -124,8 +130,9 @@ pub fn fixes_for_data(facts: &Facts, server: &Server, data: &Data) -> Vec<Fix> {
     fixes
 }
 
-/// Returns the fixes that `kubectl berth recover` and `restore` need first. They stop all servers,
-/// read the data on the nodes `sources`, and wait for a report from every node.
+/// Returns the fixes that an administrator must make before running `kubectl berth recover` or
+/// `kubectl berth restore`. Both commands stop all servers, read the data on the nodes in
+/// `sources`, and wait for a report from every node.
 pub fn before_a_command<'a>(facts: &'a Facts, sources: impl Iterator<Item = &'a str>) -> Vec<Fix> {
     let mut fixes = Vec::from_iter(silent_nodes(facts).chain(fixes_for_template(facts)));
     let mut sources = sources.peekable();
@@ -148,7 +155,8 @@ pub fn before_a_command<'a>(facts: &'a Facts, sources: impl Iterator<Item = &'a 
     fixes
 }
 
-/// Returns the fixes for all silent nodes. A rebuilt cluster needs a report from every node.
+/// Returns a fix for each node whose kubelet has stopped reporting. Such nodes block a rebuild,
+/// because the rebuilt cluster needs every node to report its pods.
 pub fn silent_nodes(facts: &Facts) -> impl Iterator<Item = Fix> {
     let silent = facts.nodes.iter().filter(|(_, node)| node.is_silent());
     silent.map(|(name, _)| Fix::Node(name.clone(), Obstacle::Silent))

@@ -1,4 +1,5 @@
-//! Follows an order to rebuild, from the moment at which it is given until the new cluster serves.
+//! Tracks an automatic rebuild of the raft cluster, from the moment the operator orders it until
+//! the new cluster serves requests.
 
 use berth_disks::Summary;
 
@@ -10,12 +11,16 @@ use crate::obstacles::{self, STARTED_WITHIN, silent_nodes};
 use crate::record::Record;
 use crate::recording;
 
-/// A recovery raises the revision by at least 2^40. Adding half of that sorts the ordered cluster
-/// between the old cluster and the real new one.
+/// The amount added to the old cluster's revision to get a placeholder revision for a cluster that
+/// is yet to be rebuilt. The rebuild itself will raise the revision by at least 2^40. Adding half
+/// of that puts the placeholder above the old cluster's revision, and below the new cluster's.
 const HALF_A_JUMP: u64 = 1 << 39;
 
-/// Records the ordered cluster as the newest, before any server gets the order. From then on, no
-/// server runs on older data. Withdraws an order that is no longer allowed or no longer applies.
+/// Returns a step that records the cluster that a rebuild will create as the newest cluster. This
+/// happens before any server is told to rebuild, and from then on no server runs on older data.
+///
+/// If the order to rebuild is no longer allowed or no longer applies, the step withdraws it
+/// instead.
 pub fn record_order(facts: &Facts, inventory: &Inventory) -> Option<Step> {
     let order = facts.order()?;
     let newest = inventory.newest.filter(|_| facts.settings.may_rebuild);
@@ -53,8 +58,11 @@ pub fn record_order(facts: &Facts, inventory: &Inventory) -> Option<Step> {
     Some(recording::store(facts, record))
 }
 
-/// Ends a rebuild whose cluster has a leader. That cluster needs the pods of every node, but cannot
-/// know which nodes exist. So the operator confirms when all Nodes with an agent have reported.
+/// Returns the next step towards ending a rebuild once the new cluster has a leader, and the reason
+/// for any wait.
+///
+/// Every node must report its pods to the new cluster, but that cluster cannot know which nodes
+/// exist. So the operator tells it when all Nodes that run an agent have reported.
 pub fn finish(facts: &Facts, leader: &Leader) -> (Option<Step>, Option<Finding>) {
     if facts
         .order()

@@ -17,8 +17,9 @@ use crate::record::Host;
 use crate::volumes::{self, Placement};
 use crate::{order, rebuild};
 
-/// How long the operator must fail to reach a leader, while a server is ready, before it considers
-/// itself cut off. The pods of a dead node look ready until Kubernetes notices, which takes less.
+/// The operator considers itself cut off from the servers if it reaches no leader for this long
+/// although a server's pod is Ready. The pods of a dead node also stay Ready for a while, so this
+/// is longer than Kubernetes takes to notice a dead node.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
 
 pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
@@ -45,7 +46,8 @@ fn cut_off(facts: &Facts, server: &Server) -> Decision {
         "{} is ready, but the operator reaches no leader. If this lasts, open TCP 7400 between the nodes",
         obstacles::place(server)
     );
-    // The usual steps go on, because a second operator on a new server's node may reach the leader.
+    // Keep taking the usual steps, such as adding servers. A second operator can then start on a
+    // new server's node, and may be able to reach the leader from there.
     let goal = Goal {
         placements: volumes::recorded_placements(facts),
         finding: Finding::new(cause, []),
@@ -68,8 +70,11 @@ struct Voter<'a> {
     fixes: Vec<Fix>,
 }
 
-/// Chooses the majority that needs the fewest fixes, and then the fewest new PVCs. A placement
-/// moves no data and changes no vote, so raft alone decides whether these servers form a cluster.
+/// Plans to restart a majority of the voters on their existing data. If several majorities are
+/// possible, it chooses the one that needs the fewest manual fixes, and then the fewest new PVCs.
+///
+/// Starting a server on a folder moves no data and changes no vote. So raft alone decides whether
+/// the chosen servers form a cluster.
 fn restart_majority<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Option<Goal<'a>> {
     let newest = inventory.newest?;
     let voters = voters(facts, inventory, newest);
@@ -129,7 +134,8 @@ fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> V
             continue;
         };
         let is_refused = data.server.is_some_and(|own| own.has_state(State::Retired));
-        // A member's older folder lacks the votes that the member has cast since.
+        // If a member has several folders, only the newest may be used. An older folder lacks the
+        // raft votes that the member has cast since.
         let mut others = inventory.data.iter().flat_map(|other| other.summary);
         let has_newer = others.any(|other| {
             newest.has_voter(other)
@@ -137,8 +143,9 @@ fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> V
                 && other.index > summary.index
         });
         let is_voter = inventory.is_ours(summary) && newest.has_voter(summary);
-        // Peers know a member by its name, so only a member without peers can change it. It takes
-        // the first name, so that the StatefulSet can shrink.
+        // Raft peers know a member by its server's name, so its data must normally go back to that
+        // server. The only member of a cluster has no peers, so any server can use its data. Prefer
+        // `berth-0` for unused data of such a member, so that the StatefulSet can shrink.
         let is_alone = newest.voters.len() + newest.learners.len() == 1;
         let first = facts.servers.first();
         let first = first.filter(|own| is_alone && facts.silent_node_of(own).is_none());
@@ -163,7 +170,8 @@ fn voters<'a>(facts: &'a Facts, inventory: &'a Inventory, newest: &Summary) -> V
     voters
 }
 
-/// Waits for the members whose data may exist, although no node or server has described them.
+/// Returns a goal that waits for disks which may hold a raft member's data, but whose contents no
+/// node or server has reported yet. Returns `None` if there is no such disk.
 fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a>> {
     let record = &facts.record;
     let is_unread = |node: &str, folder: &str| {
@@ -210,7 +218,8 @@ fn wait_for_disks<'a>(facts: &'a Facts, inventory: &Inventory) -> Option<Goal<'a
             if facts.nodes[&host.node].is_silent() {
                 fixes.extend(obstacles::fixes_for_node(facts, &host.node));
             } else if has_reported(facts, &host.node) {
-                // The folder has no summary, so a server must read it.
+                // The node has reported the folder, but not what it contains. Start a server on the
+                // folder to find out.
                 let Host { node, folder, .. } = host;
                 placements.retain(|own| own.node != node);
                 placements.push(Placement {

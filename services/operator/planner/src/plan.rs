@@ -10,10 +10,12 @@ use crate::finding::Finding;
 use crate::record::SERVERS;
 use crate::{founding, outage, recording, serving, upkeep, volumes};
 
-/// An administrator's lock is released if berthctl records no progress within this time.
+/// berthctl takes a lock for a manual rebuild. The operator releases that lock if berthctl records
+/// no progress within this time.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// A manual rebuild counts as finished if it has had a leader, but no progress, for this long.
-/// After the first server, berthctl waits at most five minutes for each of the other two.
+/// A manual rebuild counts as finished if the cluster has a leader and berthctl has recorded no
+/// progress for this long. Once the first server runs, berthctl waits at most five minutes for each
+/// of the other two servers, which makes ten minutes.
 const FINISHED_AFTER: Duration = Duration::from_secs(600);
 
 /// Returns the operator's next step, and the reason why the servers wait.
@@ -36,8 +38,9 @@ pub fn plan(facts: &Facts) -> Decision {
     decision
 }
 
-/// Returns false for a leader whose data a newer cluster has replaced. Such a leader counts as no
-/// leader, and its data as one more source for a rebuild.
+/// Returns false if the leader belongs to an old cluster that a newer cluster has replaced. The
+/// planner then acts as if there were no leader, and treats that server's data as one more possible
+/// source for a rebuild.
 fn is_current(facts: &Facts, inventory: &Inventory, leader: &Leader) -> bool {
     match recording::summary_of(facts, leader) {
         Some(summary) => !inventory.is_replaced(summary),
@@ -49,7 +52,8 @@ fn is_current(facts: &Facts, inventory: &Inventory, leader: &Leader) -> bool {
     }
 }
 
-/// Does only what `kubectl berth restore` and `recover` need from the operator.
+/// Plans for the time in which `kubectl berth restore` or `kubectl berth recover` is running. The
+/// operator then takes only the steps that those commands need, such as providing volumes.
 fn assist(facts: &Facts, leader: Option<&Leader>, progress: &str) -> Decision {
     let is_abandoned = progress.is_empty() && facts.lock_age > ABANDONED_AFTER;
     let step = is_abandoned

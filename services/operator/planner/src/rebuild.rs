@@ -1,5 +1,6 @@
-//! Rebuilds the cluster once the data of a majority of the voters are lost. One server creates a
-//! new cluster from the best data that are left, and adds the claims from the copy in Kubernetes.
+//! Rebuilds the raft cluster after a majority of the voters have lost their data. One server
+//! creates a new cluster from the best data that are left. It then adds the claims (static
+//! addresses) from the backup copy that the operator keeps in Kubernetes.
 
 use std::time::Duration;
 
@@ -14,8 +15,9 @@ use crate::obstacles::{self, STARTED_WITHIN, before_a_command, can_build, silent
 use crate::record::Order;
 use crate::recording;
 
-/// How long the loss must have lasted before a rebuild starts. That is longer than a lease lasts,
-/// and longer than Kubernetes takes to delete the pods of a missing Node.
+/// How long a majority of the voters' data must have been lost before a rebuild starts. This is
+/// longer than a lease lasts, and longer than Kubernetes takes to delete the pods of a missing
+/// Node.
 const LOST_FOR: Duration = Duration::from_secs(120);
 
 pub fn plan<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Goal<'a> {
@@ -45,7 +47,8 @@ pub fn plan<'a>(facts: &'a Facts, inventory: &'a Inventory) -> Goal<'a> {
     }
     if let Some((reason, command)) = command_to_run(facts, inventory, source) {
         let mut fixes = before_a_command(facts, source.map(|data| data.node).into_iter());
-        // A server that starts on the source finds out whether it is intact.
+        // If the administrator is to recover from surviving data (`source`), start a server on
+        // those data now. That shows whether they are intact.
         let source = source.filter(|_| command == Fix::Recover);
         fixes.push(command);
         return Goal {
@@ -105,8 +108,11 @@ fn wait_for_builder(facts: &Facts) -> Option<Goal<'static>> {
     Some(Goal::waiting(Finding::new(cause, inspect)))
 }
 
-/// Returns the best readable data of this installation, and notes about newer data that are not
-/// used. A member's data are chosen even on an unusable node, where other data are skipped.
+/// Chooses the best readable data of this installation to rebuild from. Also returns notes about
+/// any newer data that are not used.
+///
+/// Data on a node that cannot run a server are skipped, unless they belong to a member of the
+/// newest cluster.
 fn choose_source<'a>(
     facts: &Facts,
     inventory: &'a Inventory,
@@ -159,8 +165,8 @@ fn describe_loss(facts: &Facts, inventory: &Inventory, source: Option<&Data>) ->
     parts.join("; ")
 }
 
-/// If only an administrator may start the rebuild, returns the reason and the command that loses
-/// the least.
+/// Returns `None` if the operator may rebuild the cluster automatically. Otherwise returns the
+/// reason why it may not, and the command with which an administrator would lose the least data.
 fn command_to_run(
     facts: &Facts,
     inventory: &Inventory,
@@ -187,8 +193,9 @@ fn command_to_run(
         (None, Some(_)) => Fix::Restore,
         (None, None) => Fix::BeginAnew,
     };
-    // Unreadable data may be repairable. They are given up without asking only if another member
-    // has everything, or if an administrator has deleted their PVC.
+    // Unreadable data may be repairable, so an automatic rebuild normally must not discard them. It
+    // may do so in two cases: another member's data contain everything that they did, or an
+    // administrator has deleted their PVC.
     let mut damaged = mounted.filter(|data| data.damage.is_some());
     let has_everything = source.and_then(|data| data.summary).is_some_and(|own| {
         let mut lost = damaged.clone().flat_map(|data| data.summary);
@@ -212,7 +219,8 @@ fn command_to_run(
     Some((reason.to_owned(), command))
 }
 
-/// Starts a server on the source. Also returns that server once it can take the order.
+/// Returns a goal that starts a server on `source`, the data to rebuild from. Also returns that
+/// server, once it runs on those data and is able to rebuild the cluster.
 fn start_on<'a>(facts: &'a Facts, source: &Data<'a>) -> (Goal<'a>, Option<&'a Server>) {
     let owner = source.summary.and_then(|own| facts.server(&own.server));
     let servers = source.server.into_iter().chain(owner).chain(&facts.servers);

@@ -9,16 +9,18 @@ use serde::{Deserialize, Serialize};
 /// The names of all servers that the StatefulSet can have, in the order of their ordinals.
 pub const SERVERS: [&str; 3] = ["berth-0", "berth-1", "berth-2"];
 
-/// The last known state of the raft cluster. It tells the planner where to expect data, but only a
-/// report from a disk shows that they are there.
+/// The last known state of the raft cluster. The record tells the planner on which nodes to expect
+/// the servers' data. It does not prove that the data still exist; only a report from the disk
+/// does.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Record {
     /// A number that grows with each change of the record. Nodes remember the record with the
     /// highest number, so that a restore of etcd cannot erase it.
     pub version: u64,
-    /// The newest cluster and its membership. No server starts on data that this cluster replaces.
-    /// It has no voters from the order to rebuild until the new cluster has a leader.
+    /// The newest cluster and its membership. No server starts on the data of a cluster that this
+    /// one replaces. During a rebuild, the list of voters is empty until the new cluster has a
+    /// leader.
     pub cluster: Option<Summary>,
     pub voters: BTreeSet<String>,
     pub learners: BTreeSet<String>,
@@ -29,8 +31,9 @@ pub struct Record {
     pub is_unconfirmed: bool,
     /// The uid of the PVC on which a new cluster is to be created.
     pub bootstrap_claim: Option<String>,
-    /// The uids of the PVCs to delete as soon as their servers are no longer raft members. A member
-    /// that an administrator has removed is not listed, and so stays out of the cluster.
+    /// The uids of the PVCs to delete as soon as their servers are no longer raft members. Such a
+    /// server can then join again with an empty volume. If an administrator has removed a member,
+    /// its PVC is not listed here, so that server stays out of the cluster.
     pub retiring: BTreeSet<String>,
     /// A node from which a new server could not join. New volumes go to other nodes if possible.
     pub avoided_node: Option<String>,
@@ -54,8 +57,8 @@ pub struct Order {
     /// The id of the new cluster.
     pub cluster: String,
     pub copy_revision: u64,
-    /// The node and volume of the server that creates the new cluster. No other volume gets the
-    /// same order, so two volumes never create clusters with one id.
+    /// The node and volume of the server that creates the new cluster. An order is never passed on
+    /// to another volume, so two volumes never create clusters with the same id.
     pub builder: Host,
     /// The id of the cluster that is replaced.
     pub replaces: String,
@@ -81,8 +84,9 @@ impl Record {
         replicas_for(self.voters.union(&self.learners).map(String::as_str))
     }
 
-    /// Decides which record a node remembers. Returns the remembered record if it is newer than the
-    /// one in Kubernetes, in which case the node must report it.
+    /// Compares the record that a node has stored (`memory`) with the one in Kubernetes
+    /// (`published`). If `memory` is newer, it is returned, and the node must report it to the
+    /// operator. Otherwise `memory` is overwritten with `published`.
     pub fn remember(memory: &mut Self, published: &Self) -> Option<Self> {
         let clusters = memory.cluster.as_ref().zip(published.cluster.as_ref());
         let knows_successor = clusters.is_some_and(|(own, other)| own.supersedes(other));

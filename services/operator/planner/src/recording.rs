@@ -1,4 +1,5 @@
-//! Keeps the record in line with what the leader, the disks and the nodes say.
+//! Keeps the operator's [`Record`] of the raft cluster up to date with the reports from the leader,
+//! the servers' disks and the nodes.
 
 use berth_disks::Summary;
 
@@ -17,7 +18,8 @@ pub fn store(facts: &Facts, mut record: Record) -> Step {
     Step::Record(Box::new(record))
 }
 
-/// Returns the records that nodes remember although Kubernetes has forgotten them.
+/// Returns the records that nodes have stored and that are newer than the record in Kubernetes, as
+/// happens after a restore of etcd.
 fn memories(facts: &Facts) -> impl Iterator<Item = &Record> {
     let believed = facts.nodes.values().filter(|node| facts.is_believed(node));
     believed.filter_map(|node| node.report.as_ref()?.memory.as_ref())
@@ -38,8 +40,10 @@ pub fn host_of(facts: &Facts, server: &Server) -> Option<Host> {
     })
 }
 
-/// Returns a step that corrects a record which is older than a node's memory, a disk or the copy.
-/// Storing it makes the servers stop using data that the newer cluster has replaced.
+/// Returns a step that corrects the record in Kubernetes if it is out of date. Newer information
+/// can come from a record that a node has stored, from a server's disk, or from the backup copy of
+/// the ledger. Once the record names the newer cluster, the servers stop using the old cluster's
+/// data.
 pub fn correct(facts: &Facts, inventory: &Inventory, has_leader: bool) -> Option<Step> {
     let record = &facts.record;
     let is_newer = |memory: &&Record| match (&memory.cluster, inventory.newest) {
@@ -69,8 +73,11 @@ pub fn correct(facts: &Facts, inventory: &Inventory, has_leader: bool) -> Option
     facts.has_begun.then(|| store(facts, corrected))
 }
 
-/// Returns a step that records the leader's members, unless the record has them. `leaving` is a
-/// server that is about to be removed. Raft has no demotion, so it must later join without data.
+/// Returns a step that writes the raft members, as the leader reports them, to the record. Returns
+/// `None` if the record is up to date.
+///
+/// `leaving` is a server that is about to be removed. A voter cannot be demoted to a learner, so
+/// that server must later join again without data. Its PVC is therefore marked for deletion.
 pub fn record_members(facts: &Facts, leader: &Leader, leaving: Option<&Server>) -> Option<Step> {
     let before = &facts.record;
     let names = |is_voter: bool| {
@@ -103,8 +110,8 @@ pub fn record_members(facts: &Facts, leader: &Leader, leaving: Option<&Server>) 
             let host = host.or_else(|| before.hosts.get(name).cloned());
             record.hosts.extend(host.map(|host| (name.clone(), host)));
         }
-        // After a restore, the PVC of a server that is no member may lead to a former member's
-        // data.
+        // After Kubernetes was restored from a backup, a server that is not a raft member may have
+        // a PVC with a former member's outdated data. Mark such a PVC for deletion.
         let may_be_stale = was_restored && !record.has_member(name) && server.volume().is_some();
         let is_leaving = leaving.is_some_and(|own| own.name == *name);
         let is_retiring =

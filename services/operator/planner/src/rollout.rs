@@ -1,8 +1,8 @@
 //! Replaces outdated server pods that the StatefulSet controller would not replace by itself.
 //!
-//! The chart's admission policy holds the controller while a server is not ready, and whenever a
-//! new template changes the nodes that the servers may use. The controller also waits forever for a
-//! spare server that has no node.
+//! The chart's admission policy blocks that controller's rollout while a server is not ready, and
+//! whenever a new template changes the nodes that the servers may use. The controller also waits
+//! forever for a spare server that has no node.
 
 use std::time::Duration;
 
@@ -11,8 +11,9 @@ use crate::facts::{Facts, Server};
 use crate::obstacles::has_failed;
 use crate::volumes::restart;
 
-/// How long all servers must have been unchanged before a running one is replaced. In that time the
-/// StatefulSet controller acts if it can, and an election ends.
+/// How long all servers must have been unchanged before the operator replaces a running server's
+/// pod. The delay lets the StatefulSet controller replace the pod first, and lets a raft election
+/// finish.
 const REPLACE_AFTER: Duration = Duration::from_secs(15);
 
 pub fn is_outdated(server: &Server) -> bool {
@@ -41,8 +42,9 @@ pub fn next_step(facts: &Facts) -> Option<Step> {
     let is_calm = needed.clone().all(|own| own.age > REPLACE_AFTER);
     let may_restart = |server: &&Server| {
         let is_harmless = is_calm && !is_template_suspect && (are_all_ready || !server.is_ready());
-        // A new pod could not return to an unusable node. A PVC that is being deleted would go
-        // together with the pod, and another StorageClass may then delete its data.
+        // Restart a pod only if its replacement can return to the same data. That needs a usable
+        // node. Also, deleting the pod completes a pending deletion of its PVC, and a StorageClass
+        // other than Berth's may then delete the data.
         let can_return = facts.node_of(server).is_some_and(|node| node.is_usable())
             && server
                 .claim

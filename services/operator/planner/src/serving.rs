@@ -28,8 +28,8 @@ pub fn plan(facts: &Facts, inventory: &Inventory, leader: &Leader) -> Decision {
     };
     let (finish, unfinished) = order::finish(facts, leader);
     let mut servers = facts.servers.iter();
-    // The record and the pods' labels come before any change. In the other order, a crash or an
-    // eviction right after the change would find them out of date.
+    // Update the record and the pods' labels before changing any member or volume. Otherwise they
+    // would be out of date if a crash or an eviction came right after the change.
     let step = (!facts.has_begun)
         .then_some(Step::Begin)
         .or_else(|| recording::record_members(facts, leader, leaving))
@@ -52,8 +52,8 @@ pub fn plan(facts: &Facts, inventory: &Inventory, leader: &Leader) -> Decision {
     }
 }
 
-/// Returns true if the step deletes a volume that is newer than the leader's data, as after the
-/// leader's disk was set back.
+/// Returns true if the step could destroy data that are newer than the leader's. A server can have
+/// such data after the leader's disk was restored to an earlier state.
 fn would_lose_data(facts: &Facts, leader: &Leader, step: &Step) -> bool {
     let Step::Discard { server, .. } = step else {
         return false;
@@ -65,8 +65,9 @@ fn would_lose_data(facts: &Facts, leader: &Leader, step: &Step) -> bool {
     is_ahead && !facts.settings.makes_volumes
 }
 
-/// Discards a server's data if a newer cluster has replaced them, or a newer member with the same
-/// name has.
+/// Returns a step that deletes the server's PVC and pod if its data are outdated. The data are
+/// outdated if a newer cluster has replaced their cluster, or if a newer raft member with the same
+/// name has replaced their member.
 fn discard_outdated(
     facts: &Facts,
     inventory: &Inventory,
@@ -78,15 +79,17 @@ fn discard_outdated(
     let has_successor = server.has_state(State::Retired)
         && members.iter().any(|member| member.name == server.name)
         && members.iter().all(|member| member.id != own.member_id);
-    // Another StorageClass may delete the volume together with the PVC.
+    // A StorageClass other than Berth's may delete the data together with the PVC. So with such a
+    // class, keep a PVC whose data belong to another installation.
     let is_dispensable = facts.settings.makes_volumes || inventory.is_ours(own);
     let reason = "its data are outdated, so it copies those of the other servers";
     discard(server, reason)
         .filter(|_| is_dispensable && (has_successor || inventory.is_replaced(own)))
 }
 
-/// Moves a server that has never worked on its node to another one. The node is recorded first,
-/// because the scheduler would choose it again.
+/// Returns a step that moves a server to another node if it has never managed to join from its
+/// present node. The first step records the present node as one to avoid, because the scheduler
+/// would otherwise choose it again.
 fn move_stuck_server(facts: &Facts) -> Option<Step> {
     let server = facts.active_servers().find(|server| {
         let host = facts.record.hosts.get(&server.name);
@@ -112,8 +115,9 @@ fn move_stuck_server(facts: &Facts) -> Option<Step> {
     Some(recording::store(facts, record))
 }
 
-/// Explains why a server has not worked for a while, or cannot get the new template. A spare server
-/// without a node is normal in a small cluster.
+/// Returns a finding that explains why a server has not worked for a while, or why its pod cannot
+/// be updated to the new pod template. A server that is not a raft member and has no node gets no
+/// finding, because that is normal in a small cluster.
 fn explain(facts: &Facts, server: &Server) -> Option<Finding> {
     let is_spare = server.node().is_none() && !facts.record.has_member(&server.name);
     if is_spare || server.age < obstacles::STARTED_WITHIN {

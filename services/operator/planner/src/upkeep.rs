@@ -22,14 +22,16 @@ fn marks(facts: &Facts, server: &Server, votes: Option<&Votes>) -> Marks {
     let record = &facts.record;
     let is_own = |uid: &Option<String>| uid.is_some() && uid.as_ref() == server.claim_uid();
     let order = facts.pending_order();
-    // The other servers join only after `berth-cluster` exists. Until then the first server is the
-    // only member, so it can start over without leaving a second cluster behind.
+    // The other servers are told to join only once the ConfigMap `berth-cluster` exists
+    // (`has_begun`). Until then the first server is the only member, so it can start over without
+    // leaving a second cluster behind.
     let start = match order.filter(|order| is_own(&order.builder.claim_uid)) {
         Some(order) => Some(order.text()),
         None if facts.has_begun => Some("existing".to_owned()),
         None => is_own(&record.bootstrap_claim).then(|| "new".to_owned()),
     };
-    // With enough servers, the leader adds voters by itself, perhaps before the next round.
+    // Once enough servers are scheduled, the leader adds voters by itself, perhaps before the
+    // operator checks again. So the pods must already be protected from eviction.
     let may_grow = scheduled(facts) >= facts.settings.min_voters.max(3);
     let has_one_voter = record.voters.len() == 1;
     let present = server.pod.as_ref().map(|pod| pod.marks.eviction);
@@ -58,9 +60,10 @@ fn server_nodes(facts: &Facts) -> usize {
     usable.max(scheduled(facts) + facts.free_nodes().count())
 }
 
-/// Returns the size that the StatefulSet should have. A pod that cannot be scheduled would block
-/// every rollout and `helm --wait`. A StatefulSet that an administrator has scaled to zero stays
-/// so.
+/// Returns the replica count that the servers' StatefulSet should have. If the operator manages
+/// that count, it follows the number of usable nodes, because a pod that cannot be scheduled would
+/// block every rollout and `helm --wait`. A StatefulSet that an administrator has scaled to zero
+/// stays at zero.
 pub fn size(facts: &Facts, placements: &[Placement]) -> usize {
     let settings = &facts.settings;
     if !settings.follows_nodes || settings.size == 0 {
@@ -76,8 +79,9 @@ pub fn size(facts: &Facts, placements: &[Placement]) -> usize {
 /// Returns a step that adjusts the operators' Deployment or their disruption budget.
 pub fn adjust_operators(facts: &Facts, votes: Option<&Votes>) -> Option<Step> {
     let operators = &facts.operators;
-    // The second operator starts only after a second server, which proves that a second node takes
-    // Berth's pods. Unlike a server, an operator is evicted from a silent node and needs another.
+    // Add the second operator only after a second server was scheduled, which proves that a second
+    // node accepts Berth's pods. Count only reachable nodes: unlike a server, an operator is
+    // evicted from an unreachable node, and then needs another node.
     let reachable = facts
         .nodes
         .values()
@@ -90,7 +94,8 @@ pub fn adjust_operators(facts: &Facts, votes: Option<&Votes>) -> Option<Step> {
     if operators.size > 0 && size != operators.size {
         return Some(Step::ScaleOperators(size));
     }
-    // One operator must stay while a server's eviction can wait for it. Otherwise a drain of all
+    // A server's eviction can be blocked until an operator has changed the raft voters. While that
+    // is possible, a disruption budget must keep one operator running. Otherwise a drain of all
     // nodes could evict the operators first, and then never finish.
     let mut servers = facts.servers.iter();
     let may_hold = facts.record.voters.len() > 1

@@ -1,18 +1,20 @@
-//! Brings each server's PVC and pod to the node and folder where the server is needed. PVCs and
-//! volumes are only a means to that end, and are replaced whenever they lead elsewhere.
+//! Moves each server to the node and data folder where it is needed. A PVC and its volume only
+//! serve to mount a folder, so they are replaced whenever they point to the wrong one.
 
 use std::time::Duration;
 
 use crate::decision::Step;
 use crate::facts::{Facts, Server};
 
-/// How long a pod may wait for a PVC that does not exist. The StatefulSet creates a missing PVC for
-/// certain only together with a new pod.
+/// How long a pod may wait for a missing PVC before the operator deletes the pod. The StatefulSet
+/// controller is only guaranteed to create a missing PVC when it creates a new pod.
 const CLAIMED_WITHIN: Duration = Duration::from_secs(3);
-/// How long a PVC of another StorageClass waits for a backup tool to restore its missing volume.
+/// How long to wait for a backup tool to restore a PVC's missing volume before the PVC is deleted.
+/// This applies only to StorageClasses other than Berth's.
 const RESTORED_WITHIN: Duration = Duration::from_secs(120);
-/// How long a server without a vote keeps a node that a voter with a network disk needs. It is
-/// longer than the scheduler's backoff, so the voter is first in the queue when the node is free.
+/// How long a non-voting server may occupy a node that a voter with a network disk needs. After
+/// that, its pod is deleted. The time is longer than the scheduler's backoff, so the voter's pod is
+/// first in the scheduling queue when the node becomes free.
 const IN_THE_WAY_FOR: Duration = Duration::from_secs(20);
 
 /// The node and folder on which a server must run.
@@ -32,7 +34,8 @@ impl Placement<'_> {
     }
 }
 
-/// Returns the present places of the members whose PVCs are those that the record names.
+/// Returns the current node and folder of each raft member that still has the PVC that the record
+/// lists for it.
 pub fn recorded_placements(facts: &Facts) -> Vec<Placement<'_>> {
     let mut placements: Vec<Placement> = Vec::new();
     for server in facts.active_servers() {
@@ -67,7 +70,9 @@ pub fn restart(server: &Server) -> Option<Step> {
     server.live_pod().map(|_| Step::Restart { server: name })
 }
 
-/// Returns a step that frees a placed server, its folder or its node from a wrong PVC.
+/// Returns a step that deletes a PVC and pod that conflict with `placements`. Either the server's
+/// volume is not the one that its placement requires, or the server occupies a node or folder that
+/// another server needs.
 pub fn clear(facts: &Facts, placements: &[Placement]) -> Option<Step> {
     facts.servers.iter().find_map(|server| {
         let own = placements.iter().find(|own| own.server.name == server.name);
@@ -85,7 +90,8 @@ pub fn clear(facts: &Facts, placements: &[Placement]) -> Option<Step> {
     })
 }
 
-/// Returns a step that gives a placed server the volume for its folder.
+/// Returns a step that creates the volume for a server in `placements` whose PVC has none yet. The
+/// volume points to the node and folder in that server's placement.
 pub fn provision_placed(facts: &Facts, placements: &[Placement]) -> Option<Step> {
     let waiting = placements
         .iter()
@@ -97,8 +103,9 @@ pub fn provision_placed(facts: &Facts, placements: &[Placement]) -> Option<Step>
     })
 }
 
-/// Returns a step that gives one of the first `size` servers an empty folder. The scheduler's
-/// choice of a node is followed, unless that node is needed, unusable or known to be broken.
+/// Returns a step that creates a volume with an empty folder for one of the first `size` servers.
+/// The volume goes on the node that the scheduler has chosen, unless that node is unusable, is
+/// known to be broken, or is needed by another server.
 pub fn provision_empty(facts: &Facts, placements: &[Placement], size: usize) -> Option<Step> {
     let is_needed = |node: &str| {
         let mut holders = facts.servers.iter().take(size);
@@ -112,7 +119,9 @@ pub fn provision_empty(facts: &Facts, placements: &[Placement], size: usize) -> 
         let selected = claim.selected_node.as_ref()?;
         let free = facts.free_nodes().filter(|(name, _)| !is_needed(name));
         let (node, _) = free.min_by_key(|(name, node)| {
-            // Without a leader nobody joins, and berthctl's helper pod needs the selected node.
+            // Avoid a node from which joining has failed only while there is a leader. Without a
+            // leader no server joins, and berthctl's helper pod needs the volume on the node that
+            // the scheduler has chosen.
             let is_avoided =
                 facts.leader.is_some() && facts.record.avoided_node.as_ref() == Some(*name);
             (is_avoided, *name != selected, !node.is_ready)
@@ -168,8 +177,12 @@ pub fn unblock(facts: &Facts) -> Option<Step> {
         })
 }
 
-/// Binds a pod to its volume's node if the scheduler has chosen differently. The scheduler reserves
-/// a node while it waits for a volume there, so spare servers could take turns at that forever.
+/// Returns a step that binds the server's pod directly to `node`, which has its volume. This is
+/// needed if the scheduler has chosen another node for this server's PVC, or has chosen `node` for
+/// another server's PVC.
+///
+/// The scheduler reserves a node for a pod while it waits for that pod's volume. So two spare
+/// servers could reserve `node` in turn, and keep this server off it forever.
 fn bind(facts: &Facts, server: &Server, node: &str) -> Option<Step> {
     let is_contested = facts.servers.iter().any(|other| {
         let selected = other
@@ -193,7 +206,8 @@ fn bind(facts: &Facts, server: &Server, node: &str) -> Option<Step> {
     })
 }
 
-/// Restarts a server without a vote, so that the voter `waiting` can get its node.
+/// Returns a step that deletes a non-voting server's pod, so that the voter `waiting` can be
+/// scheduled on the node that this frees.
 fn make_room(facts: &Facts, waiting: &Server) -> Option<Step> {
     let voters = &facts.record.voters;
     let is_crowded = facts.leader.is_none() && facts.free_nodes().next().is_none();

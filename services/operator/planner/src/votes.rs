@@ -14,11 +14,12 @@ use crate::volumes::{discard, restart};
 /// How long the operator waits before it reacts to a deleted Node, or to exactly two voters. That
 /// gives an administrator time to restart the kubelet, or to finish a manual change.
 pub const GRACE: Duration = Duration::from_secs(30);
-/// If a server stays unscheduled for this long beside free nodes, those nodes do not count as
-/// available. They may be full, or in the wrong zone.
+/// If a server stays unscheduled for this long although some nodes have no server, those nodes no
+/// longer count as available. They may be full, or in the wrong zone.
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
-/// How long the operator waits for new nodes before it shrinks a cluster whose nodes are all
-/// leaving. Moving the servers is better, because the history would be lost with the last one.
+/// How long the operator waits for new nodes before it reduces the voters of a cluster whose nodes
+/// are all being removed. Moving the servers to new nodes is better, because the ledger's history
+/// would be lost together with the last server.
 const NEW_NODES_WITHIN: Duration = Duration::from_secs(120);
 /// How long a free node may take to become ready. After that it is considered broken.
 const READY_WITHIN: Duration = Duration::from_secs(180);
@@ -26,18 +27,19 @@ const READY_WITHIN: Duration = Duration::from_secs(180);
 /// The state of the node that a server runs on, or last ran on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// The server has no node, and never had one as a member.
+    /// The server has no node, and is not a raft member.
     Nowhere,
     Usable,
     /// The node is cordoned or tainted, which may be for maintenance.
     Paused,
     /// The Node was deleted, or the Helm values exclude it.
     Gone,
-    /// The node is silent, or was deleted only just now. It may come back with the server's data.
+    /// The node is unreachable, or its Node was deleted only just now. It may come back with the
+    /// server's data.
     Awaited,
 }
 
-/// One server, as the choice of the voters sees it.
+/// The facts about one server that matter for choosing the raft voters.
 struct Replica<'a> {
     server: &'a Server,
     is_voter: bool,
@@ -154,8 +156,9 @@ impl<'a> Votes<'a> {
             || others.any(|own| own.place == Place::Usable && own.server.pod.is_some())
     }
 
-    /// Returns the raft id of the server's newest member. Steps name it, so that a delayed call
-    /// cannot affect a later member with the same name.
+    /// Returns the raft id of the newest member that has this server's name. Steps that promote or
+    /// remove a member use this id, so that a delayed call cannot affect a later member with the
+    /// same name.
     fn member_id(&self, replica: &Replica) -> Option<u64> {
         let mut members = self.leader.members.iter();
         Some(members.rfind(|own| own.name == replica.server.name)?.id)
@@ -180,8 +183,12 @@ impl<'a> Votes<'a> {
         ((voter.is_leaving() || is_in_the_way) && voter.is_healthy).then_some(step)
     }
 
-    /// Returns the member that keeps the StatefulSet from shrinking, although a server with a lower
-    /// ordinal will never get a node. `helm --wait` would wait for that server forever.
+    /// Returns the raft member with the highest ordinal, if a server with a lower ordinal (the gap)
+    /// will never get a node.
+    ///
+    /// For example, `berth-1` runs on the only node, and `berth-0` stays pending. A StatefulSet can
+    /// drop only its last pod, so it cannot shrink, and `helm --wait` would wait for `berth-0`
+    /// forever.
     fn member_above_gap(&self) -> Option<&Replica<'a>> {
         let facts = self.facts;
         let may_return = facts
@@ -204,8 +211,12 @@ impl<'a> Votes<'a> {
         (has_gap && is_calm && can_shrink && is_full && highest.is_member).then_some(highest)
     }
 
-    /// Makes the member above a gap give up its name. A learner joins again under a lower name. The
-    /// only member keeps its folder, which `outage` then gives to the first server.
+    /// Returns a step that frees the highest ordinal when a server with a lower ordinal cannot get
+    /// a node, so that the StatefulSet can shrink.
+    ///
+    /// A learner is removed, and joins again under a lower ordinal. If the server is the cluster's
+    /// only member, its PVC is deleted but its data folder stays. The module `outage` then gives
+    /// that folder to `berth-0`.
     fn close_gap(&self) -> Option<Step> {
         let highest = self.member_above_gap()?;
         if !highest.is_voter {
@@ -242,7 +253,8 @@ impl<'a> Votes<'a> {
         let is_pool_drained = self.facts.operators.is_evicted
             && !self.has_spare_node
             && voters.iter().all(|voter| voter.is_leaving());
-        // Prefer a voter that is already down, because the other two must be healthy.
+        // Among the voters that have left their nodes, pick an unhealthy one first. A voter is only
+        // moved or removed while the other two are healthy.
         let absent = voters.iter().filter(|voter| voter.has_left());
         let absent = absent.min_by_key(|voter| voter.is_healthy);
         let absent = absent.or(voters.last().filter(|_| is_pool_drained))?;
@@ -280,7 +292,9 @@ impl<'a> Votes<'a> {
             .find(|voter| voter.is_healthy && voter.place == place)
     }
 
-    /// Returns the step that lets a server start on another node. A network disk moves along.
+    /// Returns the step that lets a server start on another node. A local volume ties the server to
+    /// its node, so its PVC is deleted. A network disk can be attached to the new node, so deleting
+    /// the pod is enough.
     fn move_away(&self, replica: &Replica) -> Option<Step> {
         let server = replica.server;
         if server.volume()?.node.is_some() {
@@ -293,8 +307,9 @@ impl<'a> Votes<'a> {
         }
     }
 
-    /// Removes a silent learner that has the name of a working voter. It is left over if a server
-    /// goes back to the voter's data, and it can never start again.
+    /// Returns a step that removes an unreachable learner which has the same name as a working
+    /// voter. Such a learner is left over if a server joined with an empty volume, and then went
+    /// back to its old data as a voter. The learner can never start again.
     fn remove_namesake(&self, voter: &Server) -> Option<Step> {
         let mut members = self
             .leader
@@ -309,10 +324,12 @@ impl<'a> Votes<'a> {
         })
     }
 
-    /// Returns a step for a server without a vote that cannot return to its node. It first leaves
-    /// the cluster, and then loses its PVC.
+    /// Returns a step that cleans up after a non-voting server which cannot return to its node. The
+    /// server is first removed from the raft cluster, and a later step deletes its PVC. For a
+    /// voter, this only removes a leftover learner with the same name.
     fn clean_up(&self, replica: &Replica) -> Option<Step> {
-        // The server's data may soon be needed if the voters have nowhere to go, or no Node.
+        // Keep this server's data if no voter is on a usable node or can move to one, because the
+        // data may soon be needed. A voter whose Node was deleted does not count as able to move.
         let has_node = |own: &Replica| self.facts.node_of(own.server).is_some();
         let is_safe =
             |own: &&Replica| own.place == Place::Usable || self.has_spare_node && has_node(own);

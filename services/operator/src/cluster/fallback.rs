@@ -28,10 +28,11 @@ use tracing::info;
 /// The port of most API servers. We leave out 443, which managed clusters use, because a node also
 /// has connections to many unrelated hosts on that port.
 const API_SERVER_PORT: u16 = 6443;
-/// How long the usual address may take before the other addresses are tried too.
+/// How long to wait for a connection to the configured API server address before the fallback
+/// addresses are tried too.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// The timeout for connecting. It is shorter than that of a request, so that the caller gets the
-/// error [`Unreachable`], which has a remedy.
+/// The timeout for connecting. It is shorter than the timeout of a whole request, so that the
+/// caller gets the error [`Unreachable`], whose message says how to fix the problem.
 const CONNECT_WITHIN: Duration = Duration::from_secs(4);
 /// The state of an established connection in /proc/net/tcp.
 const ESTABLISHED: &str = "01";
@@ -66,7 +67,8 @@ pub fn client(
     Ok(Client::new(service, config.default_namespace))
 }
 
-/// Returns the first TLS connection that is established, to `address` or to one of the others.
+/// Connects to `address`, and after a short delay also to the addresses that `find_others` returns.
+/// Returns the first TLS connection that is established.
 async fn connect<S>(
     https: S,
     address: Uri,
@@ -123,8 +125,9 @@ where
     Some(stream)
 }
 
-/// Returns the addresses with the API server's port to which root, and so the kubelet, has
-/// connections in this network namespace.
+/// Returns the likely addresses of API servers: the peers of this network namespace's TCP
+/// connections to port 6443. Only sockets owned by root are considered, because the kubelet runs as
+/// root.
 pub fn find_connected_api_servers() -> BTreeSet<SocketAddr> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(File::open);
     let lines = tables

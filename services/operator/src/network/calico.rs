@@ -57,8 +57,9 @@ pub async fn find(
     };
     match list(OLD_GROUP, "v1").await {
         Ok(old) if !old.objects.is_empty() => Ok(old),
-        // A migration to the new group may have left the old one empty. Otherwise the new group is
-        // only a mirror, whose server may be down, so an error there hides nothing.
+        // The old API group is empty, so the objects may have been migrated to the new group. If
+        // they were not, the new group only mirrors the old one, through a server that may be down.
+        // An error from the new group then hides no objects, so it is ignored.
         Ok(old) => Ok(list(NEW_GROUP, "v3").await.unwrap_or(old)),
         Err(failure) if failure.has_status(NOT_FOUND) => match list(NEW_GROUP, "v3").await {
             Err(failure) if failure.has_status(NOT_FOUND) => Ok(Found {

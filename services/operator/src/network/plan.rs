@@ -46,16 +46,18 @@ const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
 /// automatically, which it does when Berth is installed without subnets. The agents default
 /// to 4789.
 const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
-/// The key for the JSON list of the subnets that the operator chose automatically. The
-/// ConfigMap `berth-decision` has them as they were chosen. `berth-node` has them with the Helm
-/// value `defaultSubnet` applied, so that the next install can continue with them.
+/// The ConfigMap key for the JSON list of the subnets that the operator chose automatically. The
+/// ConfigMap `berth-decision` stores the original choice. The ConfigMap `berth-node` stores the
+/// list with the Helm value `defaultSubnet` applied, so that the next install can reuse those
+/// subnets.
 const SUBNETS: &str = "subnets.json";
-/// The `berth-node` key for the arguments of Helm's `--set` that describe the chosen subnets, one
-/// on each line. It is absent if the operator chose none, or if the Helm values no longer want
-/// them.
+/// A key in the ConfigMap `berth-node`. It holds the arguments for Helm's `--set` that describe the
+/// automatically chosen subnets, one on each line. The key is absent if the operator chose no
+/// subnet, or if the Helm values no longer ask for a chosen subnet.
 const SUBNET_VALUES: &str = "chosenSubnetValues";
-/// The `berth-node` key that is present while `network.beside.optInNamespaces` comes from the
-/// operator's decision, and not from the Helm values.
+/// A key in the ConfigMap `berth-node`. It is present while the list
+/// `network.beside.optInNamespaces` is the operator's automatic choice, and does not come from the
+/// Helm values.
 const OPT_IN_IS_CHOSEN: &str = "optInIsChosen";
 const OUR_PLUGIN: &str = "berth-cni";
 /// The plugin type that stands for `network.mode=secondary`, in which another project provides the
@@ -311,8 +313,8 @@ impl Values {
         self.subnets.is_automatic && self.chosen.is_none()
     }
 
-    /// Returns the entry of `record` with an earlier install's subnets, while the next decision
-    /// still needs it.
+    /// Returns the ConfigMap entry in `record` that lists an earlier install's subnets. The entry
+    /// must be kept until this install has chosen its subnets. After that, this returns `None`.
     pub fn keep_earlier_subnets(&self, record: &Data) -> Option<(String, String)> {
         let subnets = record.get(SUBNETS).filter(|_| self.is_undecided())?;
         Some((SUBNETS.to_owned(), subnets.clone()))
@@ -413,8 +415,10 @@ impl Values {
         let names_opt_in = read_key(source, beside::KEY)
             .and_then(|setting| Beside::parse(&setting))
             .is_ok_and(|setting| !setting.opt_in_namespaces.is_empty());
-        // With only `subnets`, a list that the user has emptied must not be filled again. So the
-        // decision supplies the list only if it did so until now.
+        // Decide whether the operator may fill in `optInNamespaces` with its automatic choice. If
+        // the Helm values ask for no automatic subnet, the user may have emptied that list on
+        // purpose. In that case the operator fills it in only if the current list is already its
+        // own choice.
         let may_choose = self.subnets.is_automatic || record.contains_key(OPT_IN_IS_CHOSEN);
         self.is_opt_in_chosen = self.chosen.is_some() && may_choose && !names_opt_in;
         self.beside = match given {
@@ -533,8 +537,9 @@ impl Values {
         let annotations = ("io.kubernetes.cri.pod-annotations".to_owned(), true.into());
         add_defaults(&mut main, "capabilities", &Map::from_iter([annotations]));
         let mut ipam = self.ipam.clone();
-        // A vSwitch can gain an IP family at any time, so berth-cni gets a default route for both.
-        // It skips the route of a family that a pod lacks, which other plugins do not.
+        // A vSwitch can gain an IP family at any time, so configure default routes for both IPv4
+        // and IPv6. This works only with berth-cni, which skips a route if the pod has no address
+        // in that family. Other plugins do not skip it.
         if self.subnets.has_default_routes && choice.plugin_type() == OUR_PLUGIN {
             ipam.insert(
                 "routes".to_owned(),

@@ -15,8 +15,8 @@ pub struct SubnetValues {
     /// The entries of `subnets`.
     listed: Vec<Value>,
     pub default_subnet: DefaultSubnet,
-    /// True if the values ask for a subnet that Berth chooses: they have `defaultSubnet`, or no
-    /// `subnets`.
+    /// True if Berth should choose a subnet automatically. That is the case if the Helm values set
+    /// `defaultSubnet`, or list no `subnets`.
     pub is_automatic: bool,
     /// True if the Helm value `network.routes` is unset, so that pods need a default route for each
     /// IP family of the subnets.
@@ -45,9 +45,11 @@ impl SubnetValues {
         self.listed.iter().any(|subnet| subnet["name"] == name)
     }
 
-    /// Returns true if the values ask for a subnet that Berth chooses. They do not if they have
-    /// only `subnets`, or if they have closed the chosen subnet in favour of `subnets`. The user
-    /// can then delete that subnet, for example after moving all pods to another range.
+    /// Returns true if the Helm values still ask for the subnet that Berth chooses automatically.
+    ///
+    /// Returns false if they list `subnets`, and either omit `defaultSubnet` or set
+    /// `defaultSubnet.autoAssign` to false. The user can then delete the chosen subnet, for example
+    /// after moving all pods to another range.
     pub fn wants_chosen(&self) -> bool {
         let is_closed = self.default_subnet.0.get("autoAssign") == Some(&Value::Bool(false));
         self.is_automatic && (self.listed.is_empty() || !is_closed)
@@ -72,10 +74,11 @@ impl SubnetValues {
             .collect()
     }
 
-    /// Returns the arguments of Helm's `--set` that pin the `chosen` subnets.
+    /// Returns the arguments for Helm's `--set` that set the `chosen` subnets explicitly.
     ///
-    /// Values without `defaultSubnet` get them as entries of `subnets`, because programs read that
-    /// form from the JSON of `berthctl status`.
+    /// If the Helm values have no `defaultSubnet`, the arguments use the form
+    /// `subnets[N].KEY=VALUE`, because programs read that form from the JSON output of
+    /// `berthctl status`. Otherwise they use `defaultSubnet.KEY=VALUE`.
     pub fn helm_values(&self, chosen: &[Subnet]) -> Vec<String> {
         if self.default_subnet.0.is_empty() {
             let entries = chosen.iter().enumerate();

@@ -1,9 +1,10 @@
-//! Finds out whether the agent's pod is being stopped because its DaemonSet was deleted. Beside
-//! another network, the node then goes back to that network.
+//! Finds out whether the agent's pod is being stopped because its DaemonSet was deleted. If it is,
+//! and Berth runs beside another pod network, the node is handed back to that network.
 //!
-//! Deleting a manifest deletes this pod's account and roles before the DaemonSet, so a request at
-//! that time is refused. But the API server checks rights only when a watch begins. So this module
-//! keeps watches open in advance, and uses their last event if the request is refused.
+//! Deleting Berth's manifest deletes this pod's ServiceAccount and roles before the DaemonSet, so
+//! the API server refuses new requests by then. But it checks the permissions for a watch only when
+//! the watch begins. So this module keeps watches on the DaemonSet open in advance, and uses their
+//! last event if a new request is refused.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -30,14 +31,16 @@ const UNAUTHORIZED: u16 = 401;
 /// The lifetimes of the two watches. They differ, so that one watch is open while the other is
 /// being renewed.
 const WATCH_SECONDS: [u32; 2] = [289, 233];
-/// The time limit of each request after the signal. The kubelet kills the pod after 10 s.
+/// The timeout of each request that is made after the stop signal. It is short because the kubelet
+/// kills the pod 10 s after that signal.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How long the DaemonSet must stay deleted. A tool may replace it by deleting it and creating it
 /// again at once. A slower replacement cannot be told from a deletion.
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
 
-/// Completes after `stopped`. Before that it tells the container `install` if the DaemonSet is
-/// deleted.
+/// Waits for `stopped`, and then checks whether the agents' DaemonSet was deleted. If it was, this
+/// notifies the pod's `install` container, so that the node is handed back to the other pod
+/// network. The check is skipped if Berth is the only network.
 pub async fn report_when_stopped(
     node: &Node,
     kubeconfig: Option<&Path>,

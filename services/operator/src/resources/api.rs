@@ -327,7 +327,8 @@ impl Resources {
         warn_once(&self.kubernetes, warning(regarding, "Apply", reason, note)).await;
     }
 
-    /// Warns of the problem in `ready`, unless the object's status already has its reason.
+    /// Creates a warning event for the problem in `ready`, unless the object's status already shows
+    /// a problem with the same reason.
     pub(super) async fn warn_if_new(&self, object: &DynamicObject, ready: &Ready) {
         let shown = &object.data["status"]["conditions"][0]["reason"];
         if let Some(problem) = ready.problem()

@@ -205,7 +205,8 @@ impl IpClaim {
         let name = settings["vSwitch"].as_str().unwrap_or_default().to_owned();
         let request = GetVSwitchRequest { name, stale: false };
         let vswitch = at.berth.get_vswitch(request).await?;
-        // The spec may list ranges for several vSwitches, of which this one has only one family.
+        // The spec may list ranges for several vSwitches. So it can name both IP families although
+        // this claim's vSwitch has only one. Add the address only if this vSwitch has both.
         if !vswitch.ipv4_cidr.is_empty() && !vswitch.ipv6_cidr.is_empty() {
             let request = MoveClaimRequest {
                 change: at.change(),

@@ -111,8 +111,8 @@ fn to_map(pairs: &Pairs) -> BTreeMap<String, String> {
     owned.collect()
 }
 
-/// A custom resource as kube's watcher receives it. The watcher holds a whole page of a list, so
-/// each object is made compact as soon as it is parsed.
+/// A custom resource as kube's watcher receives it. The watcher keeps a whole page of a list
+/// response in memory, so each object is converted to a [`CompactObject`] as soon as it is parsed.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "DynamicObject")]
 pub struct Received {

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::spec::{NO_NODE_CAN_SERVE, Problem, VALUES_REFUSED_REASON};
 
-/// The reasons with which an object is not ready, although its spec has been applied to the ledger.
+/// The reasons in a `Ready` condition which mean that the object is not ready, although its spec
+/// has been applied to the ledger.
 pub const APPLIED_REASONS: [&str; 2] = [NO_NODE_CAN_SERVE, VALUES_REFUSED_REASON];
 
 /// The `Ready` condition of a custom resource. It is true if the object has been applied to the

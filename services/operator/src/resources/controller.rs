@@ -327,8 +327,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         self.resources.set_finalizer(object, false).await
     }
 
-    /// Warns that the object's row stays in the ledger. The event is put on the CRD instead of the
-    /// object, because a namespace that is being deleted accepts no events.
+    /// Warns that the object was deleted, but its entry stays in the ledger. The event is put on
+    /// the CRD instead of the object, because a namespace that is being deleted accepts no events.
     async fn report_orphan(&self, object: &DynamicObject, why: &str) {
         let name = self.row_name(object);
         let noun = S::NOUN;

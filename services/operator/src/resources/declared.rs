@@ -64,8 +64,8 @@ impl<S: Spec> From<DynamicObject> for Declared<S> {
         // If the spec cannot be parsed, report that it affects no pods. The controller will refuse
         // it.
         let spec = S::deserialize(&object.data["spec"]).ok();
-        // A generated object affects no pods either. It is reported only so that the servers show a
-        // deletion that keeps waiting.
+        // An object that the operator generated affects no pods, so its spec is ignored here. It is
+        // reported to the servers only so that they can show when its deletion is stuck.
         let is_generated = S::is_generated(&object);
         let spec = spec.filter(|_| !is_generated);
         let pods = spec.and_then(|spec| spec.affected_pods(&metadata.name).ok());

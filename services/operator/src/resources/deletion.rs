@@ -1,5 +1,6 @@
-//! Finds out why a custom resource is being deleted. Only a deletion of the object itself may free
-//! an address. The rule is the same for user-written and generated objects.
+//! Finds out why a custom resource is being deleted. Its address may be freed only if somebody
+//! deleted the object itself, and not its namespace or CRD. The rule is the same for user-written
+//! and generated objects.
 
 use kube::ResourceExt;
 use kube::core::{DynamicObject, ObjectMeta};
@@ -37,9 +38,10 @@ pub async fn find_cause(resources: &Resources, object: &DynamicObject) -> Result
 /// Returns true if `container`, a namespace or CRD, existed before the deletion of `object` began
 /// and is not being deleted itself.
 ///
-/// If somebody forces the deletion of a container, its terminating objects stay in etcd. They
-/// reappear in the next container with that name, which is then younger than their deletion. Both
-/// times are whole seconds, so a tie counts as younger, which frees nothing.
+/// If somebody forces the deletion of a namespace or CRD, its terminating objects stay in etcd.
+/// They reappear when it is created again, and its creation time is then later than their deletion
+/// time. Both times are in whole seconds. If they are equal, this returns false, so that no address
+/// is freed by mistake.
 fn has_outlasted(container: Option<&ObjectMeta>, object: &DynamicObject) -> bool {
     container.is_some_and(|container| {
         container.deletion_timestamp.is_none()

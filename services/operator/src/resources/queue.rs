@@ -164,7 +164,8 @@ impl<'a, S: Spec> Queue<'a, S> {
 
     fn insert(&mut self, row: String, entry: Entry) {
         let entries = self.rows.entry(row).or_default();
-        // Most rows have one object, and `push` alone would allocate room for four.
+        // Most ledger entries are declared by only one object, and `push` alone would allocate room
+        // for four.
         entries.reserve_exact(1);
         entries.push(entry);
     }

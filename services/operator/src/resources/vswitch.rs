@@ -49,7 +49,8 @@ impl Spec for VSwitch {
             .berth
             .get_vswitch(GetVSwitchRequest { name, stale })
             .await?;
-        // Count the family that most pods have. Older pods lack a family that was added later.
+        // Count the used addresses in the IP family that has the most. The counts can differ,
+        // because older pods have no address in a family that was added to the vSwitch later.
         let bound = row.counts.iter().map(|family| &family.bound);
         let used = bound.filter_map(|text| text.parse::<u64>().ok()).max();
         let used = used.unwrap_or_default();

@@ -19,7 +19,7 @@ use super::observe::Objects;
 use crate::failure::with_timeout;
 use crate::runner::TaskError;
 
-/// How long a round waits for an answer before it continues without one.
+/// How long the operator waits for a server's response before it continues without one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The most raft log entries by which a member may lag and still count as caught up.
 const LAG_MAX: u64 = 1_000;
@@ -85,7 +85,8 @@ pub async fn ask_servers(berth: &Client, facts: &mut Facts) {
     .await;
 }
 
-/// Adds the state of the recovery to `facts`, if an automatic rebuild has created the cluster.
+/// If an automatic rebuild has created the cluster, adds the progress of its recovery to `facts`.
+/// The recovery is the last phase of a rebuild, in which all nodes report their pods.
 pub async fn ask_recovery(
     apis: &Apis,
     berth: &Client,

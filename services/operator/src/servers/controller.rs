@@ -1,5 +1,6 @@
-//! Runs the rounds that manage the servers. Each round describes what exists, asks the planner, and
-//! then reports its finding and takes its step.
+//! Runs the reconciliation loop that manages the servers. Each round collects the current state and
+//! passes it to the planner. It then carries out the step that the planner has chosen, and
+//! publishes the planner's explanation of any problem.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,12 +23,14 @@ use crate::chain;
 use crate::runner::{Runner, TaskError};
 
 const OPERATORS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
-/// How long the result of a probe and the list of retained volumes stay in use.
+/// How long two slow lookups are cached: the checks before a rebuild ([`Probe`]), and the list of
+/// volumes that earlier servers have left.
 const KEPT_FOR: Duration = Duration::from_secs(20);
-/// For this long after a rebuild has been ordered or has got a leader, the rounds follow each other
-/// without waiting for a trigger, because new pods wait meanwhile.
+/// For this long after a rebuild is ordered, and again after the new cluster gets a leader, each
+/// reconciliation round triggers the next one. New pods get no addresses during a rebuild, so it
+/// must finish quickly.
 const HURRY_FOR: Duration = Duration::from_secs(60);
-/// The most steps that follow each other without a pause.
+/// The maximum number of planner steps that are carried out without a pause.
 const STEPS_AT_ONCE: usize = 10;
 const LACKS_SECRETS: &str = "the Secrets of Kubernetes' copy are missing. Restore them, or else delete the ConfigMap berth-copy";
 
@@ -92,8 +95,8 @@ impl<'a> Controller<'a> {
         let gives_way = Notify::new();
         let rounds = task.run(async || -> Result<(), TaskError> {
             let mut previous = None;
-            // Waiting for a leader that does not exist takes seconds, so it is not repeated between
-            // the steps of one batch.
+            // If there is no leader, the request to it takes seconds to time out. So after one such
+            // failure, the remaining rounds of this loop skip the request.
             let mut may_have_leader = true;
             for _ in 0..STEPS_AT_ONCE {
                 let step = self.round(previous.as_ref(), &mut may_have_leader).await?;
@@ -113,8 +116,8 @@ impl<'a> Controller<'a> {
         }
     }
 
-    /// Takes one step and returns it. A step that equals the `previous` one is left for later,
-    /// because Kubernetes has yet to react.
+    /// Carries out the planner's next step, and returns it. If that step equals `previous`, it is
+    /// skipped and `None` is returned, because Kubernetes has not yet reacted to the first attempt.
     async fn round(
         &mut self,
         previous: Option<&Step>,
@@ -124,8 +127,8 @@ impl<'a> Controller<'a> {
         let Some(mut round) = self.decide(cached, may_have_leader).await? else {
             return Ok(None);
         };
-        // The cache may lack a Node, so steps that give data up are decided again with a fresh
-        // list.
+        // The cache may lack a Node that exists. So before a step that could discard data, list the
+        // Nodes from the API server and run the planner again.
         if let Some(
             Step::Rebuild { .. } | Step::Discard { .. } | Step::Remove { .. } | Step::ConfirmNodes,
         ) = round.decision.step
@@ -145,7 +148,8 @@ impl<'a> Controller<'a> {
         {
             self.next_round.send_replace(());
         }
-        // The servers must know which data are replaced before any step relies on that.
+        // Publish the record before taking the step. The record tells the servers which data are
+        // outdated, and the step may rely on the servers refusing those data.
         record::publish(self.apis, &facts.record).await?;
         let step = decision.step.clone().filter(|step| previous != Some(step));
         let taken = match &step {
@@ -153,7 +157,8 @@ impl<'a> Controller<'a> {
             None => Ok(()),
         };
         let failure = taken.as_ref().err().map(|error| chain(&**error));
-        // The finding is incomplete until the result of a probe is known.
+        // Do not publish the finding right after a successful probe. The finding was made without
+        // the probe's result, so it is incomplete.
         if step != Some(Step::Probe) || failure.is_some() {
             report::publish(self.apis, self.runner, &round, failure).await?;
         }
@@ -182,7 +187,8 @@ impl<'a> Controller<'a> {
         nodes: Vec<Arc<Node>>,
         may_have_leader: &mut bool,
     ) -> Result<Option<Round>, TaskError> {
-        // After a failed round, nobody knows how long any state has lasted.
+        // `ages` tracks how long each observed state has lasted. It is put back only if this round
+        // succeeds, because a failed round may have missed a change. All durations then start over.
         let mut ages = std::mem::take(&mut self.ages);
         let Some(objects) = Objects::read(self.apis, nodes).await? else {
             return Ok(None);

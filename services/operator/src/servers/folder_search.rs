@@ -32,25 +32,28 @@ use crate::events::{event_metadata, warning};
 use crate::failure::{CONFLICT, FORBIDDEN, Failure, with_timeout};
 use crate::runner::{Runner, TaskError};
 
-/// The key with which the operator asks the nodes for their server data folders. As an annotation
-/// on the ConfigMap berth-hosts, it holds the question's id. A node answers with an event that has
-/// this key twice: as a label with that id, and as an annotation with its folders.
+/// The key with which the operator queries the nodes for their server data folders. As an
+/// annotation on the ConfigMap berth-hosts, it holds the query's id. A node responds with an event
+/// that has this key twice: as a label with the query's id, and as an annotation with the node's
+/// folders.
 const SURVEY: &str = "berth.io/disk-survey";
 /// An annotation that the operator sets on the ConfigMap berth-hosts. It lists the nodes that must
-/// answer the question about their disks even if they have no server data.
+/// respond to the operator's query for server data folders even if they have none.
 const NAMED: &str = "berth.io/disk-survey-nodes";
-/// An annotation on the event with which a node answers the question about its disk. It holds the
-/// node's whole report, of which release 0.8.0 knows only the folders.
+/// An annotation on the event with which a node responds to the operator's query about its disk. It
+/// holds the node's whole [`Report`]. Release 0.8.0 does not know this annotation, and uses only
+/// the list of folders in `SURVEY`.
 const REPORT: &str = "berth.io/disk-report";
-/// The id of a question starts with this if the operator has reached no leader since the previous
-/// one. Only then do the nodes ask their agents for a leader, so a mere election causes no events.
+/// A prefix for the id of the operator's query to the nodes. It is used if the operator has reached
+/// no raft leader since its previous query. Only for such a query does each node check whether its
+/// agent reaches a leader. So a brief election does not make the nodes create events.
 const OUTAGE: &str = "outage-";
 /// How often the nodes are asked again, and their answers read, while there is no leader.
 const ASK_EVERY: Duration = Duration::from_secs(40);
 const READ_EVERY: Duration = Duration::from_secs(4);
-/// How often the nodes are asked again, and their answers read, while there is a leader. The
-/// answers are events, which expire after an hour.
-/// A node answers again by itself when it starts, or when its folders change.
+/// While there is a leader, the operator repeats its query to the nodes every `RENEW_EVERY`,
+/// because the responses are events, which expire after an hour. It reads the responses every
+/// `CHECK_EVERY`, because a node also responds again when it starts, or when its folders change.
 const RENEW_EVERY: Duration = Duration::from_secs(1_800);
 const CHECK_EVERY: Duration = Duration::from_secs(20);
 /// The timeout for asking the local agent whether it has a leader.
@@ -63,7 +66,7 @@ type Reports = BTreeMap<String, Report>;
 #[derive(Default)]
 pub struct Survey {
     id: String,
-    /// True if a leader has answered since the last question.
+    /// True if the operator has reached a raft leader since it last queried the nodes.
     has_seen_leader: bool,
     asked_at: Option<Instant>,
     read_at: Option<Instant>,
@@ -101,7 +104,9 @@ impl Survey {
         let named =
             Vec::from_iter(BTreeSet::from_iter(hosts.chain(retained).chain(in_use))).join(" ");
         let mut map = apis.map(CONFIG_MAP).await?;
-        // A restore of etcd or of the namespace brings an earlier question back.
+        // Send a new query if the ConfigMap holds another query's id, which happens after a restore
+        // of etcd or of the namespace. Also repeat the query periodically, and more often during an
+        // outage.
         let is_due = map.annotations().get(SURVEY) != Some(&self.id)
             || is_settled && (is_outage || self.id.starts_with(OUTAGE))
             || is_older(self.asked_at, RENEW_EVERY);
@@ -140,7 +145,7 @@ impl Survey {
     async fn read(&self, apis: &Apis) -> Result<Reports, Failure> {
         let labelled = ListParams::default().labels(&format!("{SURVEY}={}", self.id));
         let mut events = match with_timeout(apis.namespaced::<Event>().list(&labelled)).await {
-            // The roles of the charts before 0.8.0 do not allow this.
+            // The operator's role in charts before 0.8.0 does not allow listing events.
             Err(failure) if failure.has_status(FORBIDDEN) => return Ok(Reports::new()),
             events => events?.items,
         };
@@ -149,9 +154,11 @@ impl Survey {
     }
 }
 
-/// Returns the node and the report of an answer.
+/// Parses an event with which a node has responded. Returns the node's name and its report.
 fn report_in(event: &Event) -> Option<(String, Report)> {
-    // An admission policy checks that the first key is the sender's node, so no other key counts.
+    // The annotation is a JSON map from a node's name to its report. An admission policy checks
+    // only that the first key is the sender's node. So reject a map with more keys, which could
+    // hold forged reports for other nodes.
     fn only_entry<T: DeserializeOwned>(text: &str) -> Option<(String, T)> {
         let mut all: BTreeMap<String, T> = serde_json::from_str(text).ok()?;
         all.pop_first().filter(|_| all.is_empty())
@@ -202,8 +209,8 @@ pub async fn list_folders(volumes: Option<&Path>, socket: &Path) -> Infallible {
         .await
 }
 
-/// Runs forever on a node, and answers the operator's questions. `hosts` provides the current
-/// ConfigMap `berth-hosts`.
+/// Runs forever on a node, and responds to the operator's queries about the node's server data
+/// folders. `hosts` provides the current ConfigMap `berth-hosts`, which carries the queries.
 pub async fn answer(
     arguments: &Arguments,
     node: &str,
@@ -250,7 +257,9 @@ pub async fn answer(
         let note = format!("node {node} reports the data of Berth's servers that it has");
         let mut event = warning(map.object_ref(&()), "Survey", "DataFound", &note);
         event.type_ = Some("Normal".to_owned());
-        // Nodes that have only a leader to report share one event, because one of them is enough.
+        // If a node has nothing to report except that its agent reaches a leader, the event's name
+        // depends only on the query's id. All such nodes then share one event, which is enough for
+        // the operator.
         event.metadata = event_metadata(
             &map.object_ref(&()),
             (id, has_news.then(berth_client::request_id)),
@@ -272,7 +281,8 @@ pub async fn answer(
     task.on(changes).run(round).await
 }
 
-/// Stores the operator's record on this node. Returns the stored one instead if it is newer.
+/// Saves the operator's record of the raft cluster from `map` to a file on this node. If the file
+/// already holds a newer record, that record is kept and returned.
 fn remember(arguments: &Arguments, map: &ConfigMap) -> Result<Option<Record>, TaskError> {
     let published = serde_json::from_str(value(map, RECORD)).ok();
     let Some((hosts_file, published)) = arguments.berth.hosts_file.as_ref().zip(published) else {
@@ -285,7 +295,8 @@ fn remember(arguments: &Arguments, map: &ConfigMap) -> Result<Option<Record>, Ta
     Ok(newer)
 }
 
-/// Returns true if the node's agent reaches a leader. Only a leader's answer has a revision.
+/// Returns true if the node's agent reaches a raft leader. The agent's status has a revision above
+/// 0 only if it came from a leader.
 async fn reaches_a_leader(node: &str, socket: &Path) -> Result<bool, TaskError> {
     let agent = Client::new(Options::socket(&socket.to_string_lossy()))?.within(ANSWER_WITHIN);
     let request = StatusRequest {

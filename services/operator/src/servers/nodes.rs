@@ -20,7 +20,7 @@ const REMOVAL_TAINTS: [&str; 3] = [
     "karpenter.sh/disrupted",
     "karpenter.sh/disruption",
 ];
-/// The taints that Kubernetes itself adds to a cordoned or silent node, and later removes.
+/// The taints that Kubernetes itself adds to a cordoned or unreachable node, and later removes.
 const IMPLIED_TAINTS: [&str; 2] = [
     "node.kubernetes.io/unschedulable",
     "node.kubernetes.io/unreachable",
@@ -93,7 +93,8 @@ pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
         if !is_tolerated && !IMPLIED_TAINTS.contains(&taint.key.as_str())
             || REMOVAL_TAINTS.contains(&taint.key.as_str())
         {
-            // Kubernetes would add its own taints again.
+            // Report a taint that Kubernetes manages as a node condition. Advising the user to
+            // remove such a taint would not help, because Kubernetes would add it again.
             obstacles.push(match taint.key.strip_prefix("node.kubernetes.io/") {
                 Some(condition) if condition != "out-of-service" => {
                     Obstacle::Condition(condition.to_owned())
@@ -115,8 +116,10 @@ pub fn describe(node: &Node, pod: &PodSpec) -> planner::Node {
     }
 }
 
-/// Returns the labels that would make the pod select the node, as `KEY=VALUE`. The list is empty if
-/// that needs more than new labels, because other programs may rely on a label's present value.
+/// Returns the labels, as `KEY=VALUE`, that the node lacks to match the pod's node selector.
+///
+/// Returns an empty list if adding labels is not enough. Changing an existing label is never
+/// suggested, because other programs may rely on its value.
 fn missing_labels(node: &Node, pod: &PodSpec) -> Vec<String> {
     let mut labelled = node.clone();
     let mut missing = Vec::new();

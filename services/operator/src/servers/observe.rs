@@ -30,7 +30,8 @@ const REPLICAS: &str = "berth.io/replicas";
 /// The chart sets it on the StatefulSet if Helm saw fewer than three nodes.
 const FOLLOWS_NODES: &str = "berth.io/follows-nodes";
 
-/// The objects as they were read. Steps use their uids and versions as preconditions.
+/// The Kubernetes objects that one reconciliation round has read. Later writes use their uids and
+/// resource versions as preconditions.
 pub struct Objects {
     pub set: StatefulSet,
     pub pods: BTreeMap<String, Pod>,
@@ -76,7 +77,8 @@ impl Objects {
         }))
     }
 
-    /// Describes everything that Kubernetes knows. The caller adds what the servers and nodes say.
+    /// Builds the planner's input from the Kubernetes objects. The caller then adds the reports
+    /// from the servers and the nodes.
     pub async fn describe(
         &self,
         apis: &Apis,

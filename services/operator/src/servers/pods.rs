@@ -22,7 +22,8 @@ const AUTOSCALER_ANNOTATIONS: [(&str, &str); 2] = [
     ("karpenter.sh/do-not-disrupt", "true"),
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
 ];
-/// The words by which the kubelet's reasons for a failed start differ from those for a slow one.
+/// Substrings that mark a container's waiting reason as a failure, such as `ErrImagePull` or
+/// `CrashLoopBackOff`. The reasons for a start that is only slow contain none of them.
 const FAILURES: [&str; 3] = ["Err", "BackOff", "Invalid"];
 
 pub fn is_ready(pod: &Pod) -> bool {
@@ -32,8 +33,11 @@ pub fn is_ready(pod: &Pod) -> bool {
         .any(|own| own.type_ == "Ready" && own.status == "True")
 }
 
-/// Describes the pod. If the template sets both annotations for autoscalers, the operator cannot
-/// change them. `is_pinned` is then set to `should_be_pinned`, so that no patch is planned.
+/// Describes the pod for the planner.
+///
+/// A pod is pinned if it has the annotations that stop autoscalers from removing its node. If the
+/// pod template sets both of them, the operator cannot change them. The pod's `is_pinned` is then
+/// reported as `should_be_pinned`, so that the planner asks for no patch.
 pub fn describe(pod: &Pod, set: &StatefulSet, should_be_pinned: bool) -> planner::Pod {
     // The StatefulSet's status names the new revision only once it has caught up with the spec.
     let status = set.status.as_ref();
@@ -95,8 +99,9 @@ fn own_annotations(set: &StatefulSet) -> impl Iterator<Item = (&'static str, &'s
     all.filter(move |(key, _)| declared.is_none_or(|own| !own.contains_key(*key)))
 }
 
-/// Returns the merge patch that gives the pod these marks. It includes the pod's uid, so that it
-/// cannot apply to a newer pod with the same name, which may have a different PVC.
+/// Returns the merge patch that sets the labels and annotations in `marks` on the pod. The patch
+/// includes the pod's uid, so that it cannot apply to a newer pod with the same name, which may
+/// have a different PVC.
 pub fn patch(pod: &Pod, set: &StatefulSet, marks: &Marks) -> Value {
     let mut annotations = json!({START: marks.start});
     for (key, value) in own_annotations(set) {

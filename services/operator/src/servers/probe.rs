@@ -30,7 +30,8 @@ const PROBES_AT_ONCE: usize = 512;
 
 /// The result of the slow checks that the operator makes only before a rebuild.
 pub struct Probe {
-    /// The ledger's and the servers' machines that run although their Nodes were deleted.
+    /// The machines that still run although their Nodes were deleted. The probe checks the nodes
+    /// that the copy of the ledger lists, and those on which the servers last ran.
     pub running_machines: Vec<String>,
     /// True if the ConfigMap `berth-copy` describes Secrets that do not exist.
     pub lacks_secrets: bool,

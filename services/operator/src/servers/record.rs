@@ -31,8 +31,9 @@ pub fn read(map: &ConfigMap) -> Record {
         retiring: words("retiring").collect(),
         ..Record::default()
     });
-    // The ConfigMap stores its own uid. If the two differ, a backup tool has created it, perhaps in
-    // another Kubernetes cluster, whose Nodes would all look deleted.
+    // The ConfigMap's data include the uid that it had when the operator wrote it. If its actual
+    // uid differs, a backup tool has recreated it. That may have happened in another Kubernetes
+    // cluster, where all the recorded Nodes would look deleted.
     record.is_unconfirmed |= words("uid").any(|uid| Some(uid) != map.uid());
     record
 }
@@ -45,7 +46,9 @@ pub async fn write(apis: &Apis, mut map: ConfigMap, record: &Record) -> Result<(
         map = save(&apis.maps, MEMBERS, map).await?;
     }
     let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
-    // The other keys are for people, for the chart's admission policy, and for earlier releases.
+    // The operator reads the whole record from the key `RECORD`. The other keys repeat parts of it
+    // for people, for the chart's admission policy, and for earlier releases. `uid` reveals a
+    // restore.
     let data = [
         (RECORD, json!(record).to_string()),
         ("voters", joined(&record.voters)),
@@ -75,8 +78,9 @@ pub async fn publish(apis: &Apis, record: &Record) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns who is rebuilding the cluster. berthctl records its progress on the StatefulSet, and its
-/// earlier releases do not take the lock.
+/// Returns who is rebuilding the cluster: nobody, the operator, or a person with berthctl. Earlier
+/// releases of berthctl do not take the lock in `map`. So this also checks the annotation on the
+/// StatefulSet in which berthctl records its progress.
 pub fn read_lock(map: &ConfigMap, set: &StatefulSet) -> Lock {
     let is_recent = |text: &&String| {
         let progress: Value = serde_json::from_str(text).unwrap_or_default();

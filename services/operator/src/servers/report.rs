@@ -1,5 +1,6 @@
-//! Publishes the planner's finding: in the ConfigMap `berth-disks`, which berthctl reads when no
-//! server answers, as an event, and as a problem for the leader to show.
+//! Publishes the planner's explanation of why the servers are waiting. It goes to three places: the
+//! ConfigMap `berth-disks`, which berthctl reads when no server answers; a Kubernetes event; and
+//! the list of problems that the raft leader shows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -74,7 +75,8 @@ pub async fn publish(
     let mut map = objects.disks.clone();
     let data = map.data.get_or_insert_default();
     data.insert(WAITING.to_owned(), text.unwrap_or_default());
-    // An interrupted run of berthctl needs the same lists when it is repeated.
+    // Leave the lists of other ledgers and of data folders unchanged while berthctl is rebuilding
+    // the cluster. If that command is interrupted and run again, it needs the same lists.
     if facts.leader.is_some() || !matches!(facts.lock, Lock::Person(_)) {
         let undecided = BTreeSet::from_iter(inventory.undecided().into_iter().map(|(id, _)| id));
         data.insert(UNDECIDED.to_owned(), Vec::from_iter(undecided).join(" "));
@@ -87,7 +89,8 @@ pub async fn publish(
         return Ok(());
     }
     match save(&apis.maps, CONFIG_MAP, map).await {
-        // berthctl has changed the ConfigMap, or the role of an earlier release hides it.
+        // Ignore a conflict. Either berthctl has changed the ConfigMap meanwhile, or the operator
+        // tried to create it because the RBAC role of an earlier release does not allow reading it.
         Err(failure) if !failure.has_status(CONFLICT) => Err(failure),
         _ => Ok(()),
     }
@@ -99,8 +102,11 @@ fn is_stranded_voter(facts: &Facts, server: &berth_operator_planner::Server) -> 
         && server.pod_node().is_none()
 }
 
-/// Returns the folders for berthctl, the other ledgers first and then the newest. While there is a
-/// leader, the folders that servers use are omitted, because their contents change constantly.
+/// Returns the servers' data folders to publish for berthctl. Folders whose ledger is not this
+/// cluster's, such as an earlier installation's, come first. Each group is sorted newest first.
+///
+/// While there is a leader, the folders that this cluster's servers use are omitted, because their
+/// contents change constantly.
 fn locations(apis: &Apis, facts: &Facts, inventory: &Inventory) -> Vec<Location> {
     let parent = apis.volumes_folder.clone().unwrap_or_default();
     let mut all = Vec::new();

@@ -133,7 +133,9 @@ pub async fn take(
             berth.confirm_node(request).await?;
         }
         Step::FinishRebuild => {
-            // Unlike a cluster in a recovery drill, this one may release the ENIs of deleted Nodes.
+            // A recovered cluster does not change the ENIs of nodes that have not reported, because
+            // it might be a recovery drill. This one is real, so allow it to release the ENIs of
+            // deleted Nodes.
             let change = change("the original cluster's servers have lost their data");
             berth.take_over(TakeOverRequest { change }).await?;
             delete(&apis.maps, &objects.lock).await?;
@@ -153,7 +155,8 @@ pub async fn take(
             .await?
         }
         Step::SetBudget(_) => toggle_budget(apis, objects).await?,
-        // These two change only the operator's own state, so the controller takes them.
+        // These two steps change only the operator's own state, so `Controller` handles them
+        // itself.
         Step::Probe | Step::GiveWay => {}
     }
     Ok(())

@@ -29,10 +29,12 @@ pub fn new_folder(claim: &PersistentVolumeClaim) -> String {
     format!("pvc-{}", claim.uid().unwrap_or_default())
 }
 
-/// Creates the PersistentVolume that leads `claim` to a folder. It never deletes data on disk.
+/// Creates a PersistentVolume for `claim` that points to `folder` on `node`. This never deletes
+/// data on disk.
 ///
-/// Each folder has at most one volume, which has the folder's name. That keeps Kubernetes from
-/// giving one folder to two pods. A released volume is deleted, and the next call creates it again.
+/// The volume is named after the folder, so each folder has at most one volume. That keeps
+/// Kubernetes from giving one folder to two pods. If the folder already has a released volume, this
+/// call deletes that volume, and the next call creates the new one.
 pub async fn provision(
     apis: &Apis,
     claim: &PersistentVolumeClaim,
@@ -51,8 +53,9 @@ pub async fn provision(
     Ok(())
 }
 
-/// Gives each waiting PVC an empty folder on the node that the scheduler has chosen. That is all
-/// that the operator does for the servers without `--servers`, as in the charts before 0.6.0.
+/// Gives each waiting PVC an empty folder on the node that the scheduler has chosen. If the
+/// operator runs without the flag `--servers`, as in the charts before 0.6.0, this is all that it
+/// does for the servers.
 pub async fn provision_all(apis: &Apis) -> Result<(), TaskError> {
     for claim in with_timeout(apis.claims.list(&ListParams::default())).await? {
         if let Some(node) = requested_node(&claim) {

@@ -2,8 +2,9 @@
 //! `defaultSubnet` to them.
 //!
 //! An existing object may come from an earlier install, or may have been edited with kubectl. So
-//! only the fields that `defaultSubnet` names are applied to it, under a field manager of their
-//! own. Kubernetes then removes a field again when it leaves the value.
+//! only the fields that `defaultSubnet` sets are applied to it, with server-side apply and a
+//! separate field manager. If the user later removes a field from `defaultSubnet`, Kubernetes
+//! removes it from the object too.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::core::DynamicObject;
@@ -26,12 +27,14 @@ pub struct Chosen {
 }
 
 impl Chosen {
-    /// Reads the decision, and the chart's ConfigMap with the name `source`.
+    /// Reads the subnets that Berth chose, and the Helm values in the chart's ConfigMap, whose name
+    /// is `source`.
     pub async fn read(maps: &Api<ConfigMap>, source: &str) -> Result<Self, Failure> {
         let source = with_timeout(maps.get(source)).await?;
         let decision = first_install::read(maps).await?;
         Ok(Self {
-            // The task that configures the nodes reports values that it cannot parse.
+            // Ignore Helm values that cannot be parsed. The task that configures the nodes already
+            // reports that error.
             values: SubnetValues::read(&source.data.unwrap_or_default()).unwrap_or_default(),
             subnets: decision.as_ref().and_then(recorded_subnets),
         })
@@ -42,7 +45,8 @@ impl Chosen {
         self.values.is_automatic && self.subnets.is_none()
     }
 
-    /// Explains why `defaultSubnet` applies to no subnet, or returns `None` if it does or is empty.
+    /// Returns a message if the Helm value `defaultSubnet` is set, but cannot be applied to any
+    /// subnet.
     pub fn refusal(&self) -> Option<String> {
         let chosen = self.subnets.as_ref()?;
         let value = &self.values.default_subnet;
@@ -119,8 +123,9 @@ fn change(
     if is_listed {
         return owned.map(|_| declare(DEFAULT_SUBNET_MANAGER, Map::new()));
     }
-    // A subnet needs its zone and ranges, so those return to Berth's choice when they leave the
-    // value.
+    // A subnet must have a zone and ranges. So if the user removes one of these fields from
+    // `defaultSubnet`, apply the value that Berth chose, instead of letting Kubernetes delete the
+    // field.
     decided.retain(|key, _| owned.is_some_and(|owned| owned.get(format!("f:{key}")).is_some()));
     decided.extend(fields);
     (owned.is_some() || !decided.is_empty()).then(|| declare(DEFAULT_SUBNET_MANAGER, decided))

@@ -153,8 +153,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Returns how long all of the DaemonSet's pods had run when the nodes were surveyed. Returns 0
-    /// if one of them does not run yet.
+    /// Returns how long all of the DaemonSet's pods had been running when the nodes were checked
+    /// for a CNI configuration file. Returns 0 if one of the pods is not running yet.
     pub fn seconds_without_file(&self, set: &DaemonSet) -> i64 {
         let starts = set.uid().and_then(|uid| self.pods_started_s.get(&uid));
         let wanted = set
@@ -171,9 +171,10 @@ impl Cluster {
         }
     }
 
-    /// Adds the subnets that an earlier install has `chosen`, if their objects are gone. Deleting a
-    /// manifest deletes the objects, while the ledger and the running pods still use the subnets.
-    /// Those pods may also use `listed_cidrs`, the ranges in the Helm value `subnets`.
+    /// Adds the subnets that an earlier install chose (`chosen`), if their VSwitch objects no
+    /// longer exist. Deleting Berth's manifest deletes those objects, but the ledger and the
+    /// running pods still use the subnets. The pods may also use `listed_cidrs`, the ranges in the
+    /// Helm value `subnets`.
     pub fn add_earlier_subnets(&mut self, chosen: Vec<Subnet>, listed_cidrs: &[String]) {
         if !self.own_subnets.is_empty() || chosen.is_empty() {
             return;

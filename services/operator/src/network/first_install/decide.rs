@@ -48,7 +48,8 @@ pub struct Network {
 pub enum UndecidedReason {
     /// Some nodes have not yet reported which network they have.
     Waiting(String),
-    /// Berth needs another configuration, or a neighbour does. The string says what to do.
+    /// Berth or other networking software in the cluster must be configured differently. The string
+    /// says what to do.
     Neighbour(String),
     /// Berth has no usable range. The string says which Helm value to set.
     Range(String),
@@ -179,8 +180,8 @@ fn check_plugins(surveys: &[&Survey]) -> Result<(), UndecidedReason> {
     }
 }
 
-/// Returns an error if the nodes run on Alibaba Cloud, where the overlay is the wrong network for
-/// all of a cluster's pods.
+/// Returns an error if the nodes run on Alibaba Cloud. A managed API server there cannot reach pods
+/// on an overlay network, so Berth must not choose the overlay automatically.
 fn check_cloud(cluster: &Cluster) -> Result<(), UndecidedReason> {
     if !cluster.is_on_alibaba {
         return Ok(());

@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 use kube::ResourceExt;
 use serde_json::json;
 
-/// Parts of the DaemonSet names of pod networks. These count as a network however long they take.
+/// Substrings that identify the DaemonSets of known pod networks by name. Berth waits for such a
+/// DaemonSet to write its CNI configuration, however long that takes.
 const NETWORKS: [&str; 11] = [
     "antrea",
     "aws-node",
@@ -20,7 +21,8 @@ const NETWORKS: [&str; 11] = [
     "terway",
     "weave-net",
 ];
-/// Parts of the DaemonSet names of add-ons that write to the CNI folder, but need a pod network.
+/// Substrings that identify the DaemonSets of known add-ons by name. These add-ons write to the CNI
+/// configuration folder, but do not provide a pod network themselves.
 const ADD_ONS: [&str; 9] = [
     "consul",
     "istio",
@@ -48,7 +50,8 @@ pub fn container<'a>(set: &'a DaemonSet, name: &str) -> Option<&'a Container> {
 }
 
 /// Returns true if the DaemonSet may be about to install a pod network, in a cluster whose nodes
-/// have none. `seconds_without_file` is how long all its pods had run when the nodes last looked.
+/// have none. `seconds_without_file` is how long all its pods had been running when the nodes last
+/// found no CNI configuration file.
 pub fn may_start_network(set: &DaemonSet, seconds_without_file: i64) -> bool {
     let name = set.name_any();
     let is_among = |parts: &[&str]| parts.iter().any(|part| name.contains(part));

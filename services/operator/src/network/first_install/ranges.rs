@@ -10,8 +10,9 @@ use super::cluster::{Cluster, networks};
 use super::decide::{Given, UndecidedReason};
 use super::subnet::{NAME, Subnet, ZONE};
 
-/// The default pod ranges of k3s and RKE2, and of Talos, k0s and kind. A cluster that runs with its
-/// default may show only the nodes' blocks.
+/// The default pod ranges of k3s and RKE2 (the first), and of Talos, k0s and kind (the second). A
+/// cluster that uses its default range may not declare it anywhere, so that only each Node's
+/// `podCIDR` is visible.
 const USUAL_RANGES: [&str; 2] = ["10.42.0.0/16", "10.244.0.0/16"];
 /// The shortest prefixes that the servers accept for a subnet.
 const SHORTEST_IPV4_PREFIX: u8 = 8;
@@ -83,9 +84,10 @@ fn whole_range(cluster: &Cluster, surveys: &[&Survey], block: IpNet) -> IpNet {
         .unwrap_or(block)
 }
 
-/// Returns the pod ranges with which the cluster was set up, the narrowest first. A range must hold
-/// a node's block, if the nodes have blocks in its family. Otherwise it is a stale or unused
-/// setting.
+/// Returns the cluster-wide pod ranges with which the cluster was set up, the narrowest first.
+///
+/// If the Nodes have `podCIDRs` in a range's IP family, the range must overlap one of them.
+/// Otherwise the range is a stale or unused setting, and is left out.
 fn declared_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Vec<IpNet> {
     let mut ranges = networks(surveys.iter().flat_map(|survey| &survey.declared_ranges));
     ranges.extend(&cluster.cluster_cidrs);
@@ -98,10 +100,10 @@ fn declared_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Vec<IpNet> {
     ranges
 }
 
-/// Returns the range of one family that the cluster has set aside for pods.
+/// Returns the IPv4 or IPv6 range that the cluster has set aside for pods.
 ///
-/// The range is never estimated by widening the nodes' blocks, because the addresses next to it may
-/// belong to an office behind the router.
+/// The range is never estimated by widening the Nodes' `podCIDRs`, because the neighbouring
+/// addresses may be in use outside the cluster, for example in an office network.
 fn range_for_pods(cluster: &Cluster, surveys: &[&Survey], wants_ipv6: bool) -> Option<IpNet> {
     let mut usual = networks(USUAL_RANGES);
     usual.retain(|range| overlaps(&cluster.node_blocks, range));
@@ -175,8 +177,9 @@ pub fn choose_subnet(
     Ok(subnet)
 }
 
-/// Returns an error if the `range` of the Helm value `defaultSubnet.KEY` cannot work. The decision
-/// stores the range, so a mistake must be caught before that.
+/// Returns an error if `range` cannot work. It comes from the Helm value `defaultSubnet.<key>`. The
+/// operator stores the range once it has chosen the subnet, so a mistake must be caught before
+/// that.
 fn check_given(
     key: &str,
     range: &str,
@@ -194,7 +197,8 @@ fn check_given(
         Ok(network) => return refuse(format!("has host bits, unlike {}", network.trunc())),
         Err(error) => return refuse(format!("is not valid: {error}")),
     };
-    // A subnet in the nodes' LAN must exclude their addresses, and the servers verify that.
+    // A subnet may overlap the nodes' LAN if its `exclude` list covers the nodes' addresses. The
+    // servers verify that list, so skip the check of those addresses here if there is one.
     let has_exclusions = given.default_subnet.0.contains_key("exclude");
     let hosts = if has_exclusions {
         &[][..]

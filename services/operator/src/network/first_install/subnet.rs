@@ -29,9 +29,9 @@ impl DefaultSubnet {
         self.0.get(key)?.as_str().map(str::to_owned)
     }
 
-    /// Returns the position in `chosen` of the subnet to which this value applies, or `None` if the
-    /// value names a subnet that is not there. Berth chooses only one subnet, but an install can
-    /// inherit several from an earlier one.
+    /// Returns the index of the subnet in `chosen` to which `defaultSubnet` applies. Returns `None`
+    /// if `chosen` is empty, or has no subnet with the name that `defaultSubnet` gives. Berth
+    /// chooses only one subnet, but an install can inherit several from an earlier install.
     pub fn position(&self, chosen: &[Subnet]) -> Option<usize> {
         let named = |name: &str| chosen.iter().position(|subnet| subnet.name == name);
         match self.text("name") {
@@ -40,7 +40,8 @@ impl DefaultSubnet {
         }
     }
 
-    /// Returns the `chosen` subnets with this value's zone and ranges in place of their own.
+    /// Returns `chosen`, after overriding one subnet's zone and ranges with those that
+    /// `defaultSubnet` sets.
     pub fn adjust(&self, mut chosen: Vec<Subnet>) -> Vec<Subnet> {
         if let Some(index) = self.position(&chosen) {
             let subnet = &mut chosen[index];
@@ -53,7 +54,8 @@ impl DefaultSubnet {
 }
 
 impl Subnet {
-    /// Returns the arguments for Helm's `--set` that describe this subnet below the value `path`.
+    /// Returns the arguments for Helm's `--set` that describe this subnet. `path` is the prefix of
+    /// each key, such as `subnets[0]`.
     pub fn helm_values(&self, path: &str) -> Vec<String> {
         let keys = [
             ("name", Some(&self.name).filter(|name| *name != NAME)),

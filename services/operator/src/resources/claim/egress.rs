@@ -48,8 +48,9 @@ impl Egress {
 
     /// Fails if the servers cannot store the list `except`.
     ///
-    /// This is checked first, because a server of release 0.8.0 would apply the rest of the spec
-    /// without an error. The hosts that were meant to be left out would then see the address.
+    /// This is checked first, because a server of release 0.8.0 would ignore the list, and apply
+    /// the rest of the spec without an error. Traffic to the hosts in `except` would then use the
+    /// egress address too.
     async fn check_version(&self, at: &Target<'_>) -> Result<(), Problem> {
         if !self.has_exceptions() {
             return Ok(());
@@ -107,8 +108,9 @@ pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     row.settings["egress"] = json!({
         "podSelector": spec.pod_selector, "destinations": spec.destinations, "portsPerNode": spec.ports_per_node, "deleted": state.is_ending,
     });
-    // An empty list is left out, so that the digest of the settings stays as release 0.8.0 wrote it
-    // into the object's status. Otherwise an upgrade would apply every object again.
+    // Omit an empty `except` list. The object's status holds a digest of these settings, and
+    // release 0.8.0 computed it without this field. If the digest changed, an upgrade would apply
+    // every object again.
     if !spec.except.is_empty() {
         row.settings["egress"]["except"] = spec.except.into();
     }
@@ -121,8 +123,9 @@ pub fn add_to_row(state: EgressStatus, row: &mut Row) {
     row.unservable = Some(state.unready).filter(|why| !why.is_empty());
 }
 
-/// Returns the status field `egress.nodes`, which has one entry for each node, in the order of
-/// their lowest ports. A node's adjacent blocks are merged, and its ranges are joined with commas.
+/// Returns the status field `egress.nodes`, which lists each node's source ports. The nodes are
+/// sorted by their lowest port. A node's adjacent port ranges are merged, and the resulting ranges
+/// are joined with commas.
 fn ports_by_node(blocks: &[PortBlock]) -> Value {
     let mut nodes = Vec::from_iter(berth_proto::v1::ranges_by_node(blocks));
     nodes.sort_by_key(|(_, ranges)| ranges.first().map(|ports| *ports.start()));

@@ -52,8 +52,9 @@ const RETRY_DELETE_EVERY: Duration = Duration::from_secs(2);
 /// How long to wait before retrying a namespace that refused a new object. Claims outlive their
 /// namespaces, so the namespace may be gone for good.
 const RETRY_NAMESPACE_AFTER: Duration = Duration::from_secs(60);
-/// How long after a claim was freed its deletion can be undone. `kubectl replace --force` deletes
-/// all its objects, and waits at most this long before it creates them again.
+/// How long after a claim was freed it can be restored by creating its IPClaim again.
+/// `kubectl replace --force` deletes all the objects that it is given, and waits at most this long
+/// before it creates them again.
 const UNDO_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 /// Keeps the generated IPClaim objects in line with the ledger's claims. Work is queued per object,
@@ -77,13 +78,14 @@ struct Generator<'a> {
     due: HashSet<Key>,
     /// The keys of the generated objects to retry at the next resync.
     failed: HashSet<Key>,
-    /// The namespaces that have recently refused a new object.
+    /// The namespaces in which Kubernetes has recently refused to create an IPClaim.
     refusing_namespaces: HashMap<String, Refusal>,
-    /// The claims that were freed within `UNDO_WITHIN`, and when, by the key of the deleted object.
+    /// The claims that were freed within the last `UNDO_WITHIN`. Maps the key of each deleted
+    /// IPClaim to the time at which its claim was freed, and to that claim.
     freed: HashMap<Key, (Instant, Claim)>,
 }
 
-/// A namespace's refusal of a new object.
+/// A failed attempt to create an IPClaim in a namespace.
 struct Refusal {
     at: Instant,
     /// The message for administrators, or `None` if the namespace is gone or being deleted.
@@ -190,7 +192,8 @@ impl Generator<'_> {
             else {
                 return true;
             };
-            // The claim may have been read again. Keep only one copy of it.
+            // The claim is unchanged, but reading it again may have allocated a second copy. Point
+            // to the new copy, so that the old one is freed.
             *old = Arc::clone(new);
             false
         };
@@ -334,8 +337,9 @@ impl Generator<'_> {
     }
 
     async fn create(&mut self, key: &Key, claim: Claim) -> Result<(), Trouble> {
-        // Repeat a recent refusal without asking again. The task must keep failing between two
-        // attempts, or it would never become a finding.
+        // If Kubernetes has recently refused an IPClaim in this namespace, return the same result
+        // without sending another request. The task must keep failing between two real attempts,
+        // because only a lasting failure is reported to administrators.
         if let Some(refusal) = self.refusing_namespaces.get(&claim.namespace) {
             self.failed.insert(key.clone());
             return refusal.to_outcome();
@@ -365,7 +369,8 @@ impl Generator<'_> {
         self.failed.insert(key.clone());
         let namespace = self.resources.read_namespace(&claim.namespace).await?;
         let is_active = namespace.is_some_and(|found| found.deletion_timestamp.is_none());
-        // A 404 means that the namespace or the CRD was missing, which no exemption would change.
+        // The message advises an exemption from an admission policy. Omit it after a 404, which
+        // means that the namespace or the CRD was missing.
         let message = (is_active && !failure.has_status(NOT_FOUND)).then(|| {
             format!(
                 "namespace {} refuses generated IPClaims, so its users cannot see or free their static addresses; \
@@ -386,10 +391,12 @@ impl Generator<'_> {
         outcome
     }
 
-    /// Handles an object that was created again after its deletion had freed its claim. It creates
-    /// the claim again with the same addresses, which no other claim can take while they cool.
+    /// Handles an IPClaim that was created again after its deletion had freed its claim. This
+    /// creates the claim again with the same addresses. Freed addresses have a cooldown period,
+    /// during which no other claim can take them.
     ///
-    /// The new claim has another id, so the object is then replaced by one with another name.
+    /// A generated IPClaim's name depends on its claim's id, and the new claim has a new id. So the
+    /// IPClaim is later replaced by one with another name.
     async fn undo(&mut self, key: &Key, object: &DynamicObject) -> Result<(), Trouble> {
         let request = self
             .freed
@@ -538,7 +545,8 @@ fn recreation(claim: &Claim, object: &DynamicObject) -> Option<CreateClaimReques
         addresses: claim.addresses.clone(),
         policy: claim.policy.clone(),
         security_groups: claim.security_groups.clone(),
-        // This replaces a claim that the pod has made in the meantime.
+        // With this time set, the request replaces a claim that the servers have created for the
+        // pod since the old claim was freed.
         declared_wall_ms: created_wall_ms(object),
     })
 }

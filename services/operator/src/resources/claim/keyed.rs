@@ -1,5 +1,5 @@
-//! Defines the small form in which the operator keeps a claim from the ledger while it maintains
-//! the claim's generated IPClaim.
+//! Defines a compact in-memory form of a claim from the ledger. The operator keeps one for each
+//! claim for which it may generate an IPClaim object.
 
 use berth_conventions::generated_claim;
 use berth_proto::v1::Claim;
