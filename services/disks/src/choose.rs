@@ -150,7 +150,8 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     }
 }
 
-/// Returns the summary that has come furthest, among those whose cluster no other has replaced.
+/// Returns the summary with the highest revision, using the raft log index to break ties. A summary
+/// is ignored if another one shows that a recovery has replaced its cluster.
 pub fn latest<'a>(summaries: impl Iterator<Item = &'a Summary> + Clone) -> Option<&'a Summary> {
     let is_current = |own: &&Summary| !summaries.clone().any(|other| other.supersedes(own));
     let current = summaries.clone().filter(is_current);

@@ -21,8 +21,9 @@ pub const DECIDED: &str = "decided";
 
 /// The name of the ConfigMap in which the operator records the raft members.
 pub const MEMBERS: &str = "berth-members";
-/// The ConfigMap key, in `berth-members` and `berth-hosts`, that holds the operator's record of the
-/// servers as JSON. The servers mount `berth-hosts`, so it is also the name of a file.
+/// The key under which the operator stores its JSON record of the servers, in the ConfigMaps
+/// `berth-members` and `berth-hosts`. The servers mount `berth-hosts`, so this key is also a file
+/// name in their pods.
 pub const RECORD: &str = "record";
 
 /// Returns the newest cluster that the operator knows of, from the JSON text of its [`RECORD`].

@@ -31,7 +31,8 @@ pub struct Summary {
     pub changed_wall_ms: u64,
     pub has_whole_history: bool,
     pub member_id: u64,
-    /// The name of the server that must run on these data for its peers to find it.
+    /// The name of the server that these data belong to. The other raft members look for this
+    /// member under that name, so only the server with that name can use the data.
     pub server: String,
     pub voters: Vec<u64>,
     /// The previous set of voters while a membership change is in progress (raft's joint
@@ -52,8 +53,8 @@ impl Summary {
             && (founded[0] == founded[1] || founded.contains(&0))
     }
 
-    /// Returns true if this cluster has replaced the cluster of `other` through a recovery. Like
-    /// the agents, it compares the times of the recoveries.
+    /// Returns true if a recovery has replaced the cluster of `other` with this cluster. The
+    /// cluster with the later recovery time is the newer one. The node agents use the same rule.
     pub fn supersedes(&self, other: &Self) -> bool {
         let is_later = match self.restored_wall_ms.zip(other.restored_wall_ms) {
             Some((own_ms, other_ms)) => own_ms > other_ms,
@@ -62,8 +63,9 @@ impl Summary {
         self.is_related_to(other) && self.cluster_id != other.cluster_id && is_later
     }
 
-    /// Orders two clusters if one summary lacks the time of its recovery. A higher revision is not
-    /// enough, because a restored backup can have a lower one than the cluster that it replaces.
+    /// Estimates whether this cluster is newer than `other`, when one of the summaries lacks the
+    /// time of its recovery. Comparing revisions alone is not enough, because a restored backup can
+    /// have a lower revision than the cluster that it replaces.
     fn seems_later_than(&self, other: &Self) -> bool {
         let other_ms = other
             .changed_wall_ms
@@ -74,8 +76,10 @@ impl Summary {
             || self.revision > other.revision && has_outlived
     }
 
-    /// Returns true if no server may run on these data, because `current` has taken their place. It
-    /// did so either through a recovery, or as a new installation after their last change.
+    /// Returns true if the cluster `current` has replaced these data, so that no server may use
+    /// them. That happens in two ways:
+    /// - a recovery created `current` as the successor of this cluster, or
+    /// - `current` is a new installation that was created after these data last changed.
     pub fn is_replaced_by(&self, current: &Self) -> bool {
         let is_earlier_installation =
             !current.is_related_to(self) && self.changed_wall_ms < current.founded_wall_ms;
@@ -93,9 +97,11 @@ impl Summary {
         }
     }
 
-    /// Returns true if servers that run on these `folders` can elect a leader. They must be a
-    /// majority of this summary's voters. One of them must also find a majority among them by its
-    /// own membership, which is not the case for a disk that has gone back in time.
+    /// Returns true if servers that run on these `folders` can elect a leader. That needs both:
+    /// - The folders are a majority of the voters in this summary.
+    /// - At least one folder is a voter, and the folders are a majority, according to the member
+    ///   list that is stored in that folder. This can be false if a disk was restored to an older
+    ///   state.
     pub fn can_elect(&self, folders: &[&Self]) -> bool {
         let is_present = |id| folders.iter().any(|folder| folder.member_id == id);
         let can_win = |own: &&Self| own.has_voter(own) && own.has_majority(is_present);

@@ -42,9 +42,9 @@ stored! {
         pub changes: Vec<Change> = 9,
         /// The hash of the history up to and including this group.
         pub chain: Chain = 10 => unhashed,
-        /// True if the group is hashed and stored without the reservations that it does not change.
-        /// When such a group is read from the history, its vSwitch rows have only the changed
-        /// reservations. Needs cluster version 12.
+        /// True if the group's vSwitch rows are hashed and stored without their unchanged address
+        /// reservations, to save space. When such a group is read from the history, those rows list
+        /// only the reservations that changed. Needs cluster version 12.
         pub is_trimmed: bool = 11 => late,
     }
 }

@@ -105,10 +105,11 @@ pub const V10: ClusterVersion = ClusterVersion(10);
 /// - egress claims.
 pub const V11: ClusterVersion = ClusterVersion(11);
 /// Cluster version 12 added:
-/// - several port blocks for a node of an egress claim, and that claim's list `except`,
-/// - events without a vSwitch's unchanged reservations,
-/// - a second IP family for an existing vSwitch, and
-/// - an address of that family for the vSwitch's older claims (`move-claim`).
+/// - several blocks of source ports for each node of an egress claim,
+/// - an egress claim's list of excluded destinations (`except`),
+/// - history events that leave out a vSwitch's unchanged reservations,
+/// - adding a second IP family to an existing vSwitch, and
+/// - adding an address of that family to the vSwitch's existing claims (`move-claim`).
 pub const V12: ClusterVersion = ClusterVersion(12);
 /// A cluster version that no release has yet. Test builds support it in order to rehearse an
 /// upgrade.

@@ -23,8 +23,9 @@ pub struct EgressClaim {
     pub destinations: Vec<IpNet>,
     /// The destinations for which the claim's addresses are never used.
     pub except: Vec<IpNet>,
-    /// The networks that are directly connected to this node, except those on the uplink and on the
-    /// link where the claim's addresses are announced.
+    /// The networks that are directly connected to this node. New connections to these networks do
+    /// not get the claim's addresses. The list leaves out the networks of two interfaces: the
+    /// uplink, and the interface on which the claim's addresses are announced.
     pub connected: Vec<IpNet>,
     pub ports: EgressPorts,
     /// Maps the address of each selected pod on this node to its sandbox's container ID.
@@ -38,12 +39,14 @@ impl EgressClaim {
         all.find(|address| address.is_ipv6() == is_ipv6)
     }
 
-    /// Returns the hosts for which new connections from this node get the claim's addresses.
+    /// Returns the destination networks for which new connections from this node get one of the
+    /// claim's addresses as their source.
     pub(crate) fn hosts(&self) -> Vec<IpNet> {
         self.hosts_without(&self.connected)
     }
 
-    /// Returns the hosts that the claim would cover on a node without connected networks.
+    /// Returns the destination networks that the claim applies to according to its spec. Unlike
+    /// `hosts`, this does not leave out the networks that are directly connected to this node.
     pub fn allowed_hosts(&self) -> Vec<IpNet> {
         self.hosts_without(&[])
     }

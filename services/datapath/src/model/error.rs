@@ -67,8 +67,8 @@ impl Error {
         matches!(self, Self::System { source, .. } if source.raw_os_error() == Some(errno.raw_os_error()))
     }
 
-    /// Names `feature` as the cause, if the kernel has answered that it does not support the
-    /// operation. Any other error is returned unchanged.
+    /// If this error is the kernel's "not supported", converts it into an error that names
+    /// `feature` as missing. Any other error is returned unchanged.
     pub(crate) fn needing(self, feature: KernelFeature) -> Self {
         let codes = [Errno::OPNOTSUPP, Errno::AFNOSUPPORT, Errno::PROTONOSUPPORT];
         if codes.into_iter().any(|code| self.is(code)) {
@@ -78,7 +78,8 @@ impl Error {
         }
     }
 
-    /// Replaces a system call's error code with the `missing` features, unless that list is empty.
+    /// Converts a failed system call into an `Unsupported` error that names the `missing` features.
+    /// Returns the error unchanged if it is of another kind, or if `missing` is empty.
     pub(crate) fn caused_by(self, missing: Vec<KernelFeature>) -> Self {
         match self {
             Self::System { step, .. } if !missing.is_empty() => Self::Unsupported { step, missing },

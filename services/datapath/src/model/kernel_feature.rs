@@ -1,5 +1,6 @@
-//! The optional parts of Linux without which a pod or a table cannot be set up. Each knows its
-//! kernel option and module, so that an error can tell the user what to install.
+//! Lists the optional kernel features that Berth needs to set up pods and nftables tables. Each
+//! feature is listed with its kernel option and module, so that an error can tell the user what to
+//! install.
 
 /// A part of Linux that a kernel can be built without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +24,8 @@ pub enum KernelFeature {
 }
 
 impl KernelFeature {
-    /// Returns the feature's description, its kernel option, and its module if it can be one.
+    /// Returns the feature's description, its kernel option, and the name of its kernel module. The
+    /// last is `None` if the feature cannot be built as a module.
     fn names(self) -> (&'static str, &'static str, Option<&'static str>) {
         match self {
             Self::Veth => ("veth interfaces", "CONFIG_VETH", Some("veth")),

@@ -1,5 +1,6 @@
-//! Keeps [the source checks](crate::pods::sources::in_pod) inside the pods whose packets bypass the
-//! node. They are written whether NetworkPolicies are enforced, audited or off.
+//! Installs and repairs [the nftables rules](crate::pods::sources::in_pod) that keep a pod from
+//! forging its source address. If a pod's packets bypass the node's network stack, these rules must
+//! be inside the pod. They are installed whether NetworkPolicies are enforced, audited or off.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -21,8 +22,8 @@ pub struct SandboxSources {
     written: Option<PodSources>,
     packets: ManagedTable,
     frames: ManagedTable,
-    /// The checks whose `netdev` table the kernel has rejected, if any. They are stored so that the
-    /// same table is not tried again.
+    /// The source checks for which the kernel rejected the `netdev` table, if it did. We remember
+    /// them so that we do not try to write the same table again.
     refused: Option<PodSources>,
 }
 
@@ -43,8 +44,8 @@ impl Node {
         }
     }
 
-    /// Restores the source checks that are missing, for example in a pod that an older release
-    /// started.
+    /// Restores the source address checks in pods that lack them. For example, a pod lacks them if
+    /// it was started by an older release of Berth.
     pub(super) fn repair_pod_sources(&mut self) -> Result<(), Error> {
         for sandbox in self.pod_sources.values_mut() {
             sandbox.written = None;
@@ -52,8 +53,8 @@ impl Node {
         self.write_pod_sources()
     }
 
-    /// Writes the checks of all sandboxes. An error in one does not keep the others from being
-    /// written.
+    /// Writes the source address checks of all sandboxes. After an error in one sandbox, it still
+    /// continues with the others.
     fn write_pod_sources(&mut self) -> Result<(), Error> {
         let mut wanted: BTreeMap<&str, PodSources> = BTreeMap::new();
         let living = self.attachments.values();
@@ -68,8 +69,9 @@ impl Node {
             self.pod_sources
                 .entry(id.clone())
                 .or_insert_with(|| SandboxSources::new(attachment));
-            // Leave out a pod that is known to be privileged or a virtual machine. It could bypass
-            // the checks, and it may need other addresses, such as a floating one.
+            // Do not check a pod that is known to be privileged or to run a virtual machine. Such a
+            // pod could bypass the checks anyway, and it may need to send from other addresses,
+            // such as a floating IP.
             let pod = request.policy_pod().unwrap_or_default();
             if self.filters.policies.unconfined(&pod).is_none() {
                 sources.interfaces.push(request.interface());
@@ -98,7 +100,8 @@ impl SandboxSources {
         }
     }
 
-    /// Makes the pod's tables match `wanted`, unless it was already written or the sandbox is gone.
+    /// Makes the pod's nftables tables match `wanted`. Does nothing if the same checks have already
+    /// been written, or if the sandbox is gone.
     fn write(&mut self, wanted: &PodSources) -> Result<(), Error> {
         if self.written.as_ref() == Some(wanted) {
             return Ok(());

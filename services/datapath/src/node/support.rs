@@ -9,7 +9,8 @@ use berth_conventions::reason::Reason;
 use super::Node;
 use crate::{Error, Mode, Problem};
 
-/// How long a failure is reported. The kubelet retries much sooner if the pod is still waiting.
+/// How long the node keeps reporting a failed ADD. If the pod is still waiting, the kubelet retries
+/// the ADD well within this time, which renews the report.
 const REPORTED_FOR: Duration = Duration::from_secs(300);
 
 /// The latest ADD that failed because the kernel lacks a feature.
@@ -21,8 +22,8 @@ pub struct UnsupportedAdd {
 }
 
 impl Node {
-    /// Records the outcome of an ADD. A success clears an earlier failure only in the same mode,
-    /// because each mode needs different features.
+    /// Records the outcome of a CNI ADD. A success clears an earlier failure only if both ADDs used
+    /// the same network mode, because each mode needs different kernel features.
     pub(super) fn record_support(&mut self, mode: Mode, error: Option<&Error>) {
         let mode = discriminant(&mode);
         match error {

@@ -191,7 +191,8 @@ impl Node {
         scope
     }
 
-    /// Returns the networks that the table for Services treats specially.
+    /// Returns the networks that the nftables table for Services needs to know: the cluster's
+    /// Service CIDRs, and the pod ranges of another CNI plugin.
     pub fn service_scope(&self) -> NatScope {
         NatScope {
             node_cidrs: self.cluster.services.iter().map(IpNet::trunc).collect(),

@@ -29,8 +29,9 @@ const NAT_PRIORITY: i32 = KEEP_SOURCE_PRIORITY - 1;
 /// The priority of the chain that drops packets with the wrong source address (`GUARD_CHAIN`). It
 /// runs after all NAT, and before the connection is counted in the flow records.
 const GUARD_PRIORITY: i32 = 200;
-/// The priority of the chain that rejects calls in an IP family that their claim lacks. It runs
-/// after NetworkPolicies and firewalls, so that a call which they deny gets no answer.
+/// The priority of the chain that rejects a pod's connection if the pod's egress claim has no
+/// address in the connection's IP family. The chain runs after NetworkPolicies and firewalls, so
+/// that a connection which they deny is dropped without an answer.
 const REJECT_PRIORITY: i32 = 200;
 /// The IP protocol numbers of ICMP and ICMPv6.
 pub const ICMP: [u8; 2] = [1, 58];
@@ -45,21 +46,25 @@ pub struct EgressNat {
     nodes: BTreeSet<IpAddr>,
 }
 
-/// The rules of all claims, in the order of the claims' age. Each field belongs to one chain or to
-/// one section of a chain.
+/// The nftables rules of all egress claims, with those of the oldest claim first. Each list of
+/// rules becomes one chain, or one section of a chain.
 #[derive(Default)]
 struct Rules {
-    /// The IP families in which a pod is selected: `true` for IPv6 and `false` for IPv4.
+    /// The IP families in which an egress claim selects at least one pod. `true` stands for IPv6,
+    /// and `false` for IPv4.
     families: BTreeSet<bool>,
     translations: Vec<Rule>,
-    /// Accept rules for claims that share no pod with an older claim, and so can run first.
+    /// Rules that accept correctly translated packets at the start of [`GUARD_CHAIN`]. A claim gets
+    /// such a rule only if no older claim selects any of its pods, because the older claim takes
+    /// precedence.
     shortcuts: Vec<Rule>,
-    /// The guard's rules that judge the packets of selected pods.
+    /// The rules of [`GUARD_CHAIN`] that accept or drop the packets of pods that a claim selects.
     checks: Vec<Rule>,
-    /// The guard's rules that drop any other packet with a claim's address.
+    /// The last rules of [`GUARD_CHAIN`]. They drop packets that were translated to a claim's
+    /// address although the claim does not apply to them.
     strangers: Vec<Rule>,
     rejections: Vec<Rule>,
-    /// True if a selected pod has an IP family that its claim lacks.
+    /// True if a claim selects a pod in an IP family in which the claim has no address.
     lacks_family: bool,
 }
 
@@ -124,12 +129,14 @@ impl EgressNat {
             let was_translated =
                 former.contains(&seen_as.ip()) && connection.source != seen_as.ip();
             match self.claims_of(connection, &covered).next() {
-                // Do not end untranslated connections before the node has ports. Their destination
-                // may be a node address that has not been reported yet, and the guard drops their
-                // packets meanwhile.
+                // If this node has no source ports for the claim yet, keep untranslated
+                // connections. Their destination may be a node address that has not been reported
+                // yet, and would then need no translation. Until then, `GUARD_CHAIN` drops their
+                // packets.
                 Some(claim) => !fits(claim) && (was_translated || !claim.ports.own.is_empty()),
-                // Keep an answered, translated connection even if its destination has since become
-                // directly connected.
+                // No claim applies to the connection any more, so end it if it was translated. The
+                // exception is a connection that has had a reply, and whose claim stopped applying
+                // only because the destination is now directly connected.
                 None => {
                     was_translated
                         && !(connection.is_answered
@@ -175,14 +182,16 @@ impl EgressNat {
             .extend(families.map(|is_ipv6| node_set(&self.nodes, *is_ipv6)));
         let others = self.skip_others(&rules.families);
         if rules.lacks_family {
-            // The kernel cannot reject packets in the postrouting hook, so this is a further chain.
+            // Rejecting needs its own chain in the forward hook, because the kernel cannot reject
+            // packets in the postrouting hook.
             let is_known = Rule::from([!Field::ConnectionState.has_any(NEW), Step::Accept]);
             let all = [vec![is_known], others.clone(), rules.rejections].concat();
             let chain = Chain::filter("egress_reject", Hook::Forward, REJECT_PRIORITY, all);
             table.chains.push(chain);
         }
-        // Every packet that leaves the node passes the guard. All rules before the checks only
-        // accept packets, so they are ordered by cost: replies and translated packets come first.
+        // Every packet that leaves the node passes this chain, so it must be fast. All rules before
+        // `rules.checks` only accept packets, so their order does not affect the result. To save
+        // time, the rules for replies and for translated packets come first.
         let replies = Rule::from([Field::ConnectionDirection.is(&[REPLY]), Step::Accept]);
         let guard = [
             vec![replies],
@@ -219,7 +228,8 @@ impl EgressNat {
             .push(selection.rule(source, &[translate]));
         table.chains.push(translation::chain(claim, &name, is_ipv6));
         if let Some(address) = claim.address(is_ipv6) {
-            // If an older claim selects one of the pods too, its checks must come first.
+            // If an older claim selects one of the same pods, the older claim's rules must run
+            // first. So this claim's accept rule cannot go to the start of the chain.
             let shares_pod =
                 |older: &EgressClaim| older.pods.keys().any(|pod| claim.pods.contains_key(pod));
             if self.claims[..place].iter().any(shares_pod) {
@@ -227,8 +237,9 @@ impl EgressNat {
             } else {
                 rules.shortcuts.push(selection.accept_translated(address));
             }
-            // A packet that had the claim's address from the start is allowed, because only the
-            // node's own probes are sent that way.
+            // Drop other packets that NAT has given the claim's address. A packet that had this
+            // source address before NAT is allowed, because only the node's own probes are sent
+            // that way.
             rules.strangers.push(Rule::from([
                 Step::family(is_ipv6),
                 Step::source(address.into()),
@@ -240,7 +251,8 @@ impl EgressNat {
                 .rejections
                 .push(selection.rule(source, &[Step::Accept]));
         } else {
-            // A TCP client may ignore an ICMP error and try again, but a reset ends its call.
+            // The claim has no address in this IP family, so reject the connection. TCP gets a
+            // reset, because a TCP client may ignore an ICMP error and keep trying.
             rules.rejections.extend([
                 selection.rule(
                     source,
@@ -273,7 +285,7 @@ impl EgressNat {
                 Step::Accept,
             ]),
         ];
-        // The nodes come first, because all packets of the tunnel go to them.
+        // Put the rules for packets to nodes first, because they match all VXLAN traffic.
         rules.extend(families.iter().copied().map(accept_to_node));
         for &is_ipv6 in families {
             let destination = Field::Destination { is_ipv6 };

@@ -135,9 +135,12 @@ fn decide_bind(context: &Context, command: &Bind, lending: Lending) -> Decided {
     })
 }
 
-/// Refuses new addresses that lack the IP family which was added to the vSwitch. The leader chose
-/// them before it saw that change, and must choose again. Addresses are not new if a claim has
-/// them, or if an agent has already given them to the sandbox.
+/// Refuses newly chosen addresses if the vSwitch has gained a second IP family, and they include no
+/// address of that family. The leader chose them before it saw the vSwitch change, and must choose
+/// again.
+///
+/// Addresses that already belong to a claim, or that an agent has already given to the sandbox, are
+/// accepted.
 fn check_added_family(
     command: &Bind,
     vswitch: &VSwitch,

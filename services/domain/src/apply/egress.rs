@@ -22,8 +22,9 @@ pub const ANNOUNCERS_MAX: usize = 3;
 /// The maximum number of destinations of an egress claim. It keeps the row small, because every
 /// change of its announcers stores the whole row twice in the history.
 const DESTINATIONS_MAX: usize = 256;
-/// The longest cooling period of a drained block. The tracked connections in such a block have
-/// already expired, and another node is waiting for it.
+/// The longest time for which a drained block of source ports is withheld from other nodes. It can
+/// be short, because the block's conntrack entries have already expired. Another node is also
+/// waiting for the ports.
 const DRAINED_COOLING_MS: u64 = 2_000;
 
 pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
@@ -119,8 +120,8 @@ fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
     }
 }
 
-/// Returns the change that gives the claim this state. If only port blocks differ, the change lists
-/// only those.
+/// Returns the ledger change that sets the claim's egress state to `egress`. If only port blocks
+/// differ, the change lists just those blocks instead of the whole claim.
 fn smallest_change(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Change {
     if context.ledger.version() >= V12
         && let Some(change) = BlocksChange::between(claim, &egress)
@@ -220,7 +221,8 @@ pub(super) fn check(
         else {
             continue;
         };
-        // The claim may gain an address of an IP family that was added to its vSwitch.
+        // Only losing an address counts as a move. The claim may gain an address, because its
+        // vSwitch can get a second IP family.
         let is_moved = before.as_ref().is_some_and(|row| {
             row.name != after.name || row.addresses.iter().any(|at| !after.addresses.contains(at))
         });

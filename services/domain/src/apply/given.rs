@@ -34,7 +34,8 @@ pub(super) fn check_families_complete(
 }
 
 /// Checks the IP families of addresses that a pod or claim may already have. Unlike
-/// [`check_families_complete`], this accepts addresses from before the vSwitch gained a family.
+/// [`check_families_complete`], this also accepts a single address that was assigned before the
+/// vSwitch gained its second IP family.
 pub(super) fn check_families_of_existing(
     vswitch: &VSwitch,
     addresses: &[IpAddr],

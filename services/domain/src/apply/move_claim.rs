@@ -52,16 +52,17 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     })
 }
 
-/// Returns true if the command keeps the claim's address, and the claim lacks the IP family that
-/// was added to its vSwitch `own`.
+/// Returns true if the command adds a second address to the claim instead of moving it. That is the
+/// case if the claim's vSwitch `own` has gained an IP family that the claim lacks, and the command
+/// keeps the claim's vSwitch and address.
 fn is_completion(claim: &Claim, own: &VSwitch, command: &MoveClaim) -> bool {
     command.vswitch == own.id
         && own.is_missing_added_family(&claim.addresses)
         && command.addresses.contains(&claim.addresses[0])
 }
 
-/// Gives the claim an address of the IP family that it lacks. No pod may hold the claim, because a
-/// claim always has the same addresses as its holder.
+/// Gives the claim an address of the IP family that it lacks. This is allowed only while no pod
+/// uses the claim, because a claim and its pod must always have the same addresses.
 fn complete(
     context: &Context,
     claim: &Arc<Claim>,

@@ -108,7 +108,8 @@ fn cidr_field(family: Family) -> &'static str {
 }
 
 /// Checks that the vSwitch may get `family` as its second IP family. That is not possible in a VPC,
-/// because the cloud jobs assume that each ENI carries complete pairs of addresses.
+/// because the code that manages ENIs assumes that every IPv4 address on a dual-stack ENI is paired
+/// with an IPv6 address.
 fn check_may_add(context: &Context, row: &VSwitch, family: Family) -> Result<(), Refusal> {
     if row.kind == NetworkKind::Vpc {
         let reason = "a vSwitch in a VPC cannot gain an IP family; create another vSwitch";

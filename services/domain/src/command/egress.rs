@@ -48,14 +48,15 @@ stored! {
             node: NodeId = 1,
             ports: PortRange = 2,
         } = 7 hashed 7,
-        /// Grants the node these ports, in addition to those that it has. Each port must be free,
-        /// or this node must have been its last holder.
+        /// Grants the node these source ports, in addition to those that it has. Each port must
+        /// either be free, or have been assigned to this same node most recently.
         Add {
             node: NodeId = 1,
             ports: PortRange = 2,
         } = 8 hashed 8,
-        /// Tells the node to give no new connection these ports, which must be part of one granted
-        /// block. It has no effect if the node would be left without a granted block.
+        /// Tells the node to stop using these source ports for new connections. The ports must lie
+        /// within one block that is granted to the node. The command has no effect if the node
+        /// would be left without a granted block.
         Drain {
             node: NodeId = 1,
             ports: PortRange = 2,
@@ -65,7 +66,8 @@ stored! {
         Return {
             node: NodeId = 1,
             ports: PortRange = 2,
-            /// The revision that the node had applied when it found the ports unused.
+            /// The ledger revision that the node had applied when it found that no connection uses
+            /// the ports.
             seen: Revision = 3,
         } = 10 hashed 10,
         /// Like `Reported`, but for a node with any number of port blocks.

@@ -8,7 +8,8 @@ use crate::row::{Change, VSwitch};
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// Returns the group in the form in which it is hashed and stored.
+/// Returns the event group as it is hashed and stored. If `is_trimmed` is set, that form leaves out
+/// the vSwitch reservations that did not change.
 pub(super) fn stored_form(group: &EventGroup) -> Cow<'_, EventGroup> {
     if !group.is_trimmed {
         return Cow::Borrowed(group);

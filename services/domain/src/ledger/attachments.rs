@@ -79,8 +79,8 @@ pub(super) fn container_hash(container: &ContainerId) -> u64 {
     hash(&[container.as_bytes()])
 }
 
-/// Hashes a pod's name. The cluster and the letter case are ignored, because people search without
-/// them.
+/// Hashes a pod's namespace and name. The hash ignores the pod's cluster and the letter case, so
+/// that a user can search without knowing either.
 pub(super) fn pod_hash(namespace: &[u8], pod: &[u8]) -> u64 {
     hash_ignoring_case(&[namespace, pod])
 }
@@ -130,9 +130,9 @@ impl super::Ledger {
         })
     }
 
-    /// Returns the allocations whose pod or workload may have a name that begins with `prefix`, in
-    /// any letter case. The result may include others and duplicates, so the caller must compare
-    /// the names.
+    /// Returns candidates for a search by name prefix, ignoring letter case. The result includes
+    /// every allocation whose pod name or workload name begins with `prefix`. It may also include
+    /// other allocations and duplicates, so the caller must compare the names.
     pub fn search_allocations_by_prefix(
         &self,
         prefix: &str,
@@ -142,7 +142,8 @@ impl super::Ledger {
     }
 
     /// Returns the allocations of this namespace in any cluster, ordered by their first address.
-    /// The name matches in any letter case. The list starts at the address with the number `from`.
+    /// The namespace is compared ignoring letter case. `from` is the address, as an integer, at
+    /// which the list starts.
     pub fn search_namespace_allocations(
         &self,
         namespace: &str,

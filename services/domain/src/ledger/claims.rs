@@ -33,14 +33,15 @@ pub(crate) struct Claims {
     egress: Sorted<ClaimId, ()>,
 }
 
-/// Hashes a claim's name. The cluster and the letter case are ignored, because people search
-/// without them. The claims for all interfaces of one pod get the same hash.
+/// Hashes a claim's name. The hash ignores the claim's cluster and the letter case, so that a user
+/// can search without knowing either. The claims for all interfaces of one pod get the same hash.
 fn name_hash(namespace: &str, identity: &ClaimIdentity) -> u64 {
     let hash = |name: &[u8], kind: &[u8]| hash_ignoring_case(&[namespace.as_bytes(), name, kind]);
     match identity {
         ClaimIdentity::Pod(pod) => hash(pod.as_bytes(), b"pod"),
         ClaimIdentity::Interface(of) => hash(of.pod.as_bytes(), b"pod"),
-        // The number is mixed in separately, because its bytes are not letters.
+        // Hash the number separately. The case-insensitive hash ignores one bit of each byte, so it
+        // would give different numbers the same hash.
         ClaimIdentity::Slot { template, number } => {
             hash(template.as_bytes(), b"slot") ^ index::hash(&[&number.to_le_bytes()])
         }
@@ -87,8 +88,9 @@ impl Ledger {
         slots.filter_map(|slot| self.claims.rows.get(slot))
     }
 
-    /// Returns the claims whose own name or workload may begin with `prefix`, in any letter case.
-    /// The own name is the part after the namespace. The result may include others and duplicates.
+    /// Returns candidates for a search by name prefix, ignoring letter case. The result includes
+    /// every claim whose name (without the namespace) or workload name begins with `prefix`. It may
+    /// also include other claims and duplicates.
     pub fn search_claims_by_prefix(&self, prefix: &str) -> impl Iterator<Item = &Arc<Claim>> {
         let slots = self.claims.by_prefix.slots(prefix);
         slots.filter_map(|slot| self.claims.rows.get(slot))

@@ -78,7 +78,7 @@ pub(crate) struct Nodes {
     by_lowercase_name: Arc<BTreeMap<NodeName, NodeId>>,
     by_identity: Arc<BTreeMap<NodeIdentity, NodeId>>,
     by_pool: Sorted<(NodePoolId, NodeId), ()>,
-    /// The nodes' own addresses, as (number of the address, node).
+    /// Indexes the nodes by their host addresses. Each key is (address as an integer, node).
     by_address: Sorted<(u128, NodeId), ()>,
     /// The addresses on detached ENIs, which belong to no node.
     on_detached_enis: Sorted<u128, (), CHUNK_ALLOCATIONS>,
@@ -146,7 +146,8 @@ impl Nodes {
         entries.map_while(move |((other, node), ())| (other == pool).then_some(node))
     }
 
-    /// Returns the nodes that have an own address in this inclusive range, once for each address.
+    /// Returns the nodes that have a host address between `first` and `last`, inclusive. A node is
+    /// returned once for each such address.
     pub(super) fn in_span(&self, first: u128, last: u128) -> impl Iterator<Item = NodeId> {
         let entries = self.by_address.from((first, NodeId(0)));
         entries.map_while(move |((number, node), ())| (number <= last).then_some(node))

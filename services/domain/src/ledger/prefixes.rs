@@ -5,11 +5,12 @@ use super::sorted::Sorted;
 use crate::id::Owners;
 use crate::workload::split;
 
-/// How many bytes of a name the index stores. With the slot, an entry takes 16 bytes.
+/// How many bytes of a name the index stores. Together with the row's 4-byte slot number, an entry
+/// takes 16 bytes.
 const PREFIX_BYTES: usize = 12;
 
-/// Each key has the first bytes of a name in its upper part, and the row's slot in its lowest 32
-/// bits.
+/// An index of rows by name prefix. The upper 96 bits of each key are the first bytes of a name.
+/// The lowest 32 bits are the row's slot, which is its position in storage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Prefixes(Sorted<u128, ()>);
 
@@ -26,8 +27,9 @@ impl Prefixes {
         }
     }
 
-    /// Returns the slots of the rows whose name, or one of whose owners' names, may begin with
-    /// `prefix`. A slot may be repeated.
+    /// Returns the storage slots of the rows whose name, or the name of an owning workload, begins
+    /// with `prefix`. Only the first `PREFIX_BYTES` bytes are compared, so other rows may be
+    /// included. A slot may be repeated.
     pub(super) fn slots(&self, prefix: &str) -> impl Iterator<Item = u32> {
         let last = key(prefix, u8::MAX);
         let entries = self.0.from(key(prefix, 0));
@@ -35,8 +37,9 @@ impl Prefixes {
     }
 }
 
-/// Returns the names under which a row is indexed. A pod's name usually begins with the names of
-/// its owners, and such owners need no entry of their own.
+/// Returns the names under which a row is indexed: its name, and the names of the workloads that
+/// own it. An owner is left out if the row's name begins with the owner's name, as with the pod
+/// `web-0` of the StatefulSet `web`. A search for that owner finds the row anyway.
 fn indexed_names<'a>(name: &'a str, owners: Option<&'a Owners>) -> impl Iterator<Item = &'a str> {
     let owners = owners
         .into_iter()

@@ -280,8 +280,8 @@ impl Ledger {
         entries.map(|entry| &entry.row)
     }
 
-    /// Returns the nodes that have an own address in this inclusive range of address numbers. A
-    /// node is returned once for each such address.
+    /// Returns the nodes that have a host address between `first` and `last`, inclusive. Both are
+    /// IP addresses as integers. A node is returned once for each such address.
     pub fn nodes_in_span(&self, first: u128, last: u128) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes
             .in_span(first, last)

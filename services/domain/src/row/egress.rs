@@ -14,7 +14,7 @@ use ipnet::IpNet;
 const FIRST_PORT: u32 = 1_024;
 /// The number of source ports that can be divided into blocks for the nodes.
 pub const EGRESS_PORTS: u32 = (1 << 16) - FIRST_PORT;
-/// The default number of source ports that a node starts with.
+/// The default number of an egress claim's source ports that a node is granted at first.
 pub const PORTS_PER_NODE: u32 = 2_016;
 /// The smallest allowed block of source ports. Nodes derive a routing table number by dividing a
 /// block's first port by this value.
@@ -52,7 +52,8 @@ stored! {
         /// The destinations for which the address is used, sorted. If empty, it is used for all
         /// destinations outside the cluster.
         pub destinations: Vec<IpNet> = 2,
-        /// The number of ports that a node starts with while ports are plentiful.
+        /// The number of source ports that a node is granted at first, as long as the claim has
+        /// plenty of free ports.
         pub ports_per_node: u32 = 3,
         /// The destinations for which the address is never used, sorted. Needs cluster version 12.
         pub except: Vec<IpNet> = 4 => late,

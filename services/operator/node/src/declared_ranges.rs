@@ -10,15 +10,16 @@ use std::path::Path;
 const PROGRAMS: [&str; 2] = ["kube-controller-manager", "kube-proxy"];
 const FLAG: &str = "--cluster-cidr";
 
-/// Returns the ranges that the processes in `proc`, the node's /proc, were given.
+/// Returns the pod ranges with which kube-controller-manager and kube-proxy were started on this
+/// node. `proc` is the path of the node's /proc.
 pub fn of_processes(proc: &Path) -> Vec<String> {
     let mut ranges = BTreeSet::new();
     for process in fs::read_dir(proc).into_iter().flatten().flatten() {
         let command = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
         let words = Vec::from_iter(command.split('\0'));
         let program = words[0].rsplit('/').next().unwrap_or_default();
-        // Any pod can give its process one of these names, but it has a network namespace of its
-        // own.
+        // Trust only processes in the same network namespace as ours. Any pod could name its
+        // process `kube-proxy`, but an ordinary pod has its own network namespace.
         let namespace = |process: &Path| fs::read_link(process.join("ns/net")).ok();
         if !PROGRAMS.contains(&program)
             || namespace(&process.path()) != namespace(&proc.join("self"))

@@ -35,7 +35,8 @@ pub fn read_json(path: &Path) -> serde_json::Value {
     serde_json::from_str(&read(path)).unwrap_or_default()
 }
 
-/// Returns true if the file system that has `path`, or would have it, is mounted read-only.
+/// Returns true if `path` is on a file system that is mounted read-only. If `path` does not exist,
+/// its nearest existing ancestor is checked.
 pub fn is_read_only(path: &Path) -> bool {
     let found = path
         .ancestors()

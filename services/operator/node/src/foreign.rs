@@ -72,11 +72,12 @@ pub fn has_other_network(file: &Path) -> bool {
         .any(|other| other != file && conflist::is_cluster_network(&read_json(other)))
 }
 
-/// Returns true if the other pod network's configuration sorts before Berth's `file`, and Berth may
-/// go before it.
+/// Returns true if another pod network's CNI configuration sorts before Berth's `file`, and Berth
+/// may rename its file to sort first.
 ///
-/// Berth must not if there are several such configurations, because the first one may then wrap the
-/// next, as those of Multus and Istio do. Cilium needs the user's decision.
+/// Returns false if there are several other configurations, because the first one may then wrap the
+/// next, as those of Multus and Istio do. It also returns false for Multus alone, and for Cilium,
+/// where the user must decide.
 pub fn sorts_before(file: &Path) -> bool {
     let mut others = configurations(file.parent().unwrap_or(file));
     others.retain(|other| !uses_berth(other) && conflist::is_cluster_network(&read_json(other)));

@@ -24,8 +24,9 @@ const CLUSTER_FILE: &str = "berth-cni.cluster";
 /// The name of the loopback plugin, which containerd runs for every pod. berth-cni can act as this
 /// plugin if it is missing.
 const LOOPBACK: &str = "loopback";
-/// The default name of Berth's CNI configuration, and the name that replaces it if the other pod
-/// network's file sorts before it, as minikube's `1-k8s.conflist` does.
+/// The default file name of Berth's CNI configuration. The runtime uses the file that sorts first.
+/// So Berth uses `EARLIER_FILE` instead if another pod network's file, such as minikube's
+/// `1-k8s.conflist`, sorts before this name.
 const DEFAULT_FILE: &str = "10-berth.conflist";
 const EARLIER_FILE: &str = "00-berth.conflist";
 /// The timeout of a status request to the agent.
@@ -328,9 +329,9 @@ impl Installation {
     }
 }
 
-/// Returns an error if containerd has yet to create the other pod network's configuration from its
-/// `conf_template`. It does that only while it finds no configuration, so Berth's file would leave
-/// the other pods without a network for good.
+/// Returns an error if containerd has not yet generated the other pod network's CNI configuration
+/// from its `conf_template`. containerd generates that file only while no CNI configuration exists.
+/// If Berth wrote its own file first, the pods that Berth does not serve would never get a network.
 fn check_template(network: &Value, target: &Path, folders: &Folders) -> Result<(), String> {
     let beside = &network["plugins"][0]["beside"];
     if folders.has_template

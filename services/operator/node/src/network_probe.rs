@@ -29,10 +29,12 @@ pub const PORTS: Range<u16> = 4789..4800;
 const TERMINATION_LOG: &str = "/dev/termination-log";
 const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
 const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
-/// The size limit of the report. The kubelet divides 12 kB among the termination messages of a
-/// pod's containers, so this allows for eight containers.
+/// The size limit of the report, which is written as the container's termination message. The
+/// kubelet divides 12 kB among the termination messages of a pod's containers, so this limit works
+/// for pods with up to eight containers.
 const REPORT_BYTES: usize = 1_500;
-/// The room that the used ranges get even if the rest of the report is unusually long.
+/// The number of bytes that the list of used address ranges may always take in the report, even if
+/// the rest of the report is unusually long.
 const RANGES_BYTES_MIN: usize = 600;
 
 /// One node's report about its existing pod network, routes and tunnel ports.
@@ -53,8 +55,9 @@ pub struct Survey {
     /// The pod CIDRs that the existing network has assigned to this node, according to its CNI
     /// configuration.
     pub blocks: Vec<String>,
-    /// The ranges that the node sees in use: its routes, addresses and name servers, and the peers
-    /// of its connections. If there are too many, neighbours are merged and public ones dropped.
+    /// The address ranges that the node sees in use: its routes, addresses and name servers, and
+    /// the peers of its connections. If the list is too long, nearby ranges are merged, and some
+    /// public ranges may be left out.
     pub routes: Vec<String>,
     /// The pod ranges with which Kubernetes' own programs on this node were started.
     pub declared_ranges: Vec<String>,

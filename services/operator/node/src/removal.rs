@@ -1,10 +1,13 @@
-//! Hands a node back to its other pod network when the agents' DaemonSet is deleted without the
-//! hooks of an uninstall, and deletes Berth's folders in a full removal.
+//! Removes Berth from a node. This module has two jobs:
+//! - If the agents' DaemonSet is deleted without the uninstall hooks, it removes Berth's CNI
+//!   configuration, so that new pods use the node's other pod network.
+//! - In a full removal, it deletes Berth's folders.
 //!
-//! Two containers of the agent's pod share the first job. `node` has a Kubernetes token, and learns
-//! whether the DaemonSet is deleted. `install` can change the node's files. `node` locks a file for
-//! as long as it runs, and writes its verdict there before it exits. `install` waits for that lock
-//! when it is stopped. Without a verdict the conflist stays.
+//! The first job needs two containers of the agent's pod. The container `node` has a Kubernetes
+//! token, so it can find out whether the DaemonSet was deleted. The container `install` can change
+//! the node's files. `node` locks a file for as long as it runs, and writes its result (the
+//! verdict) there before it exits. When `install` is stopped, it waits for that lock and reads the
+//! verdict. If there is no verdict, the CNI configuration stays.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -18,11 +21,13 @@ use tracing::{info, warn};
 use crate::{Node, PLUGIN, files, folders};
 
 const DELETED: &str = "deleted";
-/// The file that a clean-up creates in the agent's folder, and that a starting agent deletes.
+/// The name of a marker file in the agent's state folder. It is created when Berth is cleaned up
+/// from the node, and deleted when an agent starts.
 const CLEANING_UP: &str = "cleaning-up";
 /// A file that every agent creates in its folder.
 const AGENTS_LOCK: &str = "lock";
-/// How long `install` waits for the verdict. The kubelet kills the pod after 10 s.
+/// How long the container `install` waits for the container `node` to report whether the DaemonSet
+/// was deleted. This must be less than the 10 s after which the kubelet kills the pod.
 const VERDICT_WITHIN: Duration = Duration::from_secs(8);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
@@ -30,7 +35,7 @@ const POLL_EVERY: Duration = Duration::from_millis(50);
 pub struct Verdict(File);
 
 impl Verdict {
-    /// Locks the file, and discards the verdict of an earlier pod.
+    /// Locks the file, and empties it to discard anything that an earlier pod has written.
     pub async fn open(node: &Node) -> io::Result<Self> {
         let file = lock(&verdict_path(node)).await?;
         file.set_len(0)?;
@@ -55,10 +60,11 @@ async fn lock(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Discards the verdict of an earlier pod. The container `install` calls this when it starts, in
-/// case this pod's container `node` never does.
+/// Empties the file in which an earlier pod may have recorded that the DaemonSet was deleted. The
+/// container `install` calls this when it starts, because this pod's container `node`, which also
+/// empties the file, may never start.
 pub fn discard_verdict(node: &Node) {
-    // A missing file has no verdict.
+    // If the file does not exist, there is nothing to discard.
     if let Ok(file) = File::options().write(true).open(verdict_path(node))
         && let Err(error) = file.set_len(0)
     {
@@ -66,7 +72,8 @@ pub fn discard_verdict(node: &Node) {
     }
 }
 
-/// Waits for the verdict, and removes Berth's conflists if the DaemonSet is deleted.
+/// Waits for the container `node` to report whether the agents' DaemonSet was deleted. If it was,
+/// removes Berth's CNI configuration files.
 pub async fn hand_back_if_deleted(node: &Node) {
     let listed = files::read(folders::INSTALLED.as_ref());
     hand_back(&verdict_path(node), listed.lines().map(Path::new)).await;
@@ -77,7 +84,8 @@ async fn hand_back(verdict: &Path, installed: impl Iterator<Item = &Path>) {
     if !matches!(locked, Ok(Ok(_))) || files::read(verdict) != DELETED {
         return;
     }
-    // A runtime without any CNI configuration cannot stop a pod, so the last one stays.
+    // Remove Berth's CNI configuration only if another one can take its place. Without any CNI
+    // configuration, the container runtime cannot stop pods.
     for path in installed.filter(|path| !path.ends_with(PLUGIN) && successor(path).is_some()) {
         let file = path.display();
         match remove_conflist(path) {
@@ -93,8 +101,9 @@ async fn hand_back(verdict: &Path, installed: impl Iterator<Item = &Path>) {
 /// Deletes each folder with its contents, and then the agent's `state_dir`. A folder that is a
 /// mount point is only emptied.
 ///
-/// It acts only between a clean-up and the next start of an agent. So a pod that an interrupted
-/// removal has left cannot delete the data of a later install.
+/// Nothing is deleted unless the node has been cleaned up, and no agent has started since. An
+/// interrupted removal can leave a pod behind that calls this later, and that pod must not delete
+/// the data of a new install.
 pub fn delete_folders(folders: &[PathBuf], state_dir: &Path) -> io::Result<()> {
     if !state_dir.join(CLEANING_UP).exists() {
         return if state_dir.join(AGENTS_LOCK).exists() {

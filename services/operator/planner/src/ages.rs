@@ -1,5 +1,6 @@
-//! Measures how long the parts of the planner's input have been unchanged. These ages are all that
-//! the operator remembers between rounds. Losing them only makes the planner wait longer.
+//! Measures how long each part of the planner's input has been unchanged. These durations are all
+//! that the operator keeps in memory between reconcile rounds. If a restart loses them, they start
+//! again at zero, which only makes the planner wait longer.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,7 +16,8 @@ pub struct Ages {
     since: BTreeMap<u64, Duration>,
 }
 
-/// The states that one round has observed so far.
+/// Collects the states that are observed during one reconcile round, each with the time at which it
+/// was first seen.
 struct Round {
     previous: BTreeMap<u64, Duration>,
     current: BTreeMap<u64, Duration>,

@@ -14,7 +14,8 @@ pub struct Data<'a> {
     pub node: &'a str,
     /// The folder's name. Empty if another StorageClass provides the volume.
     pub folder: &'a str,
-    /// `None` if no release since 0.8.0 has read the data.
+    /// The description of the data's cluster, revision and raft members. `None` if the data have
+    /// never been opened by Berth 0.8.0 or later.
     pub summary: Option<&'a Summary>,
     /// The server whose PVC is bound to these data, if there is one.
     pub server: Option<&'a Server>,
@@ -26,8 +27,9 @@ pub struct Data<'a> {
 pub struct Inventory<'a> {
     facts: &'a Facts,
     pub data: Vec<Data<'a>>,
-    /// The newest cluster of this installation and its newest membership, according to the record,
-    /// the copy and the disks. `None` if Kubernetes knows of no installation.
+    /// The newest raft cluster of this installation, with its latest known members. It is chosen
+    /// from the operator's record, the ledger's copy in Kubernetes, and the data on the disks.
+    /// `None` if Kubernetes has neither a recorded cluster nor a copy.
     pub(crate) newest: Option<&'a Summary>,
 }
 
@@ -62,7 +64,8 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Returns true if the data belong to this installation, whether or not they were replaced.
+    /// Returns true if the summary belongs to this installation of Berth, even if a recovery has
+    /// since replaced its cluster.
     pub(crate) fn is_ours(&self, summary: &Summary) -> bool {
         self.newest.is_some_and(|new| new.is_related_to(summary))
     }
@@ -71,9 +74,14 @@ impl<'a> Inventory<'a> {
         self.newest.is_some_and(|new| summary.is_replaced_by(new))
     }
 
-    /// Returns the identifier of the ledger in `data` if it is not the current one and may be
-    /// wanted. That is any ledger before a cluster has begun, and afterwards one from an earlier
-    /// installation, or a successor on a node that may not run servers.
+    /// Returns an identifier for the ledger in `data` if the servers do not use that ledger, but an
+    /// administrator may want to keep it.
+    ///
+    /// Before a cluster has been created, that applies to all data that no server has. Afterwards
+    /// it applies to:
+    /// - a ledger from an earlier installation, and
+    /// - a ledger that is newer than the current cluster, but was ignored because its node is not
+    ///   allowed to run servers.
     pub fn other_ledger(&self, data: &Data) -> Option<String> {
         let Some(own) = data.summary else {
             let is_other = !self.facts.has_begun && data.server.is_none();
@@ -90,8 +98,9 @@ impl<'a> Inventory<'a> {
         is_other.then(|| ledger_id(own))
     }
 
-    /// Returns the other ledgers that no administrator has decided about, each with its identifier
-    /// and a description. A volume of an earlier server counts until its node has reported.
+    /// Returns the unused ledgers that an administrator has yet to adopt or dismiss, each as an
+    /// identifier and a description. A PersistentVolume of an earlier server may contain such a
+    /// ledger, so it is listed too, until its node has reported what it contains.
     pub fn undecided(&self) -> Vec<(String, String)> {
         let facts = self.facts;
         let mut all = Vec::new();
@@ -112,7 +121,8 @@ impl<'a> Inventory<'a> {
         all
     }
 
-    /// Asks an administrator to decide about another ledger, if there is one.
+    /// Returns a finding that asks an administrator to adopt or dismiss a ledger that exists on
+    /// disk but is not in use. Returns `None` if no ledger needs that decision.
     pub fn other_ledger_finding(&self) -> Option<Finding> {
         let (_, found) = self.undecided().into_iter().next()?;
         let cause =
@@ -142,7 +152,8 @@ fn data_on<'a>(facts: &'a Facts, name: &'a str, node: &'a Node) -> Vec<Data<'a>>
         return listed(node.report.as_ref().map_or(&[], |report| &report.folders));
     };
     let mut all = listed(&disk.others);
-    // A read-only disk also fails to open, but that is an obstacle of the node, and no damage.
+    // Data on a read-only disk also fail to open. Do not report them as damaged, because the
+    // problem is with the node and not with the data.
     let is_read_only = node.report.as_ref().is_some_and(|own| own.is_read_only);
     if disk.state != State::Empty {
         let mut own = describe(server.folder(), disk.own.summary.as_ref());

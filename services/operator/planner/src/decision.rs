@@ -5,12 +5,13 @@ use berth_conventions::rebuild::RebuildOrder;
 use crate::finding::Finding;
 use crate::record::{Order, Record};
 
-/// The step that the operator takes in one round, and the finding that it reports.
+/// The result of one reconcile round: the step that the operator takes, and the problem that it
+/// reports to administrators.
 #[derive(Debug, Default)]
 pub struct Decision {
     pub step: Option<Step>,
-    /// The reason why the servers are not as they should be. It is always set while they have no
-    /// leader, so the operator never waits in silence.
+    /// Explains what is wrong with the servers. It is always set while they have no raft leader, so
+    /// that an administrator can always see what the operator is waiting for.
     pub finding: Option<Finding>,
     /// True if the finding means that new pods get no addresses.
     pub is_outage: bool,
@@ -18,12 +19,14 @@ pub struct Decision {
     pub is_cut_off: bool,
 }
 
-/// One change. Every step can be repeated, and the next operator needs no knowledge of it.
+/// One action of the operator. Every step is safe to repeat. If the operator is replaced, its
+/// successor does not need to know which steps were taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Stores the record.
+    /// Stores the last known state of the raft cluster in Kubernetes.
     Record(Box<Record>),
-    /// Creates the ConfigMap `berth-cluster`, after which no empty server creates a cluster.
+    /// Creates the ConfigMap `berth-cluster`. Once it exists, a server without data no longer
+    /// creates a new raft cluster.
     Begin,
     /// Sets the labels and annotations of a server's pod.
     Mark {
@@ -58,17 +61,17 @@ pub enum Step {
         server: String,
         member_id: u64,
     },
-    /// Checks whether machines without a Node still run.
+    /// Checks whether the machines of servers whose Node objects were deleted are still running.
     Probe,
-    /// Takes the lock and stores the order to rebuild. The notes name newer data that it cannot
-    /// use.
+    /// Takes the rebuild lock, and stores the order that tells a server to rebuild the raft
+    /// cluster. `notes` describes any newer data that exist, but that the rebuild cannot use.
     Rebuild {
         order: Order,
         notes: Vec<String>,
     },
     /// Tells the rebuilt cluster that every node has reported its pods.
     ConfirmNodes,
-    /// Lets the rebuilt cluster take over the cloud's resources, and releases the lock.
+    /// Lets the rebuilt cluster take over the cloud resources, and releases the rebuild lock.
     FinishRebuild,
     Unlock,
     ScaleServers(usize),
@@ -85,7 +88,7 @@ pub struct Marks {
     /// The text of the server's bootstrap file: `new`, `existing`, or an order to rebuild.
     pub start: Option<String>,
     pub eviction: Eviction,
-    /// True if autoscalers must keep the pod's node, because it has the only voter.
+    /// True if autoscalers must not remove the pod's node, because the pod is the only raft voter.
     pub is_pinned: bool,
 }
 
@@ -97,7 +100,7 @@ pub enum Eviction {
     OneAtATime,
     /// The cluster has no redundancy to protect, so the pod may always be evicted.
     Free,
-    /// The pod may not be evicted until its vote has moved to another server.
+    /// The pod may not be evicted until another server has replaced it as a raft voter.
     Held,
 }
 

@@ -15,7 +15,8 @@ use crate::record::{Order, Record};
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     pub now_wall_ms: u64,
-    /// A cluster id that has never been used. A rebuild that is ordered in this round takes it.
+    /// A fresh cluster id. If the planner orders a rebuild in this round, the new cluster gets this
+    /// id.
     pub unused_cluster_id: String,
     pub settings: Settings,
     pub nodes: BTreeMap<String, Node>,
@@ -25,22 +26,28 @@ pub struct Facts {
     /// The answer of the raft leader, or `None` if no leader has answered.
     pub leader: Option<Leader>,
     pub record: Record,
-    /// True if the ConfigMap `berth-cluster` exists. No empty server creates a cluster after that.
+    /// True if the ConfigMap `berth-cluster` exists. Once it does, a server without data no longer
+    /// creates a new raft cluster.
     pub has_begun: bool,
     pub copy: Option<LedgerCopy>,
     pub lock: Lock,
-    /// The volumes that earlier servers have left. They are listed only until a cluster has begun.
+    /// The PersistentVolumes that are left over from earlier servers. They are listed only while
+    /// `has_begun` is false.
     pub retained: Vec<RetainedVolume>,
-    /// The other ledgers and volumes that an administrator has continued with or dismissed.
+    /// The identifiers of leftover ledgers and volumes that an administrator has already decided to
+    /// adopt or to dismiss.
     pub decided: BTreeSet<String>,
     /// The machines that still run although their Nodes were deleted. `None` until
     /// [`crate::Step::Probe`] has been carried out, and again when that result is too old.
     pub running_machines: Option<Vec<String>>,
-    /// How long the presence of a leader, the voters and the lock have been unchanged.
+    /// The time since a raft leader appeared or disappeared, the leader's voters changed, or the
+    /// rebuild lock changed.
     pub cluster_age: Duration,
-    /// How long the lock has been unchanged, and some server has either been ready or not.
+    /// The time since the rebuild lock last changed. It also restarts when the first server becomes
+    /// ready, or when the last one stops being ready.
     pub lock_age: Duration,
-    /// How long the cluster has had no leader, with the same data known on the same nodes.
+    /// How long the cluster has had no leader. It restarts when server data appear, disappear or
+    /// become damaged, and when a server's node is deleted, stops reporting or returns.
     pub loss_age: Duration,
 }
 
@@ -51,9 +58,9 @@ pub struct Settings {
     pub wanted: usize,
     /// The StatefulSet's present number of replicas.
     pub size: usize,
-    /// True if the chart has left it to the operator to scale the StatefulSet.
+    /// True if the operator sets the StatefulSet's number of replicas, instead of the Helm chart.
     pub follows_nodes: bool,
-    /// The leader promotes learners only if that gives at least this many voters.
+    /// The leader promotes raft learners only if the cluster then has at least this many voters.
     pub min_voters: usize,
     /// True if the volumes are folders that the operator provisions. Deleting a PVC then deletes no
     /// data, and any folder can be given to any server.
@@ -70,7 +77,7 @@ pub struct Node {
     /// True if the agents' DaemonSet selects this node. Set only during an unfinished rebuild.
     pub has_agent: bool,
     pub addresses: Vec<String>,
-    /// The node's answer to the operator's last question about its disk.
+    /// The node's reply to the operator's latest request for the state of its disk.
     pub report: Option<Report>,
     /// How long the node's obstacles and readiness have been unchanged.
     pub age: Duration,
@@ -83,7 +90,8 @@ pub struct Report {
     pub folders: Vec<Folder>,
     /// True if the file system for the servers' folders is mounted read-only.
     pub is_read_only: bool,
-    /// The record that the node remembers, if it is newer than the one in Kubernetes.
+    /// The node's saved copy of the operator's record of the raft cluster. It is set only if it is
+    /// newer than the record in Kubernetes, for example after etcd was restored.
     pub memory: Option<Record>,
     /// True if the node's agent reaches a leader, although the operator does not.
     pub has_leader: bool,
@@ -98,7 +106,8 @@ pub struct Server {
     pub disk: Option<Disk>,
     /// How long the pod, the PVC and the state of the data have been unchanged.
     pub age: Duration,
-    /// How long the server's node has been the same, and has either existed or been missing.
+    /// The time since the server moved to another node, or since its Node object was created or
+    /// deleted.
     pub node_age: Duration,
 }
 
@@ -117,7 +126,7 @@ pub struct Pod {
     pub is_outdated: bool,
     /// The labels and annotations that the pod has now.
     pub marks: Marks,
-    /// How long the pod has existed, on the same node or without one.
+    /// The time since the pod was created or, if that is later, since it was assigned to a node.
     pub age: Duration,
 }
 
@@ -135,7 +144,7 @@ pub struct Claim {
 #[derive(Clone, Debug, Default)]
 pub struct Volume {
     pub name: String,
-    /// The only node that can use the volume, which may have been deleted. `None` for a network
+    /// The only node that can use the volume. That Node may no longer exist. `None` for a network
     /// disk.
     pub node: Option<String>,
     /// The name of the volume's folder. Empty unless the operator provisioned the volume.
@@ -159,11 +168,12 @@ pub struct Operators {
     pub size: usize,
     /// The number of operator pods that are ready on a reachable node.
     pub working: usize,
-    /// True if an operator's pod waits for a node. That suggests that cordoned nodes are also being
-    /// drained.
+    /// True if one of the operator's pods has no node. It was probably evicted, which suggests that
+    /// cordoned nodes are also being drained.
     pub is_evicted: bool,
-    /// True if there is a second operator, and operators may run on every node that has a server.
-    /// A disruption budget for the operators could otherwise block a drain forever.
+    /// True if the operators may have a PodDisruptionBudget. That needs a second operator pod, and
+    /// operators must be allowed on every node that has a server. Otherwise the budget could block
+    /// a node drain forever.
     pub may_have_budget: bool,
     pub has_budget: bool,
 }
@@ -172,12 +182,14 @@ pub struct Operators {
 pub struct Leader {
     pub cluster_id: String,
     pub member_id: u64,
-    /// The raft members. Two can have the same name while a server replaces its own lost data. A
-    /// member that was listed at the cluster's creation but never started has no name.
+    /// The raft members. A server that has lost its data joins again as a new member, so two
+    /// members can have the same name for a while. A member has no name if it was listed when the
+    /// cluster was created, but has never started.
     pub members: Vec<Member>,
     /// True while a change of the membership is in progress.
     pub is_changing: bool,
-    /// The recovery with which an automatic rebuild ends, while that rebuild is unfinished.
+    /// The progress of the last phase of an automatic rebuild, in which the nodes report their pods
+    /// to the new cluster. `None` unless such a rebuild is unfinished.
     pub recovery: Option<Recovery>,
 }
 
@@ -187,7 +199,7 @@ pub struct Member {
     pub name: String,
     pub is_voter: bool,
     pub is_in_contact: bool,
-    /// True if the member has nearly all of the raft log, and the complete history.
+    /// True if the member has nearly all of the raft log, and the ledger's complete event history.
     pub is_caught_up: bool,
 }
 
@@ -200,7 +212,7 @@ pub struct Recovery {
     pub registered: BTreeSet<String>,
 }
 
-/// The copy of the ledger's claims and settings in Kubernetes.
+/// The backup copy of the ledger's claims and settings that the operator keeps in Kubernetes.
 #[derive(Clone, Debug, Default)]
 pub struct LedgerCopy {
     pub summary: Summary,
@@ -214,8 +226,8 @@ pub enum Lock {
     #[default]
     Free,
     Operator(Order),
-    /// berthctl holds the lock or has recorded its progress. The text is that record, which is
-    /// empty if there is none.
+    /// An administrator is rebuilding the cluster with berthctl, which holds the lock or has
+    /// recorded its progress. The string is the recorded progress, or empty if there is none.
     Person(String),
 }
 
@@ -281,7 +293,8 @@ impl Server {
     }
 }
 
-/// Returns the word by which an administrator's decision refers to a ledger.
+/// Returns the identifier under which an administrator's decision to adopt or dismiss a ledger is
+/// stored.
 pub fn ledger_id(summary: &Summary) -> String {
     format!("{}/{}", summary.cluster_id, summary.founded_wall_ms)
 }
@@ -291,8 +304,9 @@ impl Facts {
         self.decided.contains(&ledger_id(summary))
     }
 
-    /// Returns true if this node's report of a newer cluster is trusted. A node that may not run
-    /// servers cannot stop working ones, so that `server.nodeSelector` protects them from it.
+    /// Returns true if we trust this node when it reports a newer raft cluster. Such a report can
+    /// stop the current servers. So a node that `server.nodeSelector` or the affinity excludes is
+    /// trusted only while there is no leader and no ready server.
     pub(crate) fn is_believed(&self, node: &Node) -> bool {
         node.is_selected() || self.leader.is_none() && !self.servers.iter().any(Server::is_ready)
     }
@@ -324,8 +338,9 @@ impl Facts {
         server.pod_node().filter(is_silent)
     }
 
-    /// Returns the order that a server has to carry out now. The record names the new cluster
-    /// first.
+    /// Returns the rebuild order that a server has to carry out now, if any. An order is pending
+    /// only after the operator's record has been updated to name the new cluster, and until that
+    /// cluster has voters.
     pub(crate) fn pending_order(&self) -> Option<&Order> {
         let recorded = self
             .record

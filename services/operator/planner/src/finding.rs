@@ -1,9 +1,11 @@
-//! Defines the one finding that says why the servers wait, and which commands end the wait.
+//! Defines the finding, which is the operator's message to administrators. It says what the servers
+//! are waiting for, and which commands fix the problem.
 
-/// The number of fixes after which a finding names no further nodes.
+/// Once a finding has this many fixes, further fixes for individual nodes are left out.
 const NODES_MAX: usize = 12;
 
-/// Explains a wait. If it has no fixes, the wait ends by itself.
+/// Explains what the servers are waiting for. If `fixes` is empty, the problem resolves itself
+/// without an administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finding {
     /// A sentence that names the servers concerned, their nodes, and the state of their data.
@@ -28,8 +30,8 @@ pub enum Obstacle {
     Tainted(String),
     /// The node has a condition that no command removes, such as disk pressure.
     Condition(String),
-    /// The servers' node selector or affinity excludes the node. `labels` are those that it lacks,
-    /// as `KEY=VALUE`. The list is empty if no label can simply be added.
+    /// The servers' node selector or affinity excludes the node. `labels` lists the labels that the
+    /// node lacks, as `KEY=VALUE`. The list is empty if adding labels is not a simple fix.
     Unselected {
         labels: Vec<String>,
     },
@@ -42,7 +44,8 @@ pub enum Obstacle {
 pub enum Fix {
     /// Removes an obstacle from the named node.
     Node(String, Obstacle),
-    /// Registers a machine again, whose Node was deleted while it runs.
+    /// Restarts the kubelet on a machine that still runs although its Node was deleted, so that the
+    /// Node is registered again.
     RestartKubelet(String),
     AddNode,
     /// Scales the StatefulSet to this size.
@@ -61,9 +64,10 @@ pub enum Fix {
     Rejoin(String),
     Recover,
     Restore,
-    /// Continues with the ledger of another installation.
+    /// Decides whether to adopt or dismiss a ledger that exists on disk but is not in use, such as
+    /// one from an earlier installation.
     ContinueOtherLedger,
-    /// Gives up an installation of which nothing is left.
+    /// Starts again with an empty ledger, because all data of the installation are lost.
     BeginAnew,
 }
 
@@ -71,7 +75,8 @@ impl Finding {
     pub(crate) fn new(cause: impl Into<String>, fixes: impl IntoIterator<Item = Fix>) -> Self {
         let mut distinct = Vec::new();
         for fix in fixes {
-            // A large cluster can have thousands of silent nodes. Later findings name the rest.
+            // Limit the message's length, because a large cluster can have thousands of unreachable
+            // nodes. The omitted nodes are named later, once the first ones are fixed.
             let is_too_many = distinct.len() >= NODES_MAX
                 && matches!(fix, Fix::Node(..) | Fix::RestartKubelet(_));
             if !is_too_many && !distinct.contains(&fix) {

@@ -16,11 +16,13 @@ use crate::{obstacles, recording};
 pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
     let chosen = facts.record.bootstrap_claim.as_ref();
     let is_founder = |server: &&Server| chosen.is_some() && server.claim_uid() == chosen;
-    // Once a server is chosen, no other may be, because it may already have created the cluster.
+    // Never change the choice of the server that creates the cluster, because the chosen server may
+    // already have created it.
     let founder = facts.servers.iter().find(is_founder);
     let mut others = facts.servers.iter().filter(|server| !is_founder(server));
     let goal = if others.any(|server| server.has_state(State::Running)) {
-        // The cluster exists, although Kubernetes has forgotten that.
+        // A server is already running, so the cluster exists. Only the ConfigMap that records this
+        // is missing.
         Goal::waiting(Finding::new("the servers are looking for their data", []))
             .with(Some(Step::Begin))
     } else if let Some(founder) = founder {
@@ -36,7 +38,8 @@ pub fn plan(facts: &Facts, inventory: &Inventory) -> Decision {
             .chain([Fix::ContinueOtherLedger]);
         Goal::waiting(Finding::new(finding.cause, fixes))
     } else if let Some(first) = facts.servers.iter().find(|own| own.has_state(State::Empty)) {
-        // An answer shows that the server runs. One that is merely scheduled may never start.
+        // Choose a server that has reported an empty disk, because its report proves that it runs.
+        // A server whose pod is merely scheduled may never start.
         let record = Record {
             voters: [first.name.clone()].into(),
             bootstrap_claim: first.claim_uid().cloned(),

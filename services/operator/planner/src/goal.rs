@@ -1,5 +1,5 @@
-//! Works towards a goal while there is no leader. A goal says where the servers must run, and why
-//! they wait meanwhile.
+//! Chooses the operator's next step while the servers have no raft leader. The input is a [`Goal`],
+//! which says on which nodes and volumes the servers must run, and what to report until they do.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::obstacles::{self, can_build};
 use crate::volumes::{self, Placement, discard, restart};
 use crate::{rollout, upkeep};
 
-/// How long the nodes have to report their folders. Until then, no PVC is deleted.
+/// How long the operator waits for the nodes to report which server data they have. No PVC is
+/// deleted during that time.
 pub const REPORTED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Where the servers must run, and what to do once they are there.
@@ -36,7 +37,8 @@ impl Goal<'_> {
     }
 }
 
-/// Returns the next step towards the goal, or else one of the steps that need no leader.
+/// Returns the next step towards the goal. If there is none, returns a maintenance step that works
+/// without a raft leader, if one is needed.
 pub fn pursue(facts: &Facts, goal: Goal) -> Decision {
     let placements = &goal.placements;
     let size = upkeep::size(facts, placements);
@@ -58,8 +60,9 @@ pub fn pursue(facts: &Facts, goal: Goal) -> Decision {
     }
 }
 
-/// Makes sure that one server runs, on any data. A PVC of another StorageClass is deleted for that
-/// only if `may_delete` is true, because its volume may be deleted with it.
+/// Returns a goal that gets at least one server running, no matter which data it has. This may
+/// require deleting a PVC. A PVC that the operator did not provision is deleted only if
+/// `may_delete` is true, because its volume may be deleted with it.
 pub fn start_any_server(facts: &Facts, may_delete: bool) -> Goal<'static> {
     let is_on_its_way = |own: &&Server| {
         let is_placed = own

@@ -50,7 +50,8 @@ pub struct CountedElement {
     pub expires_in: Duration,
 }
 
-/// An element of a map whose values are data, as the kernel listed it.
+/// One element of an nftables map, as the kernel listed it. The element's value is data, such as an
+/// address, and not a verdict.
 #[derive(Debug)]
 pub struct ListedEntry<'a> {
     pub key: &'a [u8],
@@ -75,8 +76,9 @@ impl Nftables {
         Ok(!self.locate(table)?.is_empty())
     }
 
-    /// Returns the kernel's tables that hold `table`: the table itself, [its halves](super::split),
-    /// or none.
+    /// Returns the IDs under which `table` exists in the kernel. That is its own ID, or the IDs of
+    /// the `ip` and `ip6` tables into which it was [split](super::split). The list is empty if the
+    /// table does not exist.
     pub(super) fn locate(&mut self, table: &TableId) -> io::Result<Vec<TableId>> {
         let halves = table.halves().into_iter().flatten();
         let candidates = Vec::from_iter(halves.chain([table.clone()]));
@@ -87,8 +89,9 @@ impl Nftables {
         })
     }
 
-    /// Calls `read` for `table`. If that finds nothing and the kernel has the table's halves
-    /// instead, returns what `read` finds in both of them.
+    /// Calls `read` for `table`. An `inet` table may have been split into an `ip` and an `ip6`
+    /// table. In that case the first call finds nothing, so this calls `read` for both of those
+    /// tables and combines the results.
     fn read_table<T>(
         &mut self,
         table: &TableId,

@@ -64,9 +64,12 @@ impl ManagedTable {
         Ok(())
     }
 
-    /// Writes the differences to `wanted` and the element changes of `fill`, in one transaction.
-    /// Returns false if that is not possible. The caller must then [replace](Self::replace) the
-    /// table.
+    /// Updates the table incrementally, in one transaction. The transaction has the differences
+    /// between the last written table and `wanted`, and the changes to set elements that `fill`
+    /// adds.
+    ///
+    /// Returns false if the update is not possible or fails. The caller must then
+    /// [replace](Self::replace) the table.
     pub fn update(&mut self, wanted: Table, fill: Fill) -> bool {
         let changes = self.written.take().and_then(|known| {
             let old = kernel_tables(&known, self.workarounds);
@@ -90,8 +93,8 @@ impl ManagedTable {
         Ok(())
     }
 
-    /// Replaces the whole table, with any workarounds that the kernel needs. If there is none for a
-    /// missing feature, the error names that feature.
+    /// Replaces the whole table. If the kernel lacks a feature, this retries with a workaround. If
+    /// no workaround exists, the error names the missing feature.
     fn commit_with_workarounds(&mut self, wanted: &Table, fill: Fill) -> Result<(), Error> {
         let mut written = self.commit_whole(wanted, fill);
         if written.is_err()
@@ -130,8 +133,9 @@ impl ManagedTable {
             changes.replace_table(part);
             fill(&mut changes, &part.id);
         }
-        // The kernel may have the table in its other form, whole or split. Delete that form in the
-        // same transaction, so that no packet sees both or neither.
+        // An `inet` table can be written either as one table, or as an `ip` and an `ip6` table. The
+        // kernel may still have the form that we are not writing. Delete that form in the same
+        // transaction, so that every packet passes exactly one of the two forms.
         let socket = self.socket()?;
         for present in socket.locate(&wanted.id).during(&step)? {
             if parts.iter().all(|part| part.id != present) {

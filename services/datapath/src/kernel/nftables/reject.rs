@@ -1,5 +1,5 @@
-//! Lets a table work on a kernel that lacks the expression `reject`, by dropping those packets
-//! instead. This module does no I/O.
+//! Lets a table work on a kernel that lacks the nftables expression `reject`. Rules that would
+//! reject a packet drop it instead. This module does no I/O.
 
 use std::sync::Arc;
 

@@ -57,8 +57,9 @@ pub enum Step {
     Masquerade,
     /// Masquerades the connection, using a source port in this range.
     MasqueradePorts(u16, u16),
-    /// Masquerades the connection with a random source port. If two clients with the same port
-    /// kept it, their simultaneous connections would collide, and one would lose its first packet.
+    /// Masquerades the connection with a random source port. Otherwise, two clients that connect at
+    /// the same time from the same port could both keep that port. Their connections would then
+    /// collide, and one would lose its first packet.
     MasqueradeRandomly,
     Dnat(SocketAddr),
     /// Looks up a key made of these fields in the named map, and translates the destination to the

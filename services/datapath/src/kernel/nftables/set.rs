@@ -31,7 +31,8 @@ const IPV6: (u32, u32) = (8, 16);
 const MAC: (u32, u32) = (9, 8);
 const PROTOCOL: (u32, u32) = (12, 4);
 const PORT: (u32, u32) = (13, 4);
-/// The type `mark`, which `nft` lists as a 32-bit number in host byte order.
+/// The nftables data type `mark`, which we use for plain numbers. `nft` lists it as a 32-bit number
+/// in host byte order.
 const NUMBER: (u32, u32) = (19, 4);
 const LINK: (u32, u32) = (41, 16);
 
@@ -64,7 +65,8 @@ pub enum Key {
     },
     /// A port, or any other 2-byte number. It is not padded, because it is the key's only field.
     Port,
-    /// An IP family. It is not padded, because it is the key's only field.
+    /// An IP family (IPv4 or IPv6). Only keys with several fields need padding, so this key has
+    /// none.
     Family,
     Link,
     LinkAndAddress {
@@ -88,8 +90,11 @@ pub enum Key {
     AddressPair {
         is_ipv6: bool,
     },
-    /// Destination address if `has_address` is true, protocol, destination port and, if `has_slot`
-    /// is true, a 32-bit number.
+    /// A key that identifies a Service port. Its fields are, in order:
+    /// - the destination address, only if `has_address` is true,
+    /// - the protocol,
+    /// - the destination port, and
+    /// - a 32-bit number that selects a backend, only if `has_slot` is true.
     Frontend {
         is_ipv6: bool,
         has_address: bool,
@@ -116,8 +121,9 @@ pub enum SetKind {
         timeout_ms: u64,
         size: u32,
     },
-    /// A verdict map that may be too large to list. Its owner writes the elements with a
-    /// [`super::Fill`], as it does for the next two kinds.
+    /// A verdict map that may be too large to list. The elements are not stored in the [`Set`].
+    /// They are written by a [`super::Fill`] callback instead, as are those of `Large` and
+    /// `Destinations`.
     LargeVerdicts,
     /// A set that may be too large to list.
     Large,
@@ -258,7 +264,8 @@ impl Key {
         }
     }
 
-    /// Returns the number by which `nft` knows the type, which combines those of the fields.
+    /// Returns the number that identifies this key's data type to `nft`. It is the concatenation of
+    /// the fields' type numbers, with 6 bits for each field.
     fn type_number(self) -> u32 {
         let parts = self.parts().into_iter();
         parts.fold(0, |all, (number, _)| all << 6 | number)

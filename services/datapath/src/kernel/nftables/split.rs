@@ -19,8 +19,9 @@ impl TableId {
 }
 
 impl Table {
-    /// Returns an `ip` and an `ip6` table that together do what this table does, or `None` if it is
-    /// not one of Berth's `inet` tables. Both have all chains and sets, so every name stays valid.
+    /// Returns an `ip` and an `ip6` table that together do what this table does, or `None` if this
+    /// is not one of Berth's `inet` tables. Each of the two tables gets all chains and sets, so
+    /// that a rule never refers to a missing one.
     pub(super) fn halves(&self) -> Option<[Self; 2]> {
         let half = |id: TableId| {
             let is_ipv6 = id.family == Family::Ip6;
@@ -41,8 +42,9 @@ impl Table {
     }
 }
 
-/// Returns the rule without its matches on the IP family, or `None` if no packet of the given
-/// family can match it. This assumes that a rule has no action before such a match.
+/// Adapts a rule to a table that sees only one IP family, by removing the rule's matches on the
+/// family. Returns `None` if the rule matches only the other family. This assumes that no action in
+/// the rule comes before a match on the family.
 fn for_family(rule: &Rule, is_ipv6: bool) -> Option<Rule> {
     let is_true = [Step::family(is_ipv6), !Step::family(!is_ipv6)];
     let mut rule = rule.clone();

@@ -1,4 +1,4 @@
-//! Finds out which kernel features a rejected table lacks.
+//! Finds out which missing kernel features caused the kernel to reject an nftables table.
 //!
 //! The kernel answers `ENOENT` for any expression or chain type that it does not know, without
 //! naming it. So each feature is tried alone, in a transaction that is validated but never applied.
@@ -10,16 +10,17 @@ use rustix::io::Errno;
 use super::{Chain, Family, Field, Hook, Nftables, Step, Table, TableId, Transaction};
 use crate::model::kernel_feature::KernelFeature;
 
-/// The name of the tables and chains that are tried.
+/// The name of the test tables and chains with which we check whether the kernel has a feature.
 const TRIAL: &str = "berth-trial";
 
 impl Nftables {
     /// Returns the features that `tables` need and the kernel lacks.
     pub fn missing_features(&mut self, tables: &[Table]) -> Vec<KernelFeature> {
         let mut missing = Vec::new();
-        // A feature sorts after the one that it builds on.
+        // The set's order puts each feature after the features that it depends on.
         for feature in BTreeSet::from_iter(tables.iter().flat_map(needed_features)) {
-            // A trial would also fail if only the underlying feature is missing, so skip it then.
+            // Skip a feature that depends on a missing one. Its test would fail whether or not the
+            // kernel has the feature itself.
             let is_unknown = missing.iter().any(|base| builds_on(feature, *base));
             if !is_unknown && trial(feature).is_some_and(|table| self.is_unsupported(&table)) {
                 missing.push(feature);
@@ -99,16 +100,17 @@ fn needed_features(table: &Table) -> BTreeSet<KernelFeature> {
     needed
 }
 
-/// Returns true if the trial of `feature` also needs `base`.
+/// Returns true if the kernel must have `base` before we can test whether it has `feature`.
 fn builds_on(feature: KernelFeature, base: KernelFeature) -> bool {
     use KernelFeature::{ConnectionMarks, Conntrack, Nftables};
     base == Nftables || feature == ConnectionMarks && base == Conntrack
 }
 
-/// Returns the smallest table that needs `feature`, or `None` if it is not a part of nftables.
+/// Returns the smallest table that needs `feature`, or `None` if the feature is not part of
+/// nftables.
 fn trial(feature: KernelFeature) -> Option<Table> {
-    // The kernel checks a regular chain's rules against no hook or chain type. So NAT expressions
-    // can be tried without a NAT chain.
+    // A regular chain has no hook or chain type, so the kernel does not check whether its rules are
+    // allowed there. That lets us test NAT expressions without a NAT chain.
     let with_step = |step| trial_table(Family::Inet, Chain::regular(TRIAL, vec![[step].into()]));
     Some(match feature {
         KernelFeature::Nftables => trial_table(

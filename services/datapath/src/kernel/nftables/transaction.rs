@@ -34,7 +34,8 @@ impl Transaction {
     /// validates the batch and then discards it.
     pub fn encode(self, commits: bool) -> Vec<u8> {
         let marker = |kind| netfilter_message(kind, 0, 0, SUBSYSTEM, &[]);
-        // Add the markers in place. A copy would double the memory of a batch with many megabytes.
+        // Insert the batch's begin and end messages into the existing buffer. A batch can have many
+        // megabytes, and copying it would double the memory use.
         let mut batch = self.0;
         batch.splice(..0, marker(BATCH_BEGIN));
         if commits {

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use super::{Chain, Set, Table, TableId, Transaction};
 
-/// A function that adds changes of set elements to a transaction, for the table with the given ID.
-/// It lets the owner of very large sets write them without keeping a copy in the [`Table`].
+/// A callback that adds or deletes set elements in a transaction, for the table with the given ID.
+/// It lets a caller write very large sets without keeping a copy of their elements in the
+/// [`Table`].
 pub type Fill<'a> = &'a dyn Fn(&mut Transaction, &TableId);
 
 /// Returns the changes that turn each table of `old` into the table at the same position in `new`.

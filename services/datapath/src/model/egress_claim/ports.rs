@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-/// The blocks of source ports that the nodes hold of one egress claim.
+/// Describes how the source ports of one egress claim are divided among the nodes. All nodes send
+/// from the same address, so each node gets its own ranges of ports, called blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EgressPorts {
-    /// The blocks that this node holds. Its connections may use any of these ports.
+    /// The port ranges that are assigned to this node. Its connections may use any of these ports.
     pub own: Vec<RangeInclusive<u16>>,
-    /// The parts of `own` from which new connections get their ports. If there are none, the node
-    /// drops the new connections of the selected pods.
+    /// The parts of `own` from which new connections get their source ports. If this list is empty,
+    /// the node drops new connections from the pods that the egress claim selects.
     pub open: Vec<OpenPorts>,
-    /// The blocks that the other nodes hold, keyed by node name.
+    /// The port ranges that are assigned to the other nodes, keyed by node name.
     pub others: BTreeMap<String, Vec<RangeInclusive<u16>>>,
 }
 
@@ -19,7 +20,8 @@ pub struct EgressPorts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenPorts {
     pub ports: RangeInclusive<u16>,
-    /// How much of the range was free when the agent last counted, from 0 to 8 eighths.
+    /// The share of the range's ports that were free when the agent last counted them, in eighths.
+    /// 0 means that the range is full, and 8 means that it is unused.
     pub free_eighths: u8,
 }
 

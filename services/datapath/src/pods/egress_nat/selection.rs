@@ -16,9 +16,11 @@ const NODES: [&str; 2] = ["egress_nodes4", "egress_nodes6"];
 pub struct Selection {
     is_ipv6: bool,
     pods: Set,
-    /// The hosts that the claim's spec allows. It is `None` if the spec allows all hosts.
+    /// The destinations that the claim's spec allows. It is `None` if the spec allows all
+    /// destinations.
     allowed: Option<Set>,
-    /// The allowed hosts that are left out because they are directly connected to this node.
+    /// The destinations that the spec allows, but for which the claim is not used because they are
+    /// directly connected to this node.
     connected: Option<Set>,
 }
 
@@ -53,11 +55,12 @@ impl Selection {
         steps.into()
     }
 
-    /// Builds the rule that accepts a selected pod's packets if NAT has given them `address`, which
-    /// is the claim's.
+    /// Builds the rule that accepts a selected pod's packets if NAT has changed their source to
+    /// `address`, the egress claim's address.
     ///
-    /// It also accepts packets to connected networks, so that a connection survives if it was
-    /// opened before its destination counted as connected.
+    /// The rule also accepts such packets to networks that are directly connected to this node.
+    /// That keeps a connection working if it was opened before its destination became directly
+    /// connected.
     pub(super) fn accept_translated(&self, address: IpAddr) -> Rule {
         let is_ipv6 = self.is_ipv6;
         let mut steps = vec![Step::family(is_ipv6), Step::source(address.into())];

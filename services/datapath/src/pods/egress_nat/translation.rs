@@ -15,17 +15,19 @@ use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{EgressClaim, OpenPorts};
 
 const CHAIN_SUFFIX: &str = "_translate";
-/// The number of ranges that get new connections. It limits the rules that a connection passes.
+/// The maximum number of port ranges that are used for new connections. Each range needs its own
+/// rules, so this limits how many rules a new connection must pass.
 const RANGES_MAX: usize = 32;
-/// A connection keeps its own source port only if at least this much of the port's range is free.
+/// We try to preserve a connection's source port only if the port range that contains it is at
+/// least this many eighths free.
 const KEEPS_PORT_FROM_EIGHTHS: u8 = 3;
 const SOURCE_PORT: Field = Field::Transport {
     offset: 0,
     bytes: 2,
 };
-/// The field that chooses a connection's range. Unlike a random number, it gives all connections of
-/// one UDP socket the same range, so the kernel can give them the same port. NAT traversal
-/// protocols depend on that.
+/// The low byte of the source port, which decides from which port range a connection gets its new
+/// port. Unlike a random number, it selects the same range for all connections of one UDP socket,
+/// so the kernel can give them the same port. NAT traversal protocols depend on that.
 const SOURCE_PORT_LOW_BYTE: Field = Field::Transport {
     offset: 1,
     bytes: 1,
@@ -41,15 +43,16 @@ pub fn is_translation(chain: &Chain) -> bool {
     chain.name.ends_with(CHAIN_SUFFIX)
 }
 
-/// Builds the translation chain of a claim in one IP family. Its first rule counts the new
-/// connections.
+/// Builds the source NAT chain of an egress claim in one IP family. The chain's first rule counts
+/// new connections.
 ///
-/// Only TCP, UDP and ICMP are translated, and other protocols are dropped. Those have no port or
+/// Only TCP, UDP and ICMP are translated. Other protocols are dropped, because they have no port or
 /// identifier by which their replies could be routed to this node.
 pub fn chain(claim: &EgressClaim, prefix: &str, is_ipv6: bool) -> Chain {
     let mut ranges = Vec::from_iter(&claim.ports.open);
-    // A range's weight is proportional to its free ports. If one destination has filled all ranges,
-    // connections to other destinations are spread by the ranges' sizes.
+    // A port range's share of the new connections is proportional to its number of free ports. If
+    // all ranges are full, use their sizes instead. Ports that are all taken for one destination
+    // can still be used for other destinations.
     let are_all_full = ranges.iter().all(|range| range.free_eighths == 0);
     let weight = |range: &OpenPorts| {
         let eighths = if are_all_full { 1 } else { range.free_eighths };
@@ -64,8 +67,9 @@ pub fn chain(claim: &EgressClaim, prefix: &str, is_ipv6: bool) -> Chain {
         for protocol in [TCP, UDP] {
             let translate = |condition, range| rule(address, protocol, condition, range);
             // Prefer the range that contains the pod's source port, because the kernel then keeps
-            // that port if it is free. A server that still has an old connection in TIME_WAIT
-            // accepts its port again at once only if the same pod address and port are behind it.
+            // that port if it is free. This matters if the server still has an old connection from
+            // that port in TIME_WAIT. The server accepts a new connection from the port immediately
+            // only if both connections come from the same pod address and port.
             for range in &ranges {
                 if !others.is_empty() && range.free_eighths >= KEEPS_PORT_FROM_EIGHTHS {
                     let is_within =

@@ -30,15 +30,17 @@ pub struct PodSources {
 }
 
 impl PodSources {
-    /// Builds the `inet` table, which checks the packets that the pod's kernel routes.
+    /// Builds the `inet` table, which checks the source address of packets that are routed in the
+    /// pod's network namespace.
     ///
     /// The table accepts forwarded packets, so that a VPN gateway or another router keeps working.
-    /// A pod needs `NET_ADMIN` to create an interface from which it could forward its own packets.
-    /// `lo` is the exception, because a packet socket is enough to inject a packet there.
+    /// To disguise its own packets as forwarded, a pod would have to create an interface, which
+    /// needs `NET_ADMIN`. Packets forwarded from `lo` are still checked, because a packet socket is
+    /// enough to inject a packet there.
     ///
-    /// If `has_frame_table` is true, forged packets are only marked, and the `netdev` table drops
-    /// them. They are then lost silently, as on the node. A drop in this table would make the
-    /// program's `send` fail.
+    /// If `has_frame_table` is true, this table only marks forged packets, and the `netdev` table
+    /// drops them. The sender then gets no error, just as when the node drops a forged packet. A
+    /// drop in this table would make the program's `send` fail.
     pub fn packet_table(&self, has_frame_table: bool) -> Table {
         let mut table = Table::empty(id());
         if self.interfaces.is_empty() {
@@ -90,8 +92,9 @@ impl PodSources {
 /// Builds `netdev` rules that drop every frame except ARP and IP from `addresses`. If `needs_route`
 /// is true, they also drop IP packets that the kernel has not routed.
 pub fn frame_rules(addresses: &[IpAddr], needs_route: bool) -> Vec<Rule> {
-    // Compare the type twice. A packet socket can tell the kernel one type, and write another into
-    // the Ethernet header. The rules would then read the source address at the wrong offset.
+    // Check both copies of the EtherType. A packet socket can tell the kernel one type, and write
+    // another into the Ethernet header. If we checked only one, the rules could read the source
+    // address at the wrong offset.
     let frame = |kind: u16| {
         let types = [Field::EtherType, Field::EtherTypeInHeader];
         Vec::from(types.map(|field| field.is(&kind.to_be_bytes())))

@@ -42,7 +42,8 @@ impl ReportProcessor<'_, '_> {
                 node: allocation.node,
             };
             let mut after = ending::claim_in_state(claim, state);
-            // The sandbox has one address more if the claim gained an IP family after the backup.
+            // Copy the sandbox's addresses to the claim. The ledger was restored from a backup, so
+            // it does not know of an address in a second IP family that the claim gained later.
             after.addresses.clone_from(&allocation.addresses);
             changes.push(ending::claim_change(claim, after));
         }

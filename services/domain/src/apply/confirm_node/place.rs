@@ -47,8 +47,9 @@ impl ReportProcessor<'_, '_> {
         for address in &live.addresses {
             given::check_in_range(vswitch, *address).map_err(|_| StrayCause::OutOfRange)?;
         }
-        // A report may omit the added IP family only if the ledger has no such address for the
-        // sandbox. Otherwise that address would be freed while the sandbox may still use it.
+        // If the vSwitch has gained a second IP family, the node may report a sandbox with only one
+        // address. Refuse that if the ledger has two addresses for the sandbox, because the second
+        // would be freed while the sandbox may still use it.
         let omits_known = vswitch.is_missing_added_family(&live.addresses)
             && ledger
                 .allocation(&live.key)

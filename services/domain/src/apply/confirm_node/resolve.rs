@@ -93,8 +93,9 @@ fn is_strays_own_claim(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
         && claim.name.admits(&stray.key, &stray.pod, ledger.version())
 }
 
-/// Returns true if the sandbox has the claim's address, and also an unclaimed one of the IP family
-/// that was added to the vSwitch. The claim then got its second address after the backup.
+/// Returns true if the claim got a second address after the backup from which the ledger was
+/// restored. We conclude that if the reported sandbox has two addresses: the claim's, and an
+/// unclaimed one in an IP family that was later added to the vSwitch.
 fn has_gained_address(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
     let vswitch = ledger.vswitch(claim.vswitch);
     let template = claim.name.template();

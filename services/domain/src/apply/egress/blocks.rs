@@ -58,7 +58,8 @@ pub(super) fn add(
     split_off(egress, granted(node, ports))
 }
 
-/// Starts to drain these ports, if they are granted to the node and it has others.
+/// Marks these ports as draining, so that the node stops using them for new connections. Does
+/// nothing if they are not granted to the node, or if the node has no other granted ports.
 pub(super) fn drain(
     context: &Context,
     egress: &mut Egress,
@@ -79,9 +80,9 @@ pub(super) fn drain(
     split_off(egress, PortBlock { ports, node, state })
 }
 
-/// Takes drained ports from the node. `seen` is the revision that the node had applied when it
-/// found them unused. A report from before the draining began has no effect, because the node may
-/// have used the ports since.
+/// Takes back draining ports after the node has reported that no connection uses them. `seen` is
+/// the ledger revision that the node had applied at that time. A report from before the draining
+/// began has no effect, because the node may have used the ports since.
 pub(super) fn take_back(
     context: &Context,
     egress: &mut Egress,
@@ -103,9 +104,9 @@ pub(super) fn take_back(
     split_off(egress, PortBlock { ports, node, state })
 }
 
-/// Records the port blocks that a node reports after a recovery, and takes those ports from any
-/// stored block. That is safe, because the node was granted these ports only after their previous
-/// users had given them up.
+/// Records the port blocks that a node reports after the ledger was recovered. If the ledger lists
+/// some of these ports for another node, that node loses them. This is safe, because the reporting
+/// node was granted the ports only after their previous users had given them up.
 pub(super) fn adopt(
     context: &Context,
     egress: &mut Egress,
@@ -118,8 +119,9 @@ pub(super) fn adopt(
         for &ports in reported {
             insert(egress, granted(node, ports));
         }
-        // Cutting out the reported ports can leave fewer than 32 ports of another node's stored
-        // block. Nodes never hold so few, so that rest is out of date.
+        // Removing the reported ports from another node's block can leave a remainder of fewer than
+        // 32 ports. No node ever holds such a small block, so the remainder must be out of date.
+        // Drop it.
         egress.blocks.retain(|block| block.ports.is_valid_block());
     }
     Ok(())
@@ -159,7 +161,8 @@ fn forget_cooled(egress: &mut Egress, now_ms: u64) {
     egress.blocks.retain(is_kept);
 }
 
-/// Inserts the block, and refuses if that would leave another block too small.
+/// Inserts the block, and removes its ports from the blocks that overlap it. Refuses if a remaining
+/// part of such a block would be below the minimum size.
 fn split_off(egress: &mut Egress, block: PortBlock) -> Result<(), Refusal> {
     let cut = egress
         .blocks

@@ -41,14 +41,14 @@ stored! {
         /// The node keeps its open connections in the block, but gives new ones other ports. Needs
         /// cluster version 12.
         Draining {
-            /// The revision at which the draining began. A node's report that the block is empty
-            /// counts only if the node has seen this revision.
+            /// The ledger revision at which the draining began. A node's report that the block has
+            /// no connections is accepted only if the node had already applied this revision.
             since: Revision = 1,
             /// The ledger time at which the draining began.
             since_ms: u64 = 2,
         } = 4 hashed 4,
-        /// Like `Revoked`, but the block has no connection left, so it needs only a short cooling
-        /// period. Needs cluster version 12.
+        /// Like `Revoked`, but no connection uses the block any more. So it stays only briefly in
+        /// the state `Cooling` afterwards. Needs cluster version 12.
         Drained = 5 hashed 5,
     }
 }
@@ -59,7 +59,7 @@ stored! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BlocksChange {
         pub claim: ClaimId = 1,
-        /// The claim's name. It and the next two fields let history queries find the event.
+        /// The claim's name. History queries find the event by `name`, `vswitch` and `addresses`.
         pub name: ClaimName = 2,
         pub vswitch: VSwitchId = 3,
         pub addresses: Vec<IpAddr> = 4,
@@ -143,7 +143,8 @@ impl PortBlock {
         merged
     }
 
-    /// Returns true if the node may still send from these ports.
+    /// Returns true if the node might still be sending from these ports. That includes a revoked
+    /// block, until the node confirms that it has stopped.
     pub fn is_held(&self) -> bool {
         !matches!(self.state, BlockState::Cooling(_))
     }
@@ -157,7 +158,8 @@ impl PortBlock {
         matches!(self.state, BlockState::Draining { .. })
     }
 
-    /// Returns true if the node has lost the block, and has not confirmed that yet.
+    /// Returns true if the block was taken away from the node, and the node has not yet confirmed
+    /// that it has stopped using the ports.
     pub fn awaits_confirmation(&self) -> bool {
         matches!(self.state, BlockState::Revoked | BlockState::Drained)
     }

@@ -3,7 +3,7 @@
 
 use ipnet::IpNet;
 
-/// The private ranges, and the others that clusters use for pods.
+/// The private address ranges, and other reserved ranges that clusters commonly use for pods.
 const PRIVATE: [&str; 7] = [
     "10.0.0.0/8",
     "100.64.0.0/10",
@@ -13,8 +13,9 @@ const PRIVATE: [&str; 7] = [
     "240.0.0.0/4",
     "fc00::/7",
 ];
-/// Each step of widening takes one bit off an IPv4 prefix, and five off an IPv6 prefix. Private
-/// ranges may grow to /8. Public ones stop at /16 and /48, so they never cover a private range.
+/// Limits how far [`widen`] may enlarge ranges when it merges them. Each step shortens an IPv4
+/// prefix by one bit, and an IPv6 prefix by five bits. So private ranges may grow to /8. Public
+/// ranges stop at /16 (IPv4) and /48 (IPv6), so that they never cover a private range.
 const PRIVATE_STEPS: u8 = 24;
 const PUBLIC_STEPS: u8 = 16;
 /// While ranges are being collected, the list is shortened to `COLLECTED_BYTES` whenever it has
@@ -36,9 +37,9 @@ impl Ranges {
 
     /// Returns the ranges as a list whose JSON takes at most `bytes`, which must be 600 or more.
     ///
-    /// The ranges stay exact if they fit. Otherwise the closest neighbours are replaced by a range
-    /// that covers them. Every private range stays covered. Public ranges get the remaining room,
-    /// and the smallest are dropped if widening is not enough.
+    /// The ranges stay exact if they fit. Otherwise, ranges that are close together are replaced by
+    /// one larger range that covers them. Every private range stays covered. Public ranges get the
+    /// remaining bytes. If they still do not fit after merging, the smallest are left out.
     pub fn fit(&self, bytes: usize) -> Vec<IpNet> {
         let blocks = Vec::from_iter(PRIVATE.iter().flat_map(|block| block.parse::<IpNet>()));
         let is_private = |range: &IpNet| {
@@ -48,7 +49,8 @@ impl Ranges {
         let (private, public): (Vec<_>, Vec<_>) = self.0.iter().copied().partition(is_private);
         let private = IpNet::aggregate(&private);
         let public = IpNet::aggregate(&public);
-        // Some room is kept for public ranges, because the node's own network may be one.
+        // Reserve some bytes for public ranges, because the node's own network may use public
+        // addresses.
         let kept = size(&public).min(bytes / 8);
         let mut all = widen(private, bytes - kept, PRIVATE_STEPS);
         let room = bytes.saturating_sub(size(&all));
@@ -60,8 +62,9 @@ impl Ranges {
     }
 }
 
-/// Merges ever more distant neighbours in a sorted list, until it fits or `steps` is reached. A
-/// range without neighbours stays exact.
+/// Shortens a sorted list by merging nearby ranges into a larger range that covers them. Each step
+/// merges ranges that are further apart. Stops when the list's JSON fits into `bytes`, or after
+/// `steps` steps. A range with no other range nearby is not changed.
 fn widen(mut ranges: Vec<IpNet>, bytes: usize, steps: u8) -> Vec<IpNet> {
     for step in 1..=steps {
         if count_fitting(&ranges, bytes) == ranges.len() {
