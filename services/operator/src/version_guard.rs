@@ -26,10 +26,12 @@ const CLUSTER_VERSION: &str = "clusterVersion";
 /// accepts a rollback to a release that cannot read the data, so that an older backup can be
 /// restored. The operator removes it when the cluster or its version changes.
 const ALLOW_ROLLBACK: &str = "berth.io/allow-rollback";
-/// How often the servers are asked while their version can still rise. The interval is short,
-/// because the policy accepts a rollback until the new version is published.
+/// How often the servers are polled while the cluster version is below the highest that they
+/// support. The interval is short, because the admission policy only refuses an unsafe rollback
+/// once the new version is in the ConfigMap.
 const INTERVAL_BEFORE_RISE: Duration = Duration::from_millis(200);
-/// How often the servers are asked otherwise. Only an upgrade or a restore changes their answer.
+/// How often the servers are polled when the cluster version is not about to rise. Only an upgrade
+/// or a restore changes their answer then.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The cluster version that a server has reported, and the cluster to which it applies.
@@ -111,8 +113,9 @@ async fn store(
         }
         return Ok(());
     }
-    // The servers' StatefulSet owns the ConfigMap. So an uninstall deletes it, and the policy then
-    // refuses nothing. The operator may list StatefulSets, but not get them.
+    // Make the servers' StatefulSet the owner of the ConfigMap. An uninstall then deletes the
+    // ConfigMap, so that the admission policy no longer refuses any release. We use a list request,
+    // because the operator's role does not allow `get` on StatefulSets.
     let sets = Api::<StatefulSet>::namespaced(kubernetes.clone(), namespace);
     let by_name = ListParams::default().fields("metadata.name=berth");
     let found = with_timeout(sets.list_metadata(&by_name)).await?;

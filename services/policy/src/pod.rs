@@ -13,8 +13,10 @@ pub type Label = Arc<(String, String)>;
 
 /// The labels of a pod, sorted by key.
 ///
-/// A map would need about a kilobyte for each pod that has a label of its own, as every pod of a
-/// StatefulSet does. This list needs one pointer for each label that other pods have too.
+/// This is a list of shared labels instead of a map, to save memory. Pods could share a whole map
+/// only if all their labels were equal, but every pod of a StatefulSet has a unique label. Each
+/// such pod would need its own map of about a kilobyte. In this list, a label that other pods have
+/// too costs only one pointer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct PodLabels(Box<[Label]>);
 
@@ -74,7 +76,7 @@ impl PodLabels {
     }
 }
 
-/// Collects labels that have distinct keys.
+/// Builds the sorted list from labels in any order. The caller must not pass a key twice.
 impl<L: Into<Label>> FromIterator<L> for PodLabels {
     fn from_iter<I: IntoIterator<Item = L>>(labels: I) -> Self {
         let mut labels: Box<[Label]> = labels.into_iter().map(Into::into).collect();

@@ -105,7 +105,8 @@ pub enum Error {
     /// The replica stopped on its own, because of a fatal error or its removal from the cluster.
     #[error("the server stopped: {0}")]
     Stopped(String),
-    /// A newer cluster has replaced the one in this data directory. The text describes it.
+    /// The data directory belongs to a cluster that a newer cluster has replaced. The string
+    /// describes the newer cluster.
     #[error("{0} has replaced these data")]
     Superseded(String),
 }

@@ -1,12 +1,14 @@
-//! Lets the operator finish its work when somebody deletes the manifest, which runs no hooks.
+//! Lets the operator clean up when a user removes Berth by deleting its manifest. Unlike
+//! `helm uninstall`, that runs no hooks.
 //!
-//! That deletion takes the operator's account and roles away within milliseconds, and then waits
-//! for finalizers that only the operator removes. So the operator creates a spare account in
-//! advance, which is in no manifest, and keeps a token of it in memory. When the operator stops and
-//! its Deployment is deleted, it uses that token to remove the finalizers, to restore the servers'
-//! Services, and to delete the spare account.
+//! That deletion removes the operator's ServiceAccount and roles within milliseconds, and then
+//! waits for finalizers that only the operator removes. So the operator creates a spare
+//! ServiceAccount in advance, which is in no manifest, and keeps a token for it in memory. When the
+//! operator stops and its Deployment is deleted, it uses that token to remove the finalizers, to
+//! restore the servers' Services, and to delete the spare account.
 //!
-//! The operator also keeps the record of the installation, for `kubectl berth uninstall`.
+//! The operator also describes the installation in a ConfigMap, called the record, which
+//! `kubectl berth uninstall` reads.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -30,14 +32,17 @@ use crate::resources::remove_all_finalizers;
 use crate::runner::{Runner, TaskError};
 use crate::{chain, cluster};
 
-/// How often the record is compared with the installation.
+/// How often the operator checks that the ConfigMap which describes the installation is up to date.
 const RECORD_EVERY: Duration = Duration::from_secs(60);
-/// The pause after a round that failed, or that ran before all of the chart's objects existed.
+/// The pause before the next attempt to write the spare ServiceAccount and the installation's
+/// ConfigMap, if the last attempt failed or some of the Helm chart's objects did not exist yet.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// How often the spare account is applied again and gets a new token, which lasts for an hour.
+/// How often the spare ServiceAccount is applied again and gets a new token. Each token is valid
+/// for an hour.
 const RENEW_EVERY: Duration = Duration::from_secs(600);
 
-/// Holds what the operator needs after its own rights are gone.
+/// Holds what the operator needs to clean up during an uninstall, after its own ServiceAccount and
+/// roles have been deleted.
 pub(crate) struct Departure<'a> {
     arguments: &'a Arguments,
     kubernetes: &'a Client,
@@ -60,7 +65,8 @@ impl<'a> Departure<'a> {
         &self.arguments.lease.lease_namespace
     }
 
-    /// Keeps the spare account, its token and the record current.
+    /// Runs forever. Renews the spare ServiceAccount and its token, and updates the ConfigMap that
+    /// describes the installation.
     pub async fn prepare(&self, runner: &Runner) -> Infallible {
         let mut account = runner.task("keep a spare account for its own removal");
         let mut record = runner.task("record the installation for an uninstall");
@@ -82,13 +88,15 @@ impl<'a> Departure<'a> {
             return Ok(());
         }
         let namespace = self.namespace();
-        // An admission policy may demand the labels that the operator's own objects have.
+        // Copy the labels of the operator's Deployment, because an admission policy may require
+        // them on every new object.
         let own = find::<Deployment>(self.kubernetes, Some(namespace), "berth-operator").await?;
         let labels = &installation::untracked(&own["metadata"])["labels"];
         let role =
             json!({"metadata": {"name": SPARE_ACCOUNT, "labels": labels}, "rules": spare_rules()});
         let role = apply::<ClusterRole>(self.kubernetes, role).await?;
-        // The role owns the other two objects, so that a single last request deletes all three.
+        // The ClusterRole owns the binding and the ServiceAccount, so that deleting the role
+        // deletes all three with a single request.
         let owner = role.owner_ref(&ApiResource::erase::<ClusterRole>(&()));
         let metadata = json!({"name": SPARE_ACCOUNT, "labels": labels, "ownerReferences": [owner]});
         let binding = json!({
@@ -114,8 +122,8 @@ impl<'a> Departure<'a> {
         Ok(())
     }
 
-    /// Writes the record if it has changed. Returns false if some of the chart's objects are
-    /// missing.
+    /// Writes the description of the installation to its ConfigMap, if the description has changed.
+    /// Returns false if some of the Helm chart's objects are missing.
     async fn write_record(&self) -> Result<bool, Failure> {
         let name = self.namespace();
         let namespace = find::<Namespace>(self.kubernetes, None, name).await?;
@@ -139,8 +147,9 @@ impl<'a> Departure<'a> {
         Ok(true)
     }
 
-    /// Does the operator's last work if Berth is being removed. It does nothing after a restart or
-    /// an upgrade, or if the API server does not answer within `limit`.
+    /// Cleans up at shutdown if Berth is being uninstalled, for example by removing finalizers.
+    /// Does nothing if the operator is only being restarted or upgraded, or if the API server does
+    /// not answer within `limit`.
     pub async fn finish_if_removed(&self, limit: Duration) {
         let Some((spare, _)) = self.spare.take() else {
             return;
@@ -169,7 +178,8 @@ impl<'a> Departure<'a> {
 
     async fn finish(&self, spare: &Client) -> Result<(), Failure> {
         remove_all_finalizers(spare).await?;
-        // The servers' data name these Services' addresses, so a later install needs the same.
+        // Re-create the servers' Services if they were deleted. Their IP addresses are stored in
+        // the servers' data, so a later install needs the same addresses.
         let record = self.record.take();
         for service in record["services"].as_array().into_iter().flatten() {
             let name = service["metadata"]["name"].as_str().unwrap_or_default();
@@ -225,8 +235,8 @@ async fn find<K: Resource<DynamicType = ()>>(
     Ok(json!(found.items.pop()))
 }
 
-/// Creates or updates an object with server-side apply. Unlike a plain creation, a role can limit
-/// this to the object's name.
+/// Creates or updates an object with server-side apply. We use it because RBAC can restrict a
+/// `patch` request to one object name, which it cannot do for a `create` request.
 async fn apply<K: Resource<DynamicType = ()>>(
     kubernetes: &Client,
     mut object: Value,

@@ -568,9 +568,9 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// Returns true if this allocation does not keep a new machine from taking over the name of a
-/// deleted Node. That is the case if its pod is deleted or has finished, or is a DaemonSet pod with
-/// a dynamic address.
+/// Returns true if this allocation's pod can be treated as gone from its deleted Node, so that a
+/// new machine may take over the Node's name. That is the case if the pod is deleted or has
+/// finished, or is a DaemonSet pod with a dynamic address.
 ///
 /// Waiting for a DaemonSet pod could take forever. A drain does not evict it, and Kubernetes keeps
 /// it if the Node is re-created within a minute.

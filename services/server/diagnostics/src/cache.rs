@@ -22,8 +22,8 @@ pub(crate) struct Cache<T> {
 struct Entry<T> {
     term: u64,
     begun: Instant,
-    /// True if the reader that started the computation accepted no older result. Any other reader's
-    /// computation may reuse older parts.
+    /// True if this value was computed for a caller that demanded a fresh result (`age_max` was
+    /// zero). Otherwise the computation may have reused parts of an older result.
     is_for_fresh_reader: bool,
     value: Arc<T>,
 }

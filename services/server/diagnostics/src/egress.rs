@@ -72,7 +72,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     found
 }
 
-/// Returns true if both egress claims cover some host.
+/// Returns true if there is a destination host to which both egress claims apply.
 fn share_a_host(first: &EgressSpec, second: &EgressSpec) -> bool {
     let hosts = |spec: &EgressSpec| {
         let scope = Scope {
@@ -97,8 +97,9 @@ fn subject(name: &ClaimName) -> Subject {
     }
 }
 
-/// Reports an egress claim that lacks the IP family which was added to its vSwitch. Berth does not
-/// choose that address by itself, because outside hosts must allow it and it can never change.
+/// Reports an egress claim that has no address of the IP family which was added to its vSwitch.
+/// Berth does not add an address automatically, because outside hosts must put the address on their
+/// allow lists, and it cannot be changed later.
 fn missing_family(ledger: &Ledger, claim: &Claim, egress: &Egress) -> Option<Finding> {
     let vswitch = ledger.vswitch(claim.vswitch)?;
     let family = vswitch.added_family()?;

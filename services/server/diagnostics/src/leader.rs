@@ -49,7 +49,7 @@ pub struct LeaderFindings {
 struct PodScan {
     /// The state of the ledger and of Kubernetes when the scan began.
     stamp: Option<Stamp>,
-    /// When the first scan with this stamp began.
+    /// The start time of the first scan that saw the same `stamp` as this one.
     unchanged_since: Instant,
     begun: Instant,
     mismatches: Vec<Mismatch>,

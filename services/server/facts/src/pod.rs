@@ -94,8 +94,8 @@ pub struct PodNode {
 // === impl PodFact ===
 
 impl PodFact {
-    /// Converts a pod's report into a row. `labels` replaces the report's labels, and `parent` is
-    /// the owner of the pod's owner.
+    /// Converts the operator's report about a pod into the stored form. `labels` is used instead of
+    /// the labels in the report. `parent` is the owner of the pod's owner, such as a Job's CronJob.
     pub(crate) fn from_report(
         pod: v1::PodFact,
         labels: Arc<PodLabels>,

@@ -62,8 +62,8 @@ pub struct Auditor {
 pub(crate) struct Term {
     number: u64,
     audit: Audit,
-    /// Receives the ledger's changes. It is `None` while no rounds run, because a receiver keeps
-    /// all unread changes in memory.
+    /// Receives the ledger's changes. It is `None` while the audit is not running, because an idle
+    /// receiver would keep all unread changes in memory.
     applied: Option<broadcast::Receiver<Applied>>,
 }
 
@@ -75,8 +75,8 @@ impl Term {
                 Ok(Applied::Groups(groups)) => groups
                     .iter()
                     .for_each(|group| self.audit.report_ledger_change(group)),
-                // There is nothing to do, because the audit detects the gap in the revisions, and
-                // then compares all addresses again.
+                // Some changes were missed. That needs no handling here, because the audit detects
+                // the gap in the revisions, and then compares all addresses again.
                 Ok(Applied::Snapshot) | Err(TryRecvError::Lagged(_)) => {}
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }

@@ -65,7 +65,8 @@ pub struct EgressController {
 struct Reports {
     term: u64,
     began_ms: u64,
-    /// Estimates the ledger time, which stands still in the ledger between log entries.
+    /// Estimates the current ledger time. The time stored in the ledger is not enough, because it
+    /// only advances when a log entry is applied.
     clock: Option<LedgerClock>,
     /// Counts the reports that differed from the same node's previous report.
     changes: u64,
@@ -319,8 +320,9 @@ impl EgressController {
         Ok(())
     }
 
-    /// Returns an estimate of the current ledger time. It is never ahead of the real ledger time,
-    /// so a block that has cooled by this time can be granted.
+    /// Returns an estimate of the current ledger time. The estimate is never ahead of the real
+    /// ledger time. So if a released block of ports has finished its waiting period by this
+    /// estimate, it is safe to grant the block again.
     fn ledger_time_ms(&self, ledger: &Ledger) -> u64 {
         let now_ms = self.admission.reads.facts().now_ms();
         let mut reports = self.reports();

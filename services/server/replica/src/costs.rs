@@ -1,9 +1,10 @@
-//! Adds up the ledger rows and history blocks that callers' questions read. A test uses the totals
-//! to check that a question's cost does not grow with unrelated data.
+//! Counts the ledger rows and history blocks that are read to answer API requests. A test uses the
+//! totals to check that a request's cost does not grow with unrelated data.
 //!
-//! The ledger and the history count their reads for each thread. This module takes the difference
-//! of those counts before and after each piece of a question's work. The server's background work
-//! is left out, so the totals do not depend on timing. A release build counts nothing.
+//! The ledger and the history keep a read counter for each thread. This module samples those
+//! counters before and after each piece of a request's work, and adds up the differences. The
+//! server's background work is left out, so the totals do not depend on timing. A release build
+//! counts nothing.
 
 use berth_domain::ledger::rows_read;
 use berth_store::history::blocks_read;
@@ -13,17 +14,18 @@ static ROWS: AtomicU64 = AtomicU64::new(0);
 static BLOCKS: AtomicU64 = AtomicU64::new(0);
 
 tokio::task_local! {
-    /// Set while the current task is answering a question.
+    /// Set while the current task is handling an API request.
     static IN_QUESTION: ();
 }
 
-/// Returns how many rows and blocks all questions have read so far, as the text "ROWS BLOCKS".
+/// Returns how many ledger rows and history blocks all API requests have read so far, as two
+/// numbers separated by a space.
 pub fn totals() -> String {
     format!("{} {}", ROWS.load(SeqCst), BLOCKS.load(SeqCst))
 }
 
-/// Counts the reads of a call's handler. Work that the handler passes to another thread is counted
-/// too, if it goes through a [`Meter`].
+/// Wraps an API request's handler, so that its reads from the ledger and the history are counted.
+/// Work that the handler passes to another thread is counted too, if it goes through a [`Meter`].
 pub fn count<F: Future>(handler: F) -> impl Future<Output = F::Output> {
     #[cfg(debug_assertions)]
     let handler = {

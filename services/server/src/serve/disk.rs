@@ -16,7 +16,8 @@ use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-/// How often a running server checks whether the operator has recorded a successor of its cluster.
+/// How often a running server checks whether the operator has recorded that a newer cluster
+/// replaces this server's cluster.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The current description of this server's data directory. There is one per process, which clones
@@ -25,8 +26,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 pub struct LocalDisk {
     pub data_directory: PathBuf,
     pub volumes_directory: Option<PathBuf>,
-    /// The file with the operator's record of the newest cluster. It is mounted beside the hosts
-    /// file.
+    /// The file in which the operator records which Berth cluster is the newest. It is mounted in
+    /// the same directory as the hosts file.
     record_file: Option<PathBuf>,
     /// The description of this server's own directory. It omits the node's other volumes, which are
     /// listed anew for each query.
@@ -59,9 +60,9 @@ impl LocalDisk {
         }
     }
 
-    /// Sets the state of the data directory. A failure to read it is also noted in its summary
-    /// file, so that the operator does not give these data to a server again after their PVC is
-    /// deleted.
+    /// Sets the state of the data directory. If the data is unreadable, that is also written to the
+    /// directory's summary file. The operator then does not give this directory to a server again
+    /// after its PVC is deleted.
     pub fn set_state(&self, state: State, cause: String) {
         let mut summary =
             folder::read_summary(&self.data_directory).filter(|_| state != State::Empty);

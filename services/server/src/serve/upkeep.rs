@@ -48,8 +48,9 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
         if summary.revision == 0 || is_behind {
             continue;
         }
-        // Peers know a member by the name in the ledger, so only a member without peers takes the
-        // name of the server that runs on its data.
+        // Other raft members know this member by the name in the ledger, so that name must not
+        // change. Use the running server's name only if no name is recorded, or there are no other
+        // members.
         if summary.server.is_empty() || summary.voters.len() + summary.learners.len() == 1 {
             summary.server.clone_from(&disk.known.borrow().server);
         }

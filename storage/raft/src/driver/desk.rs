@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 pub(crate) struct PendingRequests<M: StateMachine> {
     last_id: u64,
     reads: BTreeMap<u64, Query<M>>,
-    /// The reads that the replica has confirmed, and that [`Self::emit`] answers.
+    /// The read requests that the replica has confirmed as safe to answer. They wait here until
+    /// [`Self::emit`] answers them.
     ready_reads: Vec<Query<M>>,
     changes: BTreeMap<u64, ChangeDone>,
     transfers: BTreeMap<u64, TransferDone>,
@@ -129,10 +130,11 @@ impl<M: StateMachine> PendingRequests<M> {
         None
     }
 
-    /// Passes the events to the sink, and then answers the confirmed reads.
+    /// Passes the events to the sink, and then answers the confirmed read requests.
     ///
-    /// The order matters, because `machine` already contains the entries that the events report. A
-    /// reader could otherwise act on an entry before the sink's consumers have heard of it.
+    /// The order matters, because `machine` has already applied the log entries that the events
+    /// describe. If reads were answered first, a reader could act on an entry before the sink's
+    /// consumers had received its event.
     pub(super) fn emit(&mut self, events: Vec<Event<M>>, sink: &mut Sink<M>, machine: &M) {
         if !events.is_empty() {
             sink(events);

@@ -1,5 +1,5 @@
-//! Counts the blocks that queries read, so that a test can tell what a query costs without
-//! measuring time.
+//! Counts the blocks of history records that queries read from storage, so that a test can tell
+//! what a query costs without measuring time.
 
 use std::cell::Cell;
 

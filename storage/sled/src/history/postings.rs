@@ -6,7 +6,8 @@ use super::index::Posting;
 /// examines only a few entries besides those that it returns.
 const BUCKETS: usize = 1 << 16;
 
-/// A hash table that maps a key's hash to the blocks that contain the key.
+/// A hash table that maps the hash of an index key to the blocks of history records that contain
+/// the key.
 ///
 /// Each bucket is a linked list inside one shared vector. Unlike `HashMap`, the table is never
 /// rehashed, which would pause the history's writer, and an entry takes only 12 bytes.
@@ -35,7 +36,8 @@ impl Default for Postings {
 impl Postings {
     pub(super) fn insert(&mut self, posting: Posting) {
         let newest = &mut self.newest[posting.hash() as usize % BUCKETS];
-        // Many records of one block share a key, and one entry is enough for all of them.
+        // Many records in one block have the same key, and one entry is enough for all of them. So
+        // skip the entry if it equals the newest one in its bucket.
         if self.entries.get(*newest as usize) != Some(&posting) {
             self.previous.push(*newest);
             *newest = self.entries.len() as u32;

@@ -26,7 +26,7 @@ pub(super) struct HistoryState {
     pub(super) blocks: BTreeMap<u64, Block>,
     /// The indexes of the full volumes (the older data files, which no longer grow).
     pub(super) indexes: Vec<Arc<Index>>,
-    /// The index entries of the newest volume, which has no index file yet.
+    /// The in-memory index of the newest volume (data file), which has no index file yet.
     pub(super) postings: Postings,
     /// The first revision of each block in the newest volume, indexed by block number.
     pub(super) block_first_revisions: Vec<u64>,

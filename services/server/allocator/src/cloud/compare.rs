@@ -27,7 +27,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Describes an address that is kept from pods because it is unknown after a recovery.
+/// The message for an address that the ledger does not know after a recovery. No pod gets such an
+/// address, because it may belong to a claim (a reserved static address) that was lost.
 const WITHHELD: &str = "withheld, because the recovery may have lost a claim";
 
 /// The result of an audit, which is the periodic listing of all of this cluster's ENIs in the

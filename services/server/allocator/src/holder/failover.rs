@@ -246,7 +246,7 @@ impl<'a> Judge<'a> {
                 "start berth-operator",
             ));
         }
-        // Check the other nodes last, because that reads all of them.
+        // Check the health of the other nodes last, because that is expensive: it reads every node.
         let witnesses = self.witnesses();
         let healthy = witnesses.confirming.first().map(|witness| witness.node);
         let node = holder.map(|holder| holder.node).or(healthy);

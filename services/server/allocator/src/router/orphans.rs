@@ -25,9 +25,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// One scan stops after this many allocations, which keeps the scans at about 2% of a core. If
-/// every node must be scanned, a round over 150,000 pods takes 15 s. That is fast enough, because
-/// most proofs that a pod is gone must hold for longer anyway.
+/// One scan for departed pods stops after this many allocations, which keeps the scans at about 2%
+/// of a core. If no node can be skipped, covering 150,000 pods takes 15 s. That is fast enough,
+/// because in most cases a pod must appear to be gone for longer than that before its address is
+/// released.
 const ROWS_PER_SCAN: usize = 10_000;
 /// The shortest time that a recovery waits for a report from a node that was deleted from
 /// Kubernetes. An agent without a session retries at least every six seconds. So if the agent is

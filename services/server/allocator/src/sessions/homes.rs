@@ -1,9 +1,9 @@
 //! Remembers the Kubernetes Node object and the IP addresses of each machine that has pods but no
 //! running agent.
 //!
-//! When another machine's kubelet takes over the Node, it overwrites the addresses there. The old
-//! values are needed to tell a re-imaged machine from a second machine with the same name. For a
-//! node with an agent, the ledger stores them.
+//! When another machine's kubelet takes over the Node, it overwrites the Node's addresses. We need
+//! the old addresses to tell a re-imaged machine from a second machine with the same name. For a
+//! node with an agent, the ledger stores these details instead.
 
 use super::Sessions;
 use berth_domain::id::{BootId, NodeId, NodeUid};
@@ -11,20 +11,21 @@ use berth_domain::row::Node;
 use berthd_facts::Facts;
 use std::net::IpAddr;
 
-/// A machine's place in Kubernetes and in the network.
+/// Identifies a machine by its boot ID, its Kubernetes Node object and its IP addresses.
 #[derive(Clone, Debug)]
 pub(crate) struct Home {
     boot: BootId,
-    /// The UID of the machine's Node object. If this leader never saw the machine there, it is the
-    /// first UID that the leader saw, so that a later deletion of the Node is still noticed.
+    /// The UID of the machine's Node object. If this leader never saw a Node with the machine's
+    /// boot ID, this is the first UID that the leader knew for the node. A later deletion of the
+    /// Node is then still noticed.
     pub uid: Option<NodeUid>,
     /// The machine's IP addresses. The list is empty if they are unknown.
     pub addresses: Vec<IpAddr>,
 }
 
 impl Sessions {
-    /// Records what the node's Node object says about the machine that runs pods in `boot`. If the
-    /// Node shows another boot by now, the earlier record is kept.
+    /// Records the UID and the IP addresses that the Kubernetes Node shows for the machine with the
+    /// boot ID `boot`. If the Node already shows another boot ID, the earlier record is kept.
     pub(crate) fn record_home(&self, node: &Node, boot: &BootId, facts: &Facts) {
         let name = node.name.to_lowercase();
         // Read the addresses before the boot ID. In the other order, a report that arrives in

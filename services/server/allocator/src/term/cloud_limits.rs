@@ -25,8 +25,9 @@ pub struct CloudLimits {
     pub closed: BTreeSet<EniNumber>,
     /// The ENIs that get no new pods, and that keep their slot even when they are empty.
     pub left_alone: BTreeSet<EniNumber>,
-    /// For each ENI with withheld addresses, the number of pods whose room they take. The key is
-    /// the ENI's cloud ID.
+    /// Maps an ENI's cloud ID to the number of pod slots on it that are taken by withheld
+    /// addresses. An address is withheld from pods if it may belong to a claim that was lost in a
+    /// recovery.
     pub withheld: BTreeMap<String, u32>,
     /// The security groups that a PodNetworking rule or claim requires but that cannot be used,
     /// each with the reason.

@@ -66,8 +66,9 @@ impl Drift {
             .is_some_and(|id| self.unknown.contains_key(id.as_str()))
     }
 
-    /// Returns how many pods fewer fit on the ENI with this cloud ID because of its unknown
-    /// addresses. An IPv4 address and an IPv6 address take the room of one pod together.
+    /// Returns the number of pod slots that unknown addresses take up on the ENI with this cloud
+    /// ID. One slot holds an IPv4 and an IPv6 address, so three unknown IPv4 addresses and two
+    /// unknown IPv6 addresses take up three slots.
     pub fn withheld_sets(&self, eni: &str) -> u32 {
         let unknown = self.unknown.get(eni).map_or(&[][..], Vec::as_slice);
         let ipv4 = unknown.iter().filter(|at| at.is_ipv4()).count();

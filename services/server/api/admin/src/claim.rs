@@ -216,8 +216,9 @@ fn addresses_of_running_pod(
     let row = find_adoptable_allocation(ledger, claim)?;
     let vswitch = ledger.vswitch(row.vswitch).cloned()?;
     let is_in = |range: &AddressRange| { row.addresses.iter() }.any(|at| range.contains(*at));
-    // A pod that started before its vSwitch gained a family has no address in that family's ranges.
-    // A single address of that family still counts, because the claim would not get it.
+    // A pod that started before its vSwitch became dual-stack has no address of the added IP
+    // family. So ignore the requested ranges of that family. But do not ignore a request for one
+    // specific address, because the claim would then be created without that address.
     let is_added = |range: &AddressRange| {
         range.first != range.last
             && vswitch.is_missing_added_family(&row.addresses)
@@ -457,8 +458,8 @@ async fn find(
     let missing = missing(&claim);
     let status = egress::status(service, &claim).await?;
     let backend = service.backend.clone();
-    // Explaining the failover may read every node. The operator asks for each of its claims, and
-    // never uses the explanation.
+    // Explaining whether the claim can fail over may read every node. Skip that for the operator,
+    // which makes this call for each of its claims and never uses the explanation.
     let explains_failover = caller.role != Role::Operator;
     let found = service.read_ledger(stale, move |ledger| {
         let mut shown = view::claim_named(ledger, &claim)?;

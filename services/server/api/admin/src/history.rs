@@ -290,8 +290,8 @@ pub(super) async fn state(
     if [v1::AddressState::Reserved, v1::AddressState::Releasing].contains(&state) {
         claim = holdings::claim_at(service, address, at.unwrap_or_else(now_wall_ms)).await?;
     }
-    // The ledger no longer has the name of a deleted claim. For an egress claim we need that name,
-    // because it shows that pods shared the address.
+    // The ledger no longer has the name of a deleted claim, so look it up in the history. The name
+    // tells us if it was an egress claim, whose address several pods shared.
     if is_claim_gone {
         let name = holdings::claim_at(service, address, at.unwrap_or_else(now_wall_ms)).await?;
         if v1::is_egress_claim(&name) {

@@ -191,8 +191,8 @@ impl Conditions {
         })
     }
 
-    /// Returns the index keys of the commands that can meet the conditions. Returns `None` if the
-    /// conditions do not select any commands by name.
+    /// Returns the history index keys of the commands whose names match a condition on the command
+    /// name. Returns `None` if there is no such condition, or only negated ones.
     pub(crate) fn tags(&self) -> Option<Vec<Vec<u8>>> {
         let mut conditions = self.0.iter();
         let condition =

@@ -1,4 +1,4 @@
-//! Ends every paged reply by its encoded size, so that a client can always read it.
+//! Limits the encoded size of every paged reply, so that it never exceeds what a client accepts.
 //!
 //! A handler fills a page up to the requested number of items, and knows nothing of sizes. If the
 //! encoded page is too large, the handler is called again with a smaller page size. That
@@ -70,11 +70,12 @@ fn count_that_fits(items: &[impl Message]) -> usize {
     too_many.map_or(items.len(), |count| count.max(1))
 }
 
-/// Returns the page size with which to read these items again, or `None` if they can be sent.
+/// Returns a smaller page size with which to call the handler again, or `None` if `items` can be
+/// sent as they are. A `requested` size of 0 stands for the call's default.
 ///
-/// A handler may exceed the `requested` size to finish an event, so the count that fits could fail
-/// again. The size is therefore at least halved, which allows only a few attempts. A `requested`
-/// size of 0 stands for the call's default.
+/// Asking for exactly the number of items that fit is not enough, because a handler may return more
+/// items than requested in order to finish an event. So the size is also at least halved each time,
+/// which keeps the number of attempts small.
 fn smaller_page_size(items: &[impl Message], requested: u32) -> Option<u32> {
     let count = count_that_fits(items);
     let largest = if requested == 0 {
@@ -86,8 +87,9 @@ fn smaller_page_size(items: &[impl Message], requested: u32) -> Option<u32> {
     (count < items.len() && size > 0).then_some(size)
 }
 
-/// Reads a page of the history. An event that alone exceeds a page is sent in parts, one on each
-/// page. The page token then leads to that event again, and says how many of its changes to skip.
+/// Reads a page of the history. An event that is too large for one page is split across several.
+/// The page token then points to the same event again, and says how many of its changes were
+/// already sent.
 async fn read_history(
     service: &AdminService,
     caller: &Caller,
@@ -108,7 +110,8 @@ async fn read_history(
     } else {
         first.revision - 1
     };
-    // If retention has deleted the split event meanwhile, skip nothing of the event that follows.
+    // The partly sent event may have expired from the history since the last page. This page then
+    // starts with a different event, whose changes must not be skipped.
     let resumed = resumed.filter(|(after, _)| *after == previous);
     let sent = resumed.map_or(0, |(_, count)| count as usize);
     first.changes.drain(..sent.min(first.changes.len()));

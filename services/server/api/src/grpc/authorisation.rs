@@ -161,7 +161,8 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Claims/ExtendClaim", OPERATORS, USUAL),
     row("/berth.v1.Claims/SetEgressClaim", OPERATORS, USUAL),
     row("/berth.v1.Claims/TransferClaim", ADMINS, USUAL),
-    // The handler lets the operator only add an address to a claim, and never replace one.
+    // If the caller is the Kubernetes operator, the handler only lets it add an address to a claim,
+    // and never replace one.
     row("/berth.v1.Claims/MoveClaim", OPERATORS, USUAL),
     row("/berth.v1.Identities/RevokeIdentity", ADMINS, USUAL),
     row("/berth.v1.Identities/RestoreIdentity", ADMINS, USUAL),

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 /// The maximum size of an ordinary request.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
-/// The maximum size of a GC. It fits `VALID_ATTACHMENTS_MAX` sandboxes, each with a container ID of
-/// 64 digits and the longest interface name.
+/// The maximum size of a CNI GC (garbage collection) request. It has room for
+/// `VALID_ATTACHMENTS_MAX` sandboxes, each with a 64-digit container ID and an interface name of
+/// maximum length.
 pub const COLLECT_BYTES_MAX: usize = 128 * 1024;
 /// The maximum size of a session renewal. A renewal lists all addresses that its node announces, so
 /// it may be larger than other requests. Refusing it would end the node's session.

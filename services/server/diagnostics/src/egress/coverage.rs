@@ -1,5 +1,6 @@
-//! Works out which hosts see which egress claim's address when a pod calls them. It starts from the
-//! configuration that the pod's node has reported as applied, and uses the same rule as that node.
+//! Works out which egress claim provides the source address when a pod connects to a given host.
+//! The input is the configuration that the pod's node has reported as applied, and the calculation
+//! uses the same rule as that node.
 
 use berth_domain::Ledger;
 use berth_domain::address::egress::{EVERYWHERE, Scope, subtract};
@@ -15,7 +16,8 @@ use std::net::IpAddr;
 pub(crate) struct NodeClaims {
     claims: Vec<EgressAssignment>,
     connected: Vec<IpNet>,
-    /// The addresses of all nodes. Calls to them are never translated.
+    /// The addresses of all nodes. Connections to these addresses never get an egress claim's
+    /// source address.
     nodes: Vec<IpNet>,
 }
 
@@ -38,7 +40,8 @@ pub(crate) struct Share<'a> {
 }
 
 impl NodeClaims {
-    /// Returns `None` if the report does not tell which rules are in the node's kernel.
+    /// Reads the applied egress claims from a node's report. Returns `None` if the report does not
+    /// tell which rules are in the node's kernel.
     pub fn from_report(ledger: &Ledger, report: &SyncEgressRequest) -> Option<Self> {
         let applied = report.applied.as_ref()?;
         // An agent reports revision 0 if it had to leave its earlier rules in place.
@@ -56,12 +59,14 @@ impl NodeClaims {
         })
     }
 
-    /// Returns the claims on the node of the pod that has this allocation. Returns `None` if a
-    /// claim may select the pod, but the leader does not know what the node has applied.
+    /// Returns the egress claims that are applied on the node of the allocation `row`. Returns
+    /// `None` if a claim may select the allocation's pod, but the leader does not know what the
+    /// node has applied.
     pub fn for_pod(ledger: &Ledger, egress: &EgressController, row: &Allocation) -> Option<Self> {
         let known = egress.read(|plan| match plan.node_networks.report(row.node) {
             Some(report) => Self::from_report(ledger, report),
-            // Without a report from its node, a pod may start only if no claim selects it.
+            // The node has not reported yet. In that case the verdict is `Start` only if no egress
+            // claim selects the pod, so an empty list of claims is correct.
             None => (plan.verdict(row.generation) == Verdict::Start).then(Self::default),
         });
         known.or_else(|| ledger.egress_claims().next().is_none().then(Self::default))
@@ -74,7 +79,8 @@ impl NodeClaims {
         pods.any(|pod| pod.container_id == container_id)
     }
 
-    /// Divides the hosts in `families` among the claims that select the pod with this container ID.
+    /// Works out which egress claim the pod with this container ID uses for which destination
+    /// hosts. `families` holds the address space to consider, such as `0.0.0.0/0` for IPv4.
     pub fn coverage(&self, container_id: &str, families: &[IpNet]) -> Coverage<'_> {
         let mut shares = Vec::new();
         let mut uncovered = families.to_vec();
@@ -87,8 +93,9 @@ impl NodeClaims {
             {
                 continue;
             }
-            // The node reports one list for all its claims, so the list may contain the network on
-            // which this claim is announced.
+            // Directly connected networks are exempt from a claim, except for the network that
+            // contains the claim's own address. The node reports one list of connected networks for
+            // all its claims, so remove that network from the list here.
             let addresses = addresses(&claim.addresses);
             let mut others = self.connected.clone();
             others.retain(|network| !addresses.iter().any(|own| network.contains(own)));
@@ -104,8 +111,9 @@ impl NodeClaims {
             let covered = scope.hosts();
             connected.extend(subtract(&allowed.hosts(), &covered));
             let mut hosts = intersect(&uncovered, &covered);
-            // Leave out a network that holds only nodes. The nodes within a larger network are not
-            // listed, because they would make every description very long.
+            // Drop a network that consists only of node addresses, because claims do not apply to
+            // nodes. Do not cut node addresses out of larger networks, because that would make
+            // every description very long.
             hosts.retain(|network| !subtract(&[*network], &self.nodes).is_empty());
             uncovered = subtract(&uncovered, &hosts);
             shares.extend((!hosts.is_empty()).then_some(Share { claim, hosts }));
@@ -144,8 +152,9 @@ pub(crate) fn intersect(first: &[IpNet], second: &[IpNet]) -> Vec<IpNet> {
     subtract(first, &subtract(first, second))
 }
 
-/// Describes a part of the hosts in `families`. The result is either a list such as "the hosts in
-/// 10.20.0.0/24", or its opposite, "outside hosts except 10.20.0.0/24", whichever is shorter.
+/// Describes `hosts`, which is a subset of the address space `families`. The text lists either the
+/// included hosts ("the hosts in 10.20.0.0/24") or the excluded ones ("outside hosts except
+/// 10.20.0.0/24"), whichever is shorter.
 pub(crate) fn describe(hosts: &[IpNet], families: &[IpNet]) -> String {
     let included = list(hosts);
     let excluded = list(&subtract(families, hosts));
@@ -158,7 +167,8 @@ pub(crate) fn describe(hosts: &[IpNet], families: &[IpNet]) -> String {
     }
 }
 
-/// Lists sorted networks. A long run of adjacent networks is written as one range of addresses.
+/// Formats a sorted list of networks as text. Three or more adjacent networks are written as one
+/// range of addresses.
 pub(crate) fn list(networks: &[IpNet]) -> String {
     let ranges = networks.iter().map(|network| AddressRange {
         first: network.network(),

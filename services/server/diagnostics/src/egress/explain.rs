@@ -10,8 +10,8 @@ use berth_proto::v1::EgressPod;
 use berthd_leader::Backend;
 use berthd_leader::egress::ClaimStatus;
 
-/// Returns true if the name that the user gave as a pod's name is also the name of an egress
-/// claim's IPClaim object in that namespace.
+/// Returns true if `asked`, which was parsed as a pod's name, is also the name of an egress claim's
+/// IPClaim object in the same namespace.
 pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
     asked.pod().is_some_and(|object| {
         let name = ClaimName {
@@ -77,8 +77,8 @@ pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<Str
     sentences
 }
 
-/// Describes the hosts for which the pod uses the claim, such as "outside hosts from 192.0.2.7".
-/// Returns `None` if there are no such hosts.
+/// Describes which hosts the pod calls through the egress claim, and with which source address,
+/// such as "outside hosts from 192.0.2.7". Returns `None` if there are no such hosts.
 fn describe_calls(on_node: &NodeClaims, claim: &Claim, pod: &EgressPod) -> Option<String> {
     let name = claim.name.to_string();
     let own_families = Vec::from_iter(addresses(&pod.addresses).into_iter().map(family_of));
@@ -91,7 +91,8 @@ fn describe_calls(on_node: &NodeClaims, claim: &Claim, pod: &EgressPod) -> Optio
     (!used.is_empty()).then(|| format!("{hosts} from {}", listed(&used)))
 }
 
-/// Describes the node's source ports. Adjacent blocks are shown as one range.
+/// Describes the source ports of an egress claim that are granted to the node. Adjacent blocks of
+/// ports are shown as one range.
 fn ports(egress: &Egress, node: NodeId) -> String {
     let own = PortBlock::merge_adjacent(egress.granted().filter(|block| block.node == node));
     let ranges = Vec::from_iter(own.iter().map(|block| block.ports));

@@ -97,7 +97,8 @@ impl OutsideView<'_> {
                 pod.node.name
             )];
         };
-        // Egress claims do not select the interfaces of a pod's further networks.
+        // Egress claims apply only to a pod's primary interface. For a secondary interface, use an
+        // empty container ID, which matches no claim.
         let is_selectable = pod.row.key.is_of_cluster_network();
         let container_id = if is_selectable {
             pod.row.key.container.as_str()
@@ -255,7 +256,8 @@ fn seen_as_claim(pod: PodAddress<'_>, share: &Share<'_>) -> String {
     }
 }
 
-/// Names some of the hosts that `address` can call, for the start of a sentence.
+/// Describes `hosts` as the capitalized subject of a sentence, such as "Hosts outside the cluster".
+/// `address` is the pod's address, and determines the IP family.
 fn subject(hosts: &[IpNet], address: IpAddr) -> String {
     let family = [family_of(address)];
     if hosts == family {

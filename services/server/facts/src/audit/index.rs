@@ -15,13 +15,14 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Every unsettled address is compared with the ledger at least once in this many audit rounds.
-/// There is one round per second. If the audit misses a ledger revision, all addresses become
-/// unsettled. So it still finds a released address that is in use, long before the address may be
-/// reused.
+/// The periodic sweep compares every address in `Index::unsettled` with the ledger at least once in
+/// this many audit rounds. There is one round per second.
+///
+/// If the audit misses a ledger revision, it adds all addresses to that set. So even then, it finds
+/// an address that was released but is still in use, long before the address may be reused.
 const SWEEP_ROUNDS: usize = 10;
-/// Each audit round checks a slice of the unsettled addresses, in rotation. This is the minimum
-/// size of that slice. If there are fewer such addresses, all are checked in every round.
+/// Each audit round compares the next slice of the addresses in `Index::unsettled` with the ledger.
+/// This is the minimum size of that slice. If the set is smaller, every round compares all of it.
 const SWEEP_MIN: usize = 2_000;
 /// The most reported addresses that are stored per node. An incomplete report adds to the previous
 /// one, so the list could otherwise grow without limit. The limit is higher than what an agent can
@@ -35,8 +36,8 @@ pub(super) struct Index {
     scans: Scans,
     pods: BTreeSet<ByKey>,
     due: BTreeSet<IpAddr>,
-    /// The addresses that are compared periodically, because their result may change even though
-    /// no change schedules a comparison.
+    /// The addresses that must be compared with the ledger periodically, because the result can
+    /// change without any event that would trigger a new comparison.
     unsettled: BTreeSet<IpAddr>,
     swept_to: Option<IpAddr>,
 }
@@ -293,8 +294,8 @@ impl Index {
         }
     }
 
-    /// Records whether the periodic sweep may skip `address`. It always skips an address that has
-    /// no reports.
+    /// Records whether the periodic comparison with the ledger may skip `address`. An address that
+    /// neither a node nor Kubernetes reports as in use is always skipped.
     pub(crate) fn set_settled(&mut self, address: IpAddr, is_settled: bool) {
         if is_settled || !self.uses.contains_key(&address) {
             self.unsettled.remove(&address);

@@ -35,8 +35,9 @@ pub(super) struct AddressComparison {
     /// True if a mismatch is too recent to decide on, so the address must be compared again in the
     /// next round.
     pub is_undecided: bool,
-    /// True if the result can only change when the address's reports, allocation or vSwitch change,
-    /// or when its node is renamed.
+    /// True if the address needs no periodic comparison. That is the case if the result can only
+    /// change when the address's reports, allocation or vSwitch change, or when its node is
+    /// renamed.
     pub is_settled: bool,
 }
 
@@ -103,9 +104,9 @@ pub(super) fn compare_address(
         uses[at].credibility = case.credibility_of(&uses[at], uses);
     }
     if uses.iter().all(|usage| usage.differs_since_ms.is_none()) {
-        // The address is settled only if every report comes from the allocation's node. A report
-        // from another node may agree only temporarily, for example while a virtual machine
-        // migrates.
+        // Periodic comparisons may skip the address only if every report of its use comes from the
+        // allocation's node. A report from another node may agree with the ledger only temporarily,
+        // for example while a virtual machine migrates.
         let is_on_holders_node =
             |usage: &Use| holder.is_some_and(|row| case.is_node(row.node, usage.source.node()));
         return AddressComparison {

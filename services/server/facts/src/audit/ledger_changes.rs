@@ -10,8 +10,8 @@ use std::net::IpAddr;
 /// The ledger's changes that no audit round has handled yet.
 #[derive(Debug, Default)]
 pub(super) struct LedgerChanges {
-    /// The latest revision that was recorded, or that was missed and caused all addresses to be
-    /// compared again.
+    /// The latest ledger revision that is accounted for. Either its changes were recorded, or they
+    /// were missed and all addresses are compared again.
     last_revision: Revision,
     pending: Vec<(Revision, Affected)>,
 }
@@ -47,7 +47,7 @@ impl LedgerChanges {
                     ..
                 } if before.name != after.name => add(Affected::AllAddresses),
                 // The audit detects changes to vSwitches by itself. The remaining kinds of rows
-                // only matter for unsettled addresses, which are compared periodically anyway.
+                // only affect addresses that the audit compares periodically anyway.
                 _ => {}
             }
         }

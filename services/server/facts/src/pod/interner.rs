@@ -10,8 +10,8 @@ use std::sync::Arc;
 /// A table must reach this size before unused values are removed from it.
 const PRUNE_THRESHOLD_MIN: usize = 256;
 
-/// The shared values of one Kubernetes cluster. They outlive each list of objects, so a new list
-/// shares them with the list that it replaces.
+/// The interning tables for the pods and workloads of one Kubernetes cluster. The tables are kept
+/// when a new full list of objects arrives, so the new list shares values with the old one.
 #[derive(Default)]
 pub(crate) struct Interners {
     pub nodes: Interner<PodNode>,

@@ -6,7 +6,8 @@ use berth_domain::id::{Namespace, PodName};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Tracks which pods of one list the audit has not read yet.
+/// Tracks which pods in one Kubernetes cluster's list of objects the address audit has not read
+/// yet.
 #[derive(Default)]
 pub(super) struct Addresses {
     /// The pods that have changed since the audit last read the list. The value is `None` if the

@@ -31,8 +31,9 @@ impl Facts {
             };
             let is_fresh = now_ms <= list.last_report_ms + FRESH_MS.min(known.stale_after_ms);
             let names = std::mem::replace(&mut list.changed_nodes, is_fresh.then(HashSet::new));
-            // `names` is `None` if the list is new, or was stale at the last call. So the two sides
-            // differ if the list has just arrived, become stale or become fresh again.
+            // `names` is `None` if the list is new, or was stale at the last call. So this
+            // comparison is false if the list has just arrived, become stale or become fresh again.
+            // In each of these cases, any node may have changed.
             is_complete &= names.is_some() == is_fresh;
             changed.extend(names.into_iter().flatten());
         }

@@ -37,8 +37,8 @@ pub(super) struct List {
     pub(super) version: u64,
     pub(super) last_report_ms: u64,
     pub(super) pods: Pods,
-    /// While this list is being received, the pods of the list that it will replace. The rows of
-    /// unchanged pods are reused, so that a new list does not double the memory use.
+    /// The pods of the previous list, kept only while this list is being received. The rows of
+    /// unchanged pods are reused from here, so that a new list does not double the memory use.
     pub(super) previous_pods: Pods,
     /// The nodes whose Node or pods have changed since [`super::Facts::take_changed_nodes`] was
     /// last called. `None` means that any node may have changed.

@@ -84,8 +84,8 @@ impl Facts {
         addresses.filter_map(|text| text.parse().ok()).collect()
     }
 
-    /// Returns the addresses in all Node objects for which `is_wanted` is true, each with its
-    /// node's name.
+    /// Searches all Node objects for addresses that pass `is_wanted`. Returns each such address
+    /// with its node's name.
     pub fn find_node_addresses(
         &self,
         is_wanted: impl Fn(IpAddr) -> bool,

@@ -1,5 +1,5 @@
-//! Gives a claim an address of the IP family that was added to its vSwitch, just before the claim's
-//! next pod starts.
+//! Handles a single-stack claim whose vSwitch has become dual-stack. Gives the claim an address of
+//! the added IP family, just before the claim's next pod starts.
 
 use super::AdmissionGate;
 use super::missing_claim::entries_of_slot;
@@ -17,9 +17,9 @@ use std::collections::BTreeSet;
 const REASON: &str = "the claim's vSwitch has gained an IP family";
 
 impl AdmissionGate {
-    /// Completes the claim that `wanted` names. `wanted` lists the claim's address, and the new one
-    /// if the pod requests it. Returns false if the claim does not exist, and true if the caller
-    /// should retry the ADD.
+    /// Adds an address of the missing IP family to the claim that `wanted` names. `wanted` lists
+    /// the claim's existing address, and also the new address if the pod requests a specific one.
+    /// Returns false if the claim does not exist, and true if the caller should retry the ADD.
     pub(super) async fn complete_claim(
         &self,
         wanted: &CreateClaim,
@@ -43,7 +43,8 @@ impl AdmissionGate {
         let mut proposal = request::proposal(&add.principal, add.trace_id, None, command);
         proposal.reason = Reason::new(REASON).unwrap_or(proposal.reason);
         match self.propose_cleared(proposal, timeout_ms).await?.result {
-            // Return `Taken`, so that the caller builds a message that names no other tenant.
+            // The requested address is in use. Return `Taken` instead of `AddressInUse`, so that
+            // the error message does not reveal another tenant's name.
             Err(Refusal::AddressInUse { address, .. }) if wanted.addresses.contains(&address) => {
                 Err(Refusal::Taken { address }.into())
             }
@@ -54,9 +55,9 @@ impl AdmissionGate {
     }
 }
 
-/// Returns the command that completes the claim, or `None` if the claim is complete or in use by
-/// now. The new address comes from the claim template's list, or else from `limits`, which are the
-/// ranges of the pod's networks.
+/// Returns the command that gives the claim an address of its missing IP family. Returns `None` if
+/// the claim has meanwhile got that address, or a pod. The new address comes from the claim
+/// template's address list, or else from `limits`, which are the ranges of the pod's networks.
 fn completion(
     ledger: &Ledger,
     claim: &Claim,
@@ -80,7 +81,8 @@ fn completion(
             if template.ranges.iter().any(is_added) =>
         {
             limits.clone_from(&template.ranges);
-            // Pods restart in any order, but each slot should get the list's entry with its number.
+            // Pods restart in any order. Still, the template's claim number N should get address
+            // number N in the template's list, so try that address first.
             preferred = Some(entries_of_slot(template, *number));
         }
         _ => limits.retain(|range| vswitch.contains(range.first)),

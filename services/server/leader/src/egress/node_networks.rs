@@ -1,5 +1,5 @@
-//! Collects the addresses and the directly connected networks that the nodes report. Egress claims
-//! do not translate calls to them. This module does no I/O.
+//! Collects the addresses and the directly connected networks that the nodes report. Connections to
+//! these destinations do not get an egress claim's source address. This module does no I/O.
 
 use super::plan::Input;
 use berth_domain::id::NodeId;
@@ -8,14 +8,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// The maximum number of further addresses of all nodes together. It limits the size of the
-/// messages between the leader and the nodes.
+/// The maximum total number of extra node addresses, which are those that nodes have besides the
+/// addresses of their uplinks. It limits the size of the messages between the leader and the nodes.
 const ADDRESSES_MAX: usize = 8_192;
 
-/// Maps the names of nodes to their further addresses.
+/// Maps each node's name to the addresses that the node has besides those of its uplink.
 type Lists<'a> = BTreeMap<&'a str, &'a [String]>;
 
-/// The further addresses and the connected networks of all nodes.
+/// The directly connected networks of all nodes, and the addresses that the nodes have besides
+/// those of their uplinks, such as floating addresses.
 #[derive(Debug, Default)]
 pub struct NodeNetworks {
     addresses: Vec<NodeAddresses>,
@@ -30,7 +31,7 @@ impl NodeNetworks {
         for node in input.ledger.nodes() {
             let report = input.reports.get(&node.id);
             reports.extend(report.map(|report| (node.id, Arc::clone(&report.request))));
-            // A dead node's addresses may have moved to a host outside the cluster.
+            // Skip a dead node, because its addresses may have moved to a host outside the cluster.
             if input.ledger.open_session(node.id).is_none() && (input.is_out_of_service)(node) {
                 continue;
             }
@@ -49,7 +50,8 @@ impl NodeNetworks {
         }
     }
 
-    /// Returns the further addresses of all nodes, in the form that is sent to the nodes.
+    /// Returns the addresses that each node has besides those of its uplink, as protobuf messages
+    /// for the agents.
     pub(super) fn addresses(&self) -> Vec<NodeAddresses> {
         self.addresses.clone()
     }
@@ -61,8 +63,9 @@ impl NodeNetworks {
     }
 }
 
-/// Returns the addresses of the nodes that have not reported to this leader. Each node's addresses
-/// come from the newest configuration that lists the node, among those that other nodes apply.
+/// Returns the last known addresses of the `silent` nodes, which have not reported to this leader.
+/// `applied` holds the configurations that the other nodes have applied. For each silent node, we
+/// use the newest configuration that lists it.
 fn last_known<'a>(mut silent: BTreeSet<&str>, mut applied: Vec<&'a NodeEgress>) -> Lists<'a> {
     applied.sort_by_key(|config| Reverse(config.revision));
     let mut lists = Lists::new();
@@ -77,8 +80,9 @@ fn last_known<'a>(mut silent: BTreeSet<&str>, mut applied: Vec<&'a NodeEgress>) 
     lists
 }
 
-/// Lists each address once, and at most `ADDRESSES_MAX` of them. The nodes take turns, so a node
-/// with very many addresses cannot displace those of the others.
+/// Merges the nodes' address lists, dropping duplicates and keeping at most `ADDRESSES_MAX`
+/// addresses. They are picked round-robin, one per node, so a node with very many addresses cannot
+/// displace those of the other nodes.
 fn merge(lists: &Lists) -> Vec<NodeAddresses> {
     let mut turns = Vec::new();
     for (node, addresses) in lists {

@@ -1,7 +1,8 @@
 //! Reduces a node's egress configuration to what an agent of release 0.8.0 understands.
 //!
 //! Such an agent drops unknown fields from the configuration that it reports as applied. If the
-//! leader sent any, the two would always differ, and the agent would ask again without a pause.
+//! leader sent such fields, the reported configuration would never equal the desired one, and the
+//! agent would keep requesting it in a busy loop.
 
 use berth_proto::v1::{EgressAnnouncer, EgressAssignment, NodeEgress};
 use std::collections::BTreeSet;
@@ -14,7 +15,8 @@ pub(super) fn reduce(config: NodeEgress) -> NodeEgress {
     }
 }
 
-/// Keeps only the fields of that release, and only the first block of each node.
+/// Keeps only the fields that release 0.8.0 knows, and only each node's first block of source
+/// ports.
 fn reduce_claim(mut claim: EgressAssignment) -> EgressAssignment {
     let mut holders = BTreeSet::new();
     claim

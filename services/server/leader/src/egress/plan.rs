@@ -63,17 +63,18 @@ pub struct Plan {
     /// the nodes keep their current configuration.
     is_recovering: bool,
     nodes: BTreeSet<NodeId>,
-    /// The nodes whose agent knows only one block of ports for each node, as in release 0.8.0.
+    /// The nodes with an old agent, such as release 0.8.0, that supports only one block of source
+    /// ports per node.
     single_block_nodes: BTreeSet<NodeId>,
 }
 
-/// The nodes' configuration for one egress claim, apart from their selected pods.
+/// The configuration that the nodes get for one egress claim, without the list of selected pods.
 #[derive(Debug)]
 pub(super) struct Assignment {
     pub name: ClaimName,
     /// The part that is the same on all nodes.
     pub shared: EgressAssignment,
-    /// Each node's blocks that must get no new connection.
+    /// For each node, the blocks of source ports that it must not use for new connections.
     pub closed_blocks: BTreeMap<NodeId, Vec<PortBlock>>,
 }
 
@@ -231,7 +232,8 @@ impl Plan {
             claims: own.chain(kept).collect(),
             node_addresses: Vec::new(),
         };
-        // The list can be long, and only nodes with selected pods need it.
+        // Send the list of all nodes' addresses only to a node that has pods selected by an egress
+        // claim. The list can be long, and other nodes do not need it.
         if config.claims.iter().any(|claim| !claim.pods.is_empty()) {
             config.node_addresses = self.node_networks.addresses();
         }

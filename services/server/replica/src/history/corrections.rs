@@ -35,7 +35,8 @@ pub struct Correction {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rule {
-    /// After these events, the leader saw its clock jump one or more times.
+    /// The leader saw its clock jump one or more times after these events, so their timestamps may
+    /// be off by this amount.
     Shift(Shift),
     /// These events have timestamps that are too early: earlier than those of preceding events.
     /// They really happened within this period.
@@ -45,8 +46,9 @@ pub(super) enum Rule {
     Before(Period),
 }
 
-/// The amount that must be added to a clock's times to get the true times. If the clock jumped
-/// several times later on, each later reading of the clock that may be right gives another amount.
+/// The offset to add to a clock's timestamps to get the true times. If the clock later jumped
+/// several times, we may not know which of its settings was right, and each gives a different
+/// offset. So this stores the likely offset, and the lowest and highest possible ones.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Shift {
     likely_ms: i64,
@@ -68,8 +70,9 @@ impl Corrections {
     /// assumed to be right.
     pub(super) fn from_steps(steps: &[ClockStep]) -> Self {
         let mut corrections = Vec::new();
-        // We go back in time. This is the shift of the clock that was in use after the current
-        // step.
+        // The loop goes through the clock's jumps from the newest to the oldest. At the start of
+        // each iteration, `shift` is the correction for the timestamps that follow the current
+        // jump.
         let mut shift = Shift::default();
         let mut next_since = None;
         for (index, step) in steps.iter().enumerate().rev() {
@@ -93,8 +96,9 @@ impl Corrections {
             if !is_likely_wrong {
                 shift.likely_ms = 0;
             }
-            // The clock before this jump may have been right. In particular, a forward jump may
-            // only mean that the machine was paused.
+            // The clock may have been right before this jump, so the range of possible corrections
+            // must include zero. In particular, a forward jump may only mean that the machine was
+            // paused.
             if !is_likely_wrong || is_forward(step) {
                 shift.lowest_ms = shift.lowest_ms.min(0);
                 shift.highest_ms = shift.highest_ms.max(0);
@@ -113,8 +117,9 @@ impl Corrections {
                     rule: Rule::Shift(shift),
                 });
             }
-            // Forward jumps in a row are pauses. Do not add them up, or the times of a machine that
-            // is often paused would become ever more uncertain.
+            // Treat consecutive forward jumps as pauses of the machine, and do not add them up.
+            // Otherwise the timestamps of a machine that is often paused would become ever more
+            // uncertain.
             if is_forward(step) && previous(&steps[..=index]).is_some_and(is_forward) {
                 shift = Shift::default();
             }
@@ -217,9 +222,9 @@ fn previous(steps: &[ClockStep]) -> Option<&ClockStep> {
     (last.since == Some(previous.revision) && previous.since.is_some()).then_some(previous)
 }
 
-/// Returns how long the clock had run before the last of `steps`. If the clock jumped into the
-/// future and back in between, it is still the same clock, so the time before those jumps counts
-/// too.
+/// Returns how long the clock had run before the last jump in `steps`. An earlier forward jump that
+/// the next jump undid does not restart this count: the time before and between those two jumps is
+/// included.
 fn lasted_ms(mut steps: &[ClockStep]) -> u64 {
     let mut lasted_ms = steps.last().map_or(0, |step| step.lasted_ms);
     while let Some(back) = previous(steps)

@@ -32,7 +32,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct Page {
     /// The results on this page. The caller must still apply the query's filters on node and
-    /// vSwitch names, because the names of deleted ones are no longer in the ledger.
+    /// vSwitch names, because the ledger no longer has the names of deleted nodes and vSwitches.
     pub holdings: Vec<Holding>,
     pub next: Option<Cursor>,
     /// The ledger revision at which the first page was read. All pages show that revision.

@@ -19,7 +19,8 @@ impl Reader {
         self.last_without(posting::TAGGED, &self.last_untagged)
     }
 
-    /// Returns the last revision that was stored without the index keys of the module `tags`.
+    /// Returns the last revision that was stored without the index keys that the `tags` module
+    /// computes. Releases up to 0.8.0 did not write those keys.
     pub(super) fn last_without_filter_tags(&self) -> Result<u64, Failure> {
         self.last_without(tags::MARKER, &self.last_without_filter_tags)
     }
@@ -63,7 +64,8 @@ impl Reader {
             Order::OldestFirst => revision,
             Order::NewestFirst => u64::MAX - revision,
         };
-        // If the address has more records than fit, the page must end at the last of them.
+        // If more records of the address follow, end the page at the last record that was read.
+        // Reservation changes beyond that record belong to a later page.
         let end = records.last().filter(|_| more).map(|last| last.revision);
         let mut revisions = revisions.unwrap_or_default();
         revisions.retain(|revision| {

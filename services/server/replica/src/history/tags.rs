@@ -14,9 +14,10 @@ use std::net::IpAddr;
 
 /// The index key that every event with tags has. Each tag starts with this byte too.
 pub(super) const MARKER: &[u8] = b"U";
-/// The most tags that one range of addresses is looked up by. Each tag needs a separate lookup.
+/// The maximum number of index keys (tags) used to search for one range of addresses. Each key
+/// needs a separate lookup.
 const RANGE_TAGS_MAX: u128 = 16;
-/// The most tags that a list of ranges is looked up by.
+/// The maximum number of index keys (tags) used to search for a whole list of address ranges.
 const LIST_TAGS_MAX: usize = 64;
 
 pub(super) fn is_tag(key: &[u8]) -> bool {
@@ -58,9 +59,9 @@ pub(super) fn of_group(group: &EventGroup) -> Vec<Vec<u8>> {
     tags
 }
 
-/// Returns the names by which an event's caller can be searched: its role, its name, and the user
-/// in berthctl's default reason. Without TLS every caller is "local", so only that reason names the
-/// person.
+/// Returns the names under which an event's caller can be found: the caller's role, its name, and
+/// the USER in berthctl's default reason, "berthctl by USER". The last is needed because without
+/// TLS every caller is named "local", so only the reason identifies the person.
 pub fn caller_names(group: &EventGroup) -> impl Iterator<Item = &str> {
     let user = group.reason.as_str().strip_prefix("berthctl by ");
     group.principal.as_str().splitn(2, '/').chain(user)
@@ -152,8 +153,8 @@ fn block(host_bits: u8, prefix: u128) -> Vec<u8> {
     .concat()
 }
 
-/// Returns the tag of a reservation that spans several CIDR blocks. Every query by range looks it
-/// up.
+/// Returns the index key for reserved ranges that span more than one of the indexed CIDR blocks.
+/// Every search by address range includes this key, so that such reservations are not overlooked.
 fn several_blocks() -> Vec<u8> {
     tag(b'a', &[])
 }

@@ -164,7 +164,8 @@ impl Reader {
                 if !more || page.groups.len() == limit || begun.elapsed() > PAGE_TIME {
                     return Ok((Page { more, ..page }, query.after));
                 }
-                // The filters have dropped events, so read a larger batch next.
+                // The page is not full yet, because the filters dropped some events. Read a larger
+                // batch next.
                 query.limit = (query.limit * 4).min(Query::LIMIT_MAX);
             }
         })

@@ -23,7 +23,8 @@ pub(super) struct VSwitchLog(BTreeMap<VSwitchId, Vec<Edit>>);
 #[derive(Debug)]
 struct Edit {
     revision: u64,
-    /// The row before the change without its reservations, or `None` if the change created it.
+    /// The vSwitch's row before the change, with its reservations left out. `None` if the change
+    /// created the vSwitch.
     settings_before: Option<Arc<VSwitch>>,
     removed: Vec<Reservation>,
     added: Vec<AddressRange>,
@@ -89,10 +90,10 @@ impl VSwitchLog {
         revisions
     }
 
-    /// Undoes the changes that these `revisions` made to `rows`.
+    /// Rolls `rows` back to an earlier state, by undoing the changes made in `revisions`.
     ///
-    /// To save work, the result omits the changed vSwitches, and their reservations, that do not
-    /// overlap `addresses`.
+    /// To save work, a changed vSwitch is left out of the result if it does not overlap
+    /// `addresses`. The reservations of changed vSwitches are filtered in the same way.
     pub(super) fn undo(
         &self,
         revisions: &RangeInclusive<u64>,

@@ -33,8 +33,9 @@ pub struct Adoptions {
     pub commands: Vec<Command>,
     /// The reason why each ENI cannot be adopted, keyed by the ENI's cloud ID.
     pub refused: BTreeMap<String, String>,
-    /// The ENIs that cannot be adopted, because their primary address is withheld. No pod uses
-    /// them, so they are detached to free their slots on the node.
+    /// The ENIs that cannot be added to the ledger, because their primary address is withheld: it
+    /// may belong to a claim that was lost in a recovery. No pod uses these ENIs, so they are
+    /// detached to make room for other ENIs on the node.
     pub to_detach: Vec<(CloudEniId, EniAttachment)>,
     /// True if another audit should run soon, because it may be able to adopt more.
     pub is_pending: bool,
@@ -159,7 +160,8 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
             && withheld.contains(&eni.primary.into())
             && !eni.addresses().any(has_pod)
         {
-            // The ledger cannot record an ENI without its primary address.
+            // The ledger cannot record an ENI without its primary address, and that address must
+            // stay unused. So detach the ENI instead of adopting it.
             found.to_detach.push((eni.id.clone(), on.clone()));
             found.is_pending = true;
             continue;
@@ -178,15 +180,16 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         };
         found.is_pending |= eni.addresses().any(is_in_a_job);
         let tried = adoption(ledger, &eni).and_then(|mut command| {
-            // If this cluster is a test restore, the original cluster may still be putting
-            // addresses on its detached ENIs.
+            // This cluster may have been restored from a backup only as a test. The original
+            // cluster would then still be running, and may be adding addresses to the same detached
+            // ENIs.
             let may_be_originals = is_kept && !ledger.has_taken_over();
             // Also skip addresses that a cloud job has chosen, because that job's outcome may stay
             // unknown for 15 minutes. A later audit adds them.
             let is_skipped =
                 |at: &IpAddr| may_be_originals || withheld.contains(at) || is_in_a_job(*at);
-            // The primary address is safe to adopt here. No claim can have the primary address of
-            // a shared ENI.
+            // Always keep the primary address, even if it would be skipped. That is safe, because
+            // no claim can have the primary address of an ENI that several pods share.
             command.addresses.retain(|at| {
                 *at == eni.primary || ledger.claim_with(*at).is_some() || !is_skipped(at)
             });
@@ -211,8 +214,9 @@ fn is_dedicated(ledger: &Ledger, eni: &CloudEni) -> bool {
         .is_some_and(|node| eni.kind == CloudKind::Member || node.addresses_per_eni == 1)
 }
 
-/// Returns true if the ENI's job tag is older than a recovery that may have lost claims. See
-/// [`accounted_enis`] for how an ENI stops counting as such.
+/// Returns true if the ENI may hold addresses of claims that a recovery lost. That is the case if
+/// the ENI's job tag, which identifies the cloud job that created the ENI, is from before that
+/// recovery. [`accounted_enis`] replaces the tag once all the ENI's addresses are known.
 fn may_hold_lost_claims(ledger: &Ledger, eni: &CloudEni) -> bool {
     ledger
         .last_loss()
@@ -278,15 +282,16 @@ pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAd
     unknown
 }
 
-/// Returns the addresses on one ENI that may belong to claims which were lost in a recovery. These
-/// are the addresses that no claim has, no pod has reported, and the ledger does not record there.
+/// Returns the addresses on one ENI that may belong to claims which were lost in a recovery. An
+/// address is returned if no claim has it, no pod was reported to use it, and the ledger does not
+/// record it on this ENI.
 pub(super) fn unknown_on(ledger: &Ledger, row: Option<&Arc<Eni>>, eni: &CloudEni) -> Vec<IpAddr> {
     if !may_hold_lost_claims(ledger, eni) {
         return Vec::new();
     }
     let recorded = row.map_or_else(Vec::new, |row| ledger.addresses_on(row));
     let is_known = |at: IpAddr| {
-        // A node's report can put addresses on an ENI that has no row yet.
+        // A node may have reported the address on this ENI before the ledger has a row for the ENI.
         let state = ledger.address_state(at);
         let reported_on = state.as_ref().and_then(AddressState::on_eni);
         recorded.contains(&at)
@@ -297,11 +302,13 @@ pub(super) fn unknown_on(ledger: &Ledger, row: Option<&Arc<Eni>>, eni: &CloudEni
     eni.addresses().filter(|at| !is_known(*at)).collect()
 }
 
-/// Finds the ENIs that are older than a loss of claims, but have no unknown address left. Each
-/// comes with a new value for its job tag, which makes the ENI count as created after that loss.
+/// Finds the ENIs that were created before a recovery lost claims, but whose addresses are all
+/// known by now. Returns each ENI with a new value for its job tag, the cloud tag that shows when
+/// the ENI was created. With the new value, the ENI is treated as created after the loss.
 ///
-/// The result must be stored in the cloud. A later rebuild from the operator's copy starts without
-/// ENI rows, so it would otherwise withhold these ENIs' unused addresses again.
+/// The new tags must be stored in the cloud, because the ledger may later be rebuilt from the
+/// operator's copy, which has no ENI rows. Without the tags, Berth would then again keep these
+/// ENIs' unused addresses from pods.
 pub(super) fn accounted_enis(ledger: &Ledger, audit: &Audit) -> Vec<(EniNumber, JobId)> {
     let Some(loss) = ledger.last_loss().filter(|_| !ledger.is_recovering()) else {
         return Vec::new();

@@ -35,10 +35,11 @@ pub struct AuditOutcome {
     /// The ENIs that a delayed API call has attached to an instance by mistake. Each of them should
     /// stay detached until a pod uses its static address.
     pub astray: Vec<EniNumber>,
-    /// The ENIs that have static or withheld addresses, but that the cloud would delete together
-    /// with their instance.
+    /// The ENIs that the cloud would delete together with their instance, although they must be
+    /// kept. They have static addresses, or addresses that may belong to claims lost in a recovery.
     pub to_retain: Vec<EniNumber>,
-    /// The ENIs that turned out to have no address of a lost claim, each with its new job tag.
+    /// The ENIs that turned out to hold no address of a claim that was lost in a recovery. Each
+    /// comes with a new value for its job tag in the cloud, which marks the ENI as checked.
     pub accounted: Vec<(EniNumber, JobId)>,
     /// The addresses that pods are using, but that are missing from their ENIs in the cloud.
     pub needed: Vec<IpAddr>,

@@ -314,8 +314,9 @@ impl CloudState {
         }
     }
 
-    /// Stops counting the ENIs that the last audit found detached as unmanaged ENIs of a node, so
-    /// that pods can use their slots before the next round.
+    /// Updates each node's list of ENIs that Berth does not manage, by removing those that the last
+    /// cloud audit found detached. Their attachment slots can then be used for pods at once,
+    /// without waiting for the next periodic refresh.
     pub(super) fn uncount_detached(&mut self, out: &mut Vec<Effect>) {
         let listed = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
         let detached: BTreeSet<&str> = listed

@@ -254,7 +254,8 @@ impl CloudState {
             }
             out.push(Effect::propose(command, JobId(0)));
         }
-        // Queue a detach only if it can be sent now, as `remove_orphans` does.
+        // Queue the detach calls only if the budget for cloud API calls allows sending them now.
+        // `remove_orphans` follows the same rule.
         if self.budget.level().serves(Lane::Reclaim) {
             for (eni, on) in &adoptions.to_detach {
                 tracing::info!(%eni, "detaching an unused ENI whose address is withheld; see `berthctl check --cloud`");

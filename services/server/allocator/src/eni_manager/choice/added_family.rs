@@ -1,7 +1,8 @@
-//! Decides whether a claim first needs an address of the IP family that was added to its vSwitch.
+//! Handles a single-stack claim whose vSwitch has become dual-stack. Decides whether the claim must
+//! get an address of the added IP family before its next pod starts.
 //!
-//! A claim can gain that address only while no pod holds it. So a pod that takes the claim directly
-//! from its previous sandbox, as in a failover, gets only the address that the claim already has.
+//! A claim can gain that address only while no pod holds the claim. In a failover, for example, the
+//! claim passes directly from one sandbox to the next, so the pod gets only the existing address.
 
 use super::Decision;
 use crate::eni_manager::state::World;
@@ -18,8 +19,10 @@ const EDIT_WITHIN_MS: u64 = 25_000;
 /// The pause between two checks of whether the edit has been applied.
 const POLL_MS: u64 = 250;
 
-/// Returns the decision that completes a claim which has had no pod since the ledger time
-/// `held_since_ms`. Returns `None` if the pod should get the claim as it is.
+/// Decides what an ADD does if its claim lacks an address of the IP family that was added to the
+/// vSwitch: wait for an edit of the IPClaim, or have the address added first. Returns `None` if the
+/// pod should get the claim as it is. `held_since_ms` is the ledger time since which the claim has
+/// had no pod.
 pub(super) fn decide(
     add: &Add,
     claim: &Claim,
@@ -27,8 +30,9 @@ pub(super) fn decide(
     world: &World<'_>,
 ) -> Option<Decision> {
     missing_family(claim, world)?;
-    // An IPClaim that is not applied yet may name the new address. The claim must not get another
-    // one meanwhile, because it would keep that address.
+    // The user may have put the new address into the IPClaim object, in an edit that the operator
+    // has not applied yet. Do not choose an address meanwhile, because the claim would keep our
+    // choice instead of the user's.
     let name = &claim.name;
     let objects = world.facts.unsettled_in(&name.cluster, &name.namespace);
     let edited = objects

@@ -54,8 +54,8 @@ pub(in crate::eni_manager) struct EniDetail {
     /// The addresses that a delayed unassign call may still remove from this ENI. They must not be
     /// assigned to it again yet.
     pub left: Vec<IpAddr>,
-    /// The number of address sets on the ENI that the ledger does not record, and that are withheld
-    /// because they may belong to claims lost in a recovery.
+    /// The number of address sets (one pod's addresses each) on the ENI that the ledger does not
+    /// record. No pod gets them, because they may belong to claims lost in a recovery.
     pub withheld: u32,
     /// The number of address sets that are tied up in jobs whose outcome is unknown. Deleting the
     /// ENI would end those jobs.
@@ -215,8 +215,9 @@ impl EniDetail {
         }
     }
 
-    /// Returns the number of warm (pre-allocated) addresses that no pod can take, because their
-    /// partner in the other IP family is withheld. Call this only for a dual-stack vSwitch.
+    /// Returns the number of warm (pre-allocated) addresses that no pod can take. A dual-stack pod
+    /// needs an IPv4 and an IPv6 address, so warm addresses are left over if some of the other
+    /// family are withheld after a recovery. Call this only for a dual-stack vSwitch.
     pub fn unpaired(&self) -> u32 {
         if self.withheld == 0 {
             return 0;

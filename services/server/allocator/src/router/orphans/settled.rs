@@ -1,8 +1,9 @@
-//! Lets the search for departed pods skip the nodes on which there is nothing to find.
+//! Lets the scan for departed pods skip the nodes on which there is nothing to find.
 //!
 //! A node is "settled" if Kubernetes lists the node, and shows each of its pods as running in the
-//! node's current boot. No proof that a pod or node is gone can then hold, however much time
-//! passes. The node is scanned again once its rows in the ledger or its state in Kubernetes change.
+//! node's current boot. The scan cannot conclude that such a node or one of its pods is gone,
+//! however much time passes. The node is scanned again once its rows in the ledger or its state in
+//! Kubernetes change.
 
 use super::{Evidence, late_note};
 use berth_domain::Ledger;
@@ -24,7 +25,8 @@ pub(super) fn nodes_affected_by(change: &Change) -> [Option<NodeId>; 2] {
 }
 
 impl Evidence {
-    /// Removes the nodes from `settled` that have changed in Kubernetes since the last scan.
+    /// Removes every node that has changed in Kubernetes since the last scan from `settled`, the
+    /// set of nodes that the scan skips.
     pub(super) fn unsettle_changed(&self, ledger: &Ledger, settled: &mut BTreeSet<NodeId>) {
         let Some(names) = self.facts.take_changed_nodes() else {
             return settled.clear();
@@ -45,8 +47,8 @@ impl Evidence {
                 .all(|row| self.is_running(node, row) && late_note(row, &self.facts).is_none())
     }
 
-    /// Returns true if Kubernetes shows the allocation's pod as running on `node`, and shows the
-    /// node in the boot in which the allocation was made.
+    /// Returns true if Kubernetes shows the allocation's pod as running on `node`, and the node has
+    /// not rebooted since the allocation was made.
     fn is_running(&self, node: &Node, row: &Allocation) -> bool {
         let cluster = &row.key.cluster;
         let name = node.name.as_str();
@@ -59,8 +61,8 @@ impl Evidence {
             Lookup::Known(fact, _)
                 if fact.uid == row.pod.uid.as_str() && !fact.no_address && fact.node.as_str() == name
         );
-        // Never skip a node with a load test's pods. Their reports are deleted when the test ends,
-        // and `take_changed_nodes` does not report that.
+        // Never skip a node that has pods of a load test. The stored state of those pods is deleted
+        // when the test ends, and `take_changed_nodes` does not report that as a change.
         is_same_boot && is_listed && !cluster.is_load_test()
     }
 }

@@ -103,8 +103,8 @@ fn check_overlay(ledger: &Ledger) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a spec that needs a higher cluster version. The ledger checks that too, but only after
-/// the claim has been created without its spec.
+/// Refuses an egress spec that needs a higher cluster version than the current one. The ledger
+/// makes the same check, but too late: by then the claim has been created without its spec.
 fn check_version(service: &AdminService, spec: &EgressSpec) -> Result<(), Refusal> {
     let current = service.backend.reads.versions().current();
     if current < V12 && !spec.except.is_empty() {

@@ -57,8 +57,9 @@ pub(super) fn vswitch(row: &VSwitch, _: &Names) -> Settings {
     settings
 }
 
-/// Returns the settings of a vSwitch whose row has only the reservations that an event changed. The
-/// vSwitch has other reservations too, so an empty list must not be shown as "no reservations".
+/// Returns the settings of a vSwitch row that is stored in an event. Such a row lists only the
+/// reservations that the event changed, and the vSwitch may have others. So an empty list is left
+/// out, instead of being shown as "no reservations".
 pub(super) fn trimmed_vswitch(row: &VSwitch, names: &Names) -> Settings {
     let mut settings = vswitch(row, names);
     settings

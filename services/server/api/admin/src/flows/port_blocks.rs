@@ -88,8 +88,9 @@ impl PortBlocks {
         Ok(Self(all))
     }
 
-    /// Returns one port block for each node that had any of the sighting's address around the time
-    /// at which it was seen. A block that contains the sighting's source port is preferred.
+    /// Finds the nodes that had source ports of the sighting's egress address around the time of
+    /// the sighting. Returns one block of ports for each such node, preferably the block that
+    /// contains the sighting's source port.
     pub fn near<'a>(
         &'a self,
         sighting: &Sighting,
@@ -177,7 +178,7 @@ async fn tenures(
     Ok(tenures.all)
 }
 
-/// Returns true if the change is one of this claim. An event can also change other claims.
+/// Returns true if `change` affects the claim called `name`. One event can change several claims.
 fn concerns(change: &Change, name: &ClaimName) -> bool {
     match change {
         Change::Claim { before, after, .. } => {
@@ -195,17 +196,18 @@ fn blocks_of(claim: Option<&Claim>, address: IpAddr) -> Vec<PortBlock> {
     egress.map_or_else(Vec::new, |egress| egress.blocks.clone())
 }
 
-/// Collects tenures from the states of a claim, starting with the latest state.
+/// Collects the periods during which each node had a block of an egress claim's source ports. The
+/// caller adds the claim's states one by one, from the newest to the oldest.
 #[derive(Default)]
 struct Tenures {
     all: Vec<Tenure>,
-    /// Maps each block of the state that was added last to the index of its tenure.
+    /// Maps each port block in the oldest state added so far to the index of its period in `all`.
     earliest: BTreeMap<(NodeId, PortRange), usize>,
 }
 
 impl Tenures {
-    /// Records that the claim had these blocks in this period, which ends where the previously
-    /// added one begins.
+    /// Records that the claim had `blocks` from `from_wall_ms` to `until_wall_ms`. Calls go back in
+    /// time, so this period must end where the period of the previous call begins.
     fn extend_back(&mut self, blocks: &[PortBlock], from_wall_ms: u64, until_wall_ms: u64) {
         let later = std::mem::take(&mut self.earliest);
         for block in blocks.iter().filter(|block| block.is_held()) {

@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 /// next node in the list takes over earlier.
 const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
 
-/// Returns the claim's announcers in the form that is sent to the nodes.
+/// Returns the list of nodes that are chosen to announce the egress claim's address, as protobuf
+/// messages for the agents.
 pub(super) fn list(input: &Input, egress: &Egress) -> Vec<EgressAnnouncer> {
     let announcers = egress.announcers.iter().filter_map(|announcer| {
         Some(EgressAnnouncer {
@@ -75,7 +76,8 @@ impl ClaimPlanner<'_> {
         }
     }
 
-    /// Describes the host that uses the claim's address, if a connected announcer reports one.
+    /// Returns a message about an address conflict, if a connected announcing node reports that
+    /// another host is using the claim's address.
     pub(super) fn conflict(&self) -> Option<String> {
         let announcers = self
             .egress
@@ -120,9 +122,10 @@ impl ClaimPlanner<'_> {
                 .map(|announcer| announcer.node),
         );
         if self.egress.is_ending {
-            // The claim is being deleted, so no node should announce its address. Send the command
-            // even if the list is already empty. The deletion may have been waiting for a recovery,
-            // and this command completes it.
+            // The claim is being deleted, so no node should announce its address. Once no node
+            // holds ports and all nodes have reported after a recovery, send the command even if
+            // the list is already empty. The deletion may have been waiting for that recovery, and
+            // the command completes the deletion.
             let is_over = self.egress.holders().next().is_none()
                 && self.input.ledger.unreported_nodes().next().is_none();
             return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));

@@ -1,5 +1,6 @@
-//! Plans the blocks of source ports of one egress claim: which nodes get more, which blocks drain,
-//! and when a node may start to use a new block. This module does no I/O.
+//! Plans how one egress claim's source ports are divided among nodes, in ranges called blocks. It
+//! decides which nodes get more blocks, which blocks drain (get no new connections, so that they
+//! can be taken back), and when a node may start to use a new block. This module does no I/O.
 
 mod balance;
 mod shortage;
@@ -16,8 +17,8 @@ use berth_domain::version::V12;
 use berth_proto::v1::{self, PortDemand};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Returns the blocks that are in use, in the form that is sent to the nodes. Adjacent blocks of
-/// one node are merged, because each block costs every node some rules.
+/// Returns the blocks of source ports that are in use, as protobuf messages for the agents.
+/// Adjacent blocks of one node are merged, because every node needs kernel rules for each block.
 pub(super) fn list(ledger: &Ledger, egress: &Egress) -> Vec<v1::PortBlock> {
     let in_use = PortBlock::merge_adjacent(egress.blocks.iter().filter(|block| block.is_in_use()));
     Vec::from_iter(in_use.iter().filter_map(|block| message(ledger, block)))
@@ -65,8 +66,9 @@ impl<'a> ClaimPlanner<'a> {
         changes
     }
 
-    /// Returns true unless the node certainly has no selected pod. We cannot tell if the node has
-    /// not reported to this leader yet, and runs pods whose labels are unknown.
+    /// Returns true if the node has, or may have, a pod that the egress claim selects. The second
+    /// case applies if the node has not reported to this leader yet, and runs pods with unknown
+    /// labels.
     fn may_need_ports(&self, node: NodeId) -> bool {
         self.status.pods.contains_key(&node)
             || self.report(node).is_none() && self.nodes_with_unknown_pods.contains(&node)
@@ -75,8 +77,9 @@ impl<'a> ClaimPlanner<'a> {
     /// Returns true if some node may be using ports that the ledger shows as free, which can happen
     /// after a recovery.
     ///
-    /// A recovery records what the nodes report. But a backup of cluster version 11 can record only
-    /// one block for each node, so we also wait until the nodes have dropped their further blocks.
+    /// A recovery records the port blocks that the nodes report, so we wait for all reports. But a
+    /// ledger that was restored at cluster version 11 can record only one block for each node. In
+    /// that case we also wait until no node uses more than one block.
     fn may_have_unrecorded_blocks(&self) -> bool {
         let ledger = self.input.ledger;
         let has_further_blocks = |block: &PortBlock| {
@@ -97,8 +100,9 @@ impl<'a> ClaimPlanner<'a> {
         }
     }
 
-    /// Returns true if the node's ports can grow and shrink. Its agent and those of all announcers
-    /// must support several blocks for one node.
+    /// Returns true if the node's number of source ports can be changed. That requires support for
+    /// several port blocks per node, both in this node's agent and in the agents of all nodes that
+    /// announce the claim's address.
     fn is_resizable(&self, node: NodeId) -> bool {
         let may_be_old =
             |node| self.is_first_report_awaited(node) || self.has_single_block_agent(node);
@@ -114,9 +118,10 @@ impl<'a> ClaimPlanner<'a> {
         self.report(node).is_none() && self.silent_ms(node) < CONNECTED_FOR_MS
     }
 
-    /// Returns false if the node should not be an announcer, because it would lose replies. That is
-    /// the case if its agent knows only one block for each node, and some node has several. Such a
-    /// node is still better than no announcer at all.
+    /// Returns false if the node should not announce the claim's address, because it could not
+    /// forward all replies. That happens if its agent is too old to support several port blocks per
+    /// node, and some node has several. If all candidates are that old, returns true anyway,
+    /// because losing some replies is better than having no announcer.
     pub(super) fn can_forward_replies(&self, node: NodeId) -> bool {
         let holders = BTreeSet::from_iter(self.shared.blocks.iter().map(|block| &block.node));
         !self.has_single_block_agent(node)
@@ -124,8 +129,8 @@ impl<'a> ClaimPlanner<'a> {
             || self.are_all_candidates_old()
     }
 
-    /// Returns true if some nodes can announce the address, but only with agents that know one
-    /// block for each node.
+    /// Returns true if some nodes can announce the address, but all of them run old agents that
+    /// support only one port block per node.
     fn are_all_candidates_old(&self) -> bool {
         let connected = self
             .input
@@ -152,8 +157,8 @@ impl<'a> ClaimPlanner<'a> {
         demands.find(|demand| demand.claim == self.shared.claim)
     }
 
-    /// Returns the changes that drain all but the node's lowest range of ports. They are needed
-    /// after agents were rolled back to a release that knows only that range.
+    /// Returns the changes that drain all of the node's ports except its lowest contiguous range.
+    /// This is needed after agents were rolled back to a release that supports only that one range.
     fn drain_further_blocks(&self, node: NodeId) -> Vec<EgressChange> {
         let own = || self.egress.granted().filter(|block| block.node == node);
         let lowest = PortBlock::merge_adjacent(own())
@@ -167,7 +172,8 @@ impl<'a> ClaimPlanner<'a> {
             .collect()
     }
 
-    /// Returns the changes that take back the node's draining ports in which it has no connection.
+    /// Returns the changes that take draining ports back from the node, once the node has no
+    /// connections left on those ports.
     fn returns(&self, node: NodeId) -> Vec<EgressChange> {
         let own = || self.egress.blocks.iter().filter(|block| block.node == node);
         let applied = self
@@ -177,7 +183,8 @@ impl<'a> ClaimPlanner<'a> {
         let has_seen = |block: &&PortBlock| matches!(block.state, BlockState::Draining { since, .. } if since <= seen);
         let take_back = |ports| EgressChange::Return { node, ports, seen };
         if self.has_single_block_agent(node) {
-            // Such an agent cannot report empty ports, so take them without waiting.
+            // An old agent cannot report which ports have no connections, so take the draining
+            // blocks back without waiting for such a report.
             return own()
                 .filter(has_seen)
                 .map(|block| take_back(block.ports))
@@ -199,10 +206,11 @@ impl<'a> ClaimPlanner<'a> {
             .collect()
     }
 
-    /// Returns each node's blocks that must get no new connection.
+    /// Returns, for each node, the port blocks that it must not use for new connections.
     ///
-    /// Those are the draining blocks, and new blocks whose replies the announcers cannot forward
-    /// yet. A node's first block is open at once, because the node has nothing else to use.
+    /// A block is closed in this way if it is draining. A new block is closed too, until the nodes
+    /// that announce the claim's address can forward replies to it. The exception is a node's first
+    /// block, which is open at once because the node has no other ports.
     pub(super) fn closed_blocks(&self) -> BTreeMap<NodeId, Vec<v1::PortBlock>> {
         let is_ready = |block: &PortBlock| {
             self.is_open_on_its_node(block)
@@ -229,8 +237,9 @@ impl<'a> ClaimPlanner<'a> {
         closed
     }
 
-    /// Returns a node that must still apply the blocks of `holder` before a new pod there can
-    /// connect. That is `holder` itself, or an announcer.
+    /// Returns a node that a new pod on the node `holder` must wait for, because it has not yet
+    /// applied the configuration with `holder`'s port blocks. The result is either `holder` itself,
+    /// or a node that announces the claim's address.
     pub(super) fn node_without_ports_of(&self, holder: NodeId) -> Option<NodeId> {
         let own = self.egress.granted().filter(|block| block.node == holder);
         let mut open = own
@@ -242,7 +251,8 @@ impl<'a> ClaimPlanner<'a> {
         open.find_map(|block| self.announcer_without(block))
     }
 
-    /// Returns true if the block's node has reported that it gives new connections these ports.
+    /// Returns true if the node that owns the port block has reported that it uses the block for
+    /// new connections.
     fn is_open_on_its_node(&self, block: &PortBlock) -> bool {
         let applied = self.applied(block.node).into_iter();
         let mut closed = applied
@@ -251,7 +261,8 @@ impl<'a> ClaimPlanner<'a> {
         self.has_applied(block.node, block) && !closed.any(|ports| ports.overlaps(block.ports))
     }
 
-    /// Returns an announcer that has not applied the block yet. Silent announcers are ignored.
+    /// Finds a node in the claim's list of announcers whose applied configuration lacks this port
+    /// block. Nodes that have stopped reporting are ignored.
     fn announcer_without(&self, block: &PortBlock) -> Option<NodeId> {
         let mut nodes = self
             .egress
@@ -268,7 +279,8 @@ impl<'a> ClaimPlanner<'a> {
         applied.any(|ports| ports.contains(block.ports))
     }
 
-    /// Returns the ports that `holder` has in the configuration that `node` has applied.
+    /// Returns the port ranges of the node `holder`, according to the configuration that `node` has
+    /// applied.
     fn applied_ports(&self, node: NodeId, holder: NodeId) -> impl Iterator<Item = PortRange> {
         let name = self.input.ledger.node(holder).map(|row| row.name.as_str());
         let blocks = self

@@ -12,12 +12,14 @@ use std::iter::empty;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// An index is used only if it selects at most one in this many of the ledger's holders, plus one
-/// page. Every page has to sort all selected addresses again, so for a larger selection it is
-/// faster to walk through all addresses in order.
+/// Limits how many address holders (allocations and claims) an index may select and still be used.
+/// With a value of 8, the limit is an eighth of all holders, plus the page size. Every page has to
+/// sort all selected addresses again, so for a larger selection it is faster to walk through all
+/// addresses in order.
 const SELECTIVITY_MIN: usize = 8;
 
-/// Returns the numbers of the addresses to examine, in ascending order and starting at `first`.
+/// Returns the addresses to examine for the query, as integers in ascending order, starting at
+/// `first`.
 pub(super) fn addresses<'a>(
     ledger: &'a Ledger,
     query: &'a Query,
@@ -51,11 +53,13 @@ pub(super) fn addresses<'a>(
     Box::new(used.map(|(at, _)| at).filter(is_asked))
 }
 
-/// The holders that one index selects, each given by its addresses.
+/// An iterator over the allocations and claims that one index selects. Each item holds the
+/// addresses of one allocation or claim.
 type Selected<'a> = Box<dyn Iterator<Item = &'a [IpAddr]> + 'a>;
 
-/// Returns the numbers of the addresses that the most selective index finds for the query's names.
-/// Returns `None` if no index applies, or if each selects too many.
+/// Looks up the query's name filters in the ledger's indexes, and returns the smallest resulting
+/// set of addresses, as integers. Returns `None` if no index applies, or if every index selects too
+/// many addresses.
 fn by_name(ledger: &Ledger, query: &Query) -> Option<BTreeSet<u128>> {
     let pod = query
         .pod
@@ -109,8 +113,9 @@ fn select<'a>(
     Box::new(of_pods.chain(claims.map(|row| &row.addresses[..])))
 }
 
-/// Reads one holder from each selection in turn, and returns the addresses of the selection that
-/// ends first. Returns `None` if all have more than `holders_max` holders.
+/// Returns the addresses in the shortest of the `selections`. It advances all of them in turn, so
+/// that the longer ones are never read to the end. Returns `None` if every selection has more than
+/// `holders_max` items.
 fn shortest(mut selections: Vec<Selected<'_>>, holders_max: usize) -> Option<BTreeSet<u128>> {
     let mut found = vec![Vec::new(); selections.len()];
     for _ in 0..=holders_max {

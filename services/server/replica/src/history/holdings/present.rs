@@ -134,9 +134,10 @@ impl Present {
     }
 }
 
-/// Returns the nodes that matter to the query. For a node's name, that is the named node, and for a
-/// pattern it is all nodes. Otherwise, if `with_nodes` is set, it is the nodes whose own addresses
-/// are queried.
+/// Returns the nodes that matter to the query:
+/// - If the query has an exact node name, the nodes with that name.
+/// - If it has a node name with wildcards, all nodes.
+/// - Otherwise, if `with_nodes` is set, the nodes that have an IP address in the queried ranges.
 fn relevant_nodes<'a>(ledger: &'a Ledger, query: &Query) -> Vec<&'a Arc<Node>> {
     if !query.node.is_empty() {
         return query

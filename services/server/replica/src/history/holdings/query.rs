@@ -210,9 +210,10 @@ impl Query {
         Some(named.map(|(id, _)| posting::vswitch_id(id)).collect())
     }
 
-    /// Returns the index keys for the first of these filters that the index covers: the pod's name,
-    /// its prefix, the address ranges, and the cluster. Returns `None` if it covers none of them.
-    /// Releases up to 0.8.0 did not write these keys.
+    /// Returns history index keys that narrow down the search. It tries these filters in order, and
+    /// uses the first that the index supports: the pod's name, a prefix of that name, the address
+    /// ranges, and the cluster. Returns `None` if none of them can be used. Releases up to 0.8.0
+    /// did not write these keys.
     pub fn filter_tags(&self) -> Option<Vec<Vec<u8>>> {
         let of_claim = || match self.claim_identity()? {
             ClaimIdentity::Pod(pod) => Some(tags::pod_name(pod.as_str())),
@@ -262,7 +263,8 @@ impl Query {
         )
     }
 
-    /// Returns true if a reservation or a node's own address may match the query.
+    /// Returns true if the query can match addresses that no pod or claim holds: a reserved range,
+    /// or the IP address of a node itself.
     pub(super) fn may_match_ranges(&self) -> bool {
         let holder_names = [&self.pod, &self.workload, &self.claim];
         let mut patterns = self

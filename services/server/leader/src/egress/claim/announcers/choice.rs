@@ -9,17 +9,18 @@ pub struct Candidate {
     pub node: NodeId,
     pub zone: Option<Zone>,
     pub is_connected: bool,
-    /// False until the node's first report to this leader. The node may then be announcing even
-    /// though `is_announcing` is false.
+    /// True once the node has reported to this leader. Until then, the node may be announcing the
+    /// address even though `is_announcing` is false.
     pub has_reported: bool,
     pub is_announcing: bool,
 }
 
-/// Returns the new list of announcers. `listed` holds the current announcers that may stay, in the
-/// order of their rank. `spare` holds the other connected nodes, with the preferred ones first.
+/// Returns the new list of announcers, which are the nodes that may announce the egress address.
+/// `listed` holds the current announcers that may stay, in order of priority. `spare` holds the
+/// other connected nodes, with the preferred ones first.
 ///
-/// A node that is announcing the address always stays in the list. New nodes are added at the end
-/// of the list, so they start as stand-ins.
+/// A node that is announcing the address always stays in the list. New nodes are added at the end,
+/// so they start as standbys.
 pub fn choose(mut listed: Vec<Candidate>, mut spare: Vec<Candidate>) -> Vec<NodeId> {
     drop_lost(&mut listed, spare.len());
     if listed.len() == ANNOUNCERS_MAX
@@ -35,12 +36,13 @@ pub fn choose(mut listed: Vec<Candidate>, mut spare: Vec<Candidate>) -> Vec<Node
     listed.into_iter().map(|node| node.node).collect()
 }
 
-/// Removes announcers that seem to be lost from a full list, so that other nodes can be added.
+/// Removes announcers that seem to have failed from a full list, so that other nodes can be added.
 /// `spares` is the number of nodes that are available as replacements.
 ///
-/// When all announcers are silent, only the last one is replaced. Their kernels may still be
-/// answering, for example while their agents restart or after this leader was frozen. The new
-/// announcer probes the others. If it then takes over, they are really lost, and are replaced too.
+/// If all announcers have stopped reporting, only the last one is replaced at first. Their kernels
+/// may still be answering for the address, for example while their agents restart or after this
+/// leader's process was paused. The new announcer probes the other announcers. If it then takes
+/// over the address, they have really failed, and are replaced too.
 fn drop_lost(listed: &mut Vec<Candidate>, spares: usize) {
     let Some((last, earlier)) = listed.split_last() else {
         return;
@@ -61,7 +63,8 @@ fn adds_zone(node: &Candidate, listed: &[Candidate]) -> bool {
     node.zone.is_some() && listed.iter().all(|known| known.zone != node.zone)
 }
 
-/// Returns true if the announcer at `place` is idle, and a connected one before it has its zone.
+/// Returns true if the node at index `place` adds nothing to the list of announcers. That is the
+/// case if it is not announcing, and a connected node earlier in the list is in the same zone.
 fn is_redundant(listed: &[Candidate], place: usize) -> bool {
     let node = &listed[place];
     let mut earlier = listed[..place].iter();

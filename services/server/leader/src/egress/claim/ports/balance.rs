@@ -1,13 +1,15 @@
 //! Decides how many source ports of an egress claim each node gets. This module does no I/O, and
 //! keeps no state between planning rounds.
 //!
-//! The needs are served in this order:
-//! 1. Nodes without ports get a first block, which is smaller when ports are scarce.
-//! 2. The reserve for new nodes is refilled.
-//! 3. Nodes that run short get twice their ports, starting with the node that has the fewest.
+//! Free ports are used in this order:
+//! 1. Nodes without ports get a first block (a range of ports). It is smaller when ports are
+//!    scarce.
+//! 2. The reserve of free ports for new nodes is refilled.
+//! 3. Nodes that run short have their ports doubled, starting with the node that has the fewest.
 //!
-//! If too few ports are free, other nodes drain up to half of theirs. Those ports are granted in a
-//! later round, once they are free.
+//! If too few ports are free, other nodes drain up to half of their ports, which means that they
+//! stop using them for new connections. Those ports are granted in a later round, once they are
+//! free.
 
 mod pool;
 
@@ -20,13 +22,16 @@ use berth_domain::row::{
 
 /// The number of ports that are kept free for new nodes.
 pub const RESERVE: u32 = EGRESS_PORTS / 8;
-/// The number of ports that an idle node keeps, unless new nodes are about to find none.
+/// The number of ports that an idle node keeps, unless the free ports for new nodes are about to
+/// run out.
 const IDLE_PORTS: u32 = 252;
-/// A busy node gives ports to another only if it has at least this many times as many. With 3, it
-/// still has at least as many as the other afterwards, so ports never move back and forth.
+/// A busy node must give ports to a node that runs short only if it has at least this many times as
+/// many ports. With a ratio of 3, a node with 3,000 ports gives 1,000 to a node that has 1,000. The
+/// giver never ends up with fewer ports than the receiver, so ports never move back and forth.
 const FAIR_RATIO: u32 = 3;
-/// Ports count as coming back only if that takes at most this long. The kernel forgets a closed
-/// connection within three minutes, so a block that drains for longer has a long-lived connection.
+/// The planner treats ports as "free soon" only if they are expected to be free within this time.
+/// The kernel forgets a closed connection within three minutes. So if a block of ports has been
+/// draining for longer than this, it has a long-lived connection.
 const RETURNS_WITHIN_MS: u64 = 200_000;
 
 /// A connected node that has selected pods.
@@ -35,19 +40,20 @@ pub struct Holder {
     /// The number of ports that the node has asked for, or `None` if its agent has not counted its
     /// connections yet.
     pub wanted: Option<u32>,
-    /// False if the node must keep a single block.
+    /// True if the node's number of ports may change. False if the node is limited to a single
+    /// block of ports, for example because its agent is old.
     pub is_resizable: bool,
 }
 
-/// A node's part of the ports.
+/// One node's current and needed number of source ports, during one planning round.
 struct Share {
     node: NodeId,
     /// The number of ports that the node uses for new connections.
     granted: u32,
     /// The number of ports that the node should have at least.
     needed: u32,
-    /// The number of the node's ports that do not count as idle. It is higher than `needed`, so
-    /// that a demand which goes up and down does not move ports each time.
+    /// The node's ports are treated as idle only beyond this number. It adds a margin to the node's
+    /// demand, so that ports do not move every time the demand goes up or down.
     not_idle: u32,
     /// False if the node's ports cannot change, or have already changed in this round.
     can_change: bool,
@@ -64,7 +70,8 @@ pub struct Balance<'a> {
     changes: Vec<EgressChange>,
 }
 
-/// Returns true if a node with this many ports can give up half, and both halves are blocks.
+/// Returns true if a node with this many ports can give up half of them, without either half being
+/// smaller than the minimum block size.
 pub fn can_halve(ports: u32) -> bool {
     ports / 2 >= PORTS_PER_NODE_MIN
 }
@@ -132,7 +139,8 @@ impl<'a> Balance<'a> {
         let is_soon = match block.state {
             BlockState::Granted => false,
             BlockState::Draining { .. } => !is_stuck(block, self.now_ms),
-            // A node that is silent may never confirm that it has stopped.
+            // These ports become free only after their node confirms that it has stopped using
+            // them. Count on that only for a connected node, because others may never confirm.
             BlockState::Revoked | BlockState::Drained => {
                 self.shares.iter().any(|share| share.node == block.node)
             }
@@ -143,12 +151,15 @@ impl<'a> Balance<'a> {
         if is_soon { block.ports.size() } else { 0 }
     }
 
-    /// Gives a node its first block. `waiting` counts this node and the others that still need one.
+    /// Gives the node `self.shares[place]` its first block of ports. `waiting` is the number of
+    /// nodes that still need a first block, including this one.
     fn grant_first_block(&mut self, place: usize, waiting: u32) {
         let free = self.pool.size();
-        // Share the ports above the reserve equally. If there are none, share half of the reserve's
-        // upper half. After that, give each node at most 1/32 of the rest, so that dozens of nodes
-        // can start before any block has drained.
+        // Use the largest of three sizes, but at least the minimum block size:
+        // - The free ports beyond the reserve, divided equally among the waiting nodes.
+        // - Half of the free ports beyond `RESERVE / 2`, divided in the same way.
+        // - At most 1/32 of the last `RESERVE / 2` free ports, so that dozens of nodes can start
+        //   before any block has drained.
         let affordable = (free.saturating_sub(RESERVE) / waiting)
             .max(free.saturating_sub(RESERVE / 2) / (2 * waiting))
             .max(free.min(RESERVE / 2) / (2 * waiting).max(32))
@@ -163,8 +174,10 @@ impl<'a> Balance<'a> {
         }
     }
 
-    /// Drains idle ports until the reserve is full. Ports in use are drained only until it is half
-    /// full, and a node keeps up to 2,016 of those unless a new node has got no block.
+    /// Makes nodes drain ports to refill the reserve for new nodes. Idle ports are drained until
+    /// the reserve is full. Ports that a node needs are drained only until the reserve is half
+    /// full. Each node keeps up to 2,016 needed ports, unless `is_node_waiting` says that a new
+    /// node got no ports at all.
     fn refill_reserve(&mut self, is_node_waiting: bool) {
         self.reclaim_idle(RESERVE);
         self.reclaim(RESERVE / 2, |share| {
@@ -177,7 +190,8 @@ impl<'a> Balance<'a> {
         });
     }
 
-    /// Doubles the ports of a node that runs short, or makes other nodes drain some for it.
+    /// Doubles the ports of a node that runs short. If too few ports are free, makes other nodes
+    /// drain some of theirs instead.
     fn grow(&mut self, place: usize) {
         let Share {
             node,
@@ -199,8 +213,9 @@ impl<'a> Balance<'a> {
         {
             return self.resume(place, block, granted);
         }
-        // Unless the node needs more, it takes at most half of the available ports. Another node
-        // could get them back only after they have drained, which can take minutes.
+        // Give the node at most half of the available ports, unless it needs more. If it took them
+        // all, the next node to run short would have to wait for ports to drain, which can take
+        // minutes.
         let available = unpromised.min(self.pool.size().saturating_sub(kept));
         let size = granted.min(available).min((available / 2).max(lacking));
         if let Some(ports) = self.pool.take_ephemeral(size) {
@@ -218,8 +233,9 @@ impl<'a> Balance<'a> {
         self.supply -= i64::from(lacking);
     }
 
-    /// Brings a node up to the size in the claim's settings, if ports are plentiful. The node may
-    /// have started when they were scarce, or the setting may have been raised.
+    /// Gives a node more ports until it has the claim's `ports_per_node`, if plenty are free. A
+    /// node can have fewer because it started when ports were scarce, or because the setting was
+    /// raised.
     fn top_up(&mut self, place: usize) {
         let share = &self.shares[place];
         let node = share.node;
@@ -238,10 +254,11 @@ impl<'a> Balance<'a> {
         }
     }
 
-    /// Makes nodes drain ports that they do not need, until the supply reaches `goal`.
+    /// Makes nodes drain ports that they do not need, until `goal` ports are free or soon will be.
     fn reclaim_idle(&mut self, goal: u32) {
-        // If one node holds more than half of all ports, draining the others' first blocks would
-        // gain it little. So they keep 2,016 ports for sudden bursts.
+        // If one node holds more than half of all ports, shrinking the other nodes' small blocks
+        // would add little to its share. In that case every node keeps 2,016 ports for sudden
+        // bursts of connections.
         let has_dominant_node = self
             .shares
             .iter()
@@ -258,8 +275,8 @@ impl<'a> Balance<'a> {
         });
     }
 
-    /// Makes nodes drain ports until the supply reaches `goal`. `offer` says how many ports a node
-    /// can give, and the nodes with the most ports give first.
+    /// Makes nodes drain ports until `goal` ports are free or soon will be. `offer` returns how
+    /// many ports a node can give up. The nodes with the most ports give first.
     fn reclaim(&mut self, goal: u32, offer: impl Fn(&Share) -> u32) {
         for place in (0..self.shares.len()).rev() {
             let Ok(lacking @ 1..) = u32::try_from(i64::from(goal) - self.supply) else {
@@ -288,8 +305,9 @@ impl<'a> Balance<'a> {
         former.max_by_key(|block| block.ports.size()).copied()
     }
 
-    /// Grants the node about `size` ports of a block that it was giving up. They need no cooling,
-    /// because no other node has used them since.
+    /// Gives the node back about `size` ports of a block that it was giving up. The usual waiting
+    /// period before ports are reused does not apply, because no other node has used them
+    /// meanwhile.
     fn resume(&mut self, place: usize, block: PortBlock, size: u32) {
         let ports = first_ports(block.ports, size).unwrap_or(block.ports);
         self.supply -= i64::from(self.returning(&block).min(ports.size()));

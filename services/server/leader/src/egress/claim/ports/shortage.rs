@@ -8,10 +8,11 @@ use berth_domain::row::{EGRESS_PORTS, PortBlock};
 use berth_domain::version::V12;
 use std::collections::BTreeSet;
 
-/// A node that has not reported for this long is named as dead. Its agent can restart within this
-/// time.
+/// The warning about a port shortage calls a node dead if the node has not reported for this long.
+/// This is long enough for an agent to restart.
 const DEAD_AFTER_MS: u64 = 20_000;
-/// The most dead nodes, and the most blocks of each, that a message names.
+/// The maximum number of dead nodes that a message lists. It also limits the port blocks that are
+/// listed for each node.
 const NAMED_MAX: usize = 5;
 
 impl ClaimPlanner<'_> {

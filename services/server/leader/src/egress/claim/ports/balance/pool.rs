@@ -7,11 +7,12 @@ const EPHEMERAL: PortRange = PortRange {
     first: 32_768,
     last: 60_999,
 };
-/// The exclusive upper end of the range from which growing nodes get ports first.
+/// The exclusive upper end of the range from which a node's additional port blocks are taken first.
 ///
-/// A connection keeps the pod's source port if its node holds that port. So further blocks are
-/// taken downwards from just above `EPHEMERAL`. This value is a multiple of the default block
-/// size away from the first port, so no gaps remain.
+/// A connection keeps the pod's original source port if the pod's node holds that port. Pods choose
+/// their ports from `EPHEMERAL`, so additional blocks are taken downwards from just above that
+/// range. The distance from the first egress port to this value is a multiple of the default block
+/// size, so no gaps remain between blocks.
 const EPHEMERAL_END: u32 = 61_504;
 
 /// The free ranges of ports, in ascending order. Each is large enough for a block.
@@ -28,7 +29,8 @@ impl Pool {
         self.0.iter().map(|ports| ports.size()).sum()
     }
 
-    /// Takes the lowest `size` ports that are adjacent, or else the largest range.
+    /// Removes the lowest `size` consecutive free ports from the pool and returns them. If no free
+    /// range is that long, takes the largest range instead.
     pub fn take_lowest(&mut self, size: u32) -> Option<PortRange> {
         let fitting = self.0.iter().copied().find(|ports| ports.size() >= size);
         let ports = first_ports(fitting.or(self.largest())?, size)?;
@@ -62,8 +64,9 @@ impl Pool {
     }
 }
 
-/// Returns true if pods use some of these ports as their own source ports. A busy node gives such
-/// ports up last.
+/// Returns true if the range overlaps the ports that Linux chooses as source ports by default. A
+/// busy node gives such ports up last, because they let connections keep their original source
+/// port.
 pub fn is_ephemeral(ports: PortRange) -> bool {
     ports.overlaps(EPHEMERAL)
 }
@@ -80,8 +83,9 @@ pub fn last_ports(range: PortRange, size: u32) -> Option<PortRange> {
     PortRange::between(end - cut_size(range, size)?, end)
 }
 
-/// Returns how many ports to cut from the range. That is the whole range if the rest would be too
-/// small for a block. Returns `None` if `size` itself is too small.
+/// Returns how many ports to cut from `range` for a request of `size` ports. That is normally
+/// `size`, but it is the whole range if the remainder would be below the minimum block size.
+/// Returns `None` if `size` itself is below that minimum.
 fn cut_size(range: PortRange, size: u32) -> Option<u32> {
     let has_rest = range.size() >= size + PORTS_PER_NODE_MIN;
     (size >= PORTS_PER_NODE_MIN).then_some(if has_rest { size } else { range.size() })
