@@ -87,8 +87,8 @@ fn first_factor(base: &Churn) -> Result<f64, Error> {
         let trial = scaled(base, factor);
         let forecast = churn::forecast(&trial)?;
         let verdicts = forecast.verdicts(&trial.thresholds);
-        // If the forecast stopped early, fewer pods would not help, because they take as many
-        // steps.
+        // Also return if the forecast hit its step limit. Halving the pods again would not help,
+        // because the number of steps does not depend on the number of pods.
         if forecast.stopped_at_seconds.is_some() || verdicts.iter().all(|verdict| verdict.met) {
             return Ok(factor);
         }

@@ -16,8 +16,8 @@ use crate::scenario::{Churn, replay};
 use crate::setup::ranges;
 use dry_run::DryRun;
 
-/// The most steps to simulate. Only drains can reach this limit, because `period` simplifies the
-/// other workloads until they need a small fraction of it.
+/// The maximum number of steps to simulate. Only a scenario with node drains can reach this limit.
+/// The module `period` simplifies all other workloads until they need far fewer steps.
 const STEPS_MAX: u64 = 30_000_000;
 
 /// Estimates the scenario's peak use of each subnet and of the nodes.

@@ -22,7 +22,7 @@ pub struct Forecast {
     /// The peak number of pods divided by the number of nodes. `None` in reports from older
     /// releases.
     pub pods_per_node: Option<f64>,
-    /// True if some Jobs or rollouts were counted at their peak all the time, because simulating
+    /// True if some Jobs or rollouts were assumed to be always at their peak, because simulating
     /// their schedules together would take too long. The forecast may then be too high.
     #[serde(default)]
     pub assumes_peaks_coincide: bool,

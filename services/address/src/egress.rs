@@ -1,8 +1,9 @@
-//! Decides which hosts see the address of an egress claim, which selected pods share for their
-//! outgoing connections. The nodes build their NAT rules from this module's results, and
-//! `berthctl explain` describes the same results.
+//! Decides for which destinations an egress claim applies. An egress claim is a fixed source
+//! address that selected pods share for their outgoing connections. The nodes build their NAT rules
+//! from this module's results, and `berthctl explain` describes the same results.
 //!
-//! Pods, nodes and link-local addresses never see a claim's address, so they are not handled here.
+//! Connections to pods, nodes and link-local addresses never use a claim's address, so they are not
+//! handled here.
 
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -18,19 +19,20 @@ pub const EVERYWHERE: [IpNet; 2] = [
 pub struct Scope<'a> {
     /// The claim's `destinations`. An empty list is the same as [`EVERYWHERE`].
     pub destinations: &'a [IpNet],
-    /// The claim's `except`.
+    /// The destinations that the claim excludes in its `except` field.
     pub except: &'a [IpNet],
-    /// The networks that are directly connected to the node, except those on its uplink and on the
-    /// link where the claim's address is announced.
+    /// The networks that are directly connected to the node. This leaves out the networks on the
+    /// node's uplink, and those on the link where the claim's address is announced.
     pub connected: &'a [IpNet],
 }
 
 impl Scope<'_> {
-    /// Returns the hosts that the claim covers, as sorted and disjoint networks. If several claims
-    /// select a pod, the oldest one that covers a host applies.
+    /// Returns the destinations for which pods use the claim's address, as sorted and disjoint
+    /// networks. If several claims select a pod and cover a destination, the oldest claim applies.
     ///
-    /// An entry with the prefix length 0 stands for the outside, so it leaves out the connected
-    /// networks. Any other entry covers all its hosts, connected or not. `except` overrides both.
+    /// In `destinations`, `0.0.0.0/0` and `::/0` mean "everything except the networks in
+    /// `connected`". Any other entry is covered in full, even if it is directly connected. A host
+    /// in `except` is never covered.
     pub fn hosts(&self) -> Vec<IpNet> {
         let entries = if self.destinations.is_empty() {
             &EVERYWHERE
@@ -68,7 +70,8 @@ fn add_rest(rest: &mut Vec<IpNet>, network: IpNet, removed: &[IpNet]) {
         rest.push(network);
         return;
     }
-    // The network is larger than its holes, so it has two halves.
+    // Split the network in half, and recurse. It can be split, because it strictly contains a
+    // removed network and so has more than one address.
     let prefix_len = network.prefix_len() + 1;
     for end in [network.network(), network.broadcast()] {
         add_rest(rest, IpNet::new_assert(end, prefix_len).trunc(), &holes);

@@ -43,8 +43,8 @@ pub trait Handler {
         node: String,
     ) -> Result<Streaming<Self::Update>, berth_client::Error>;
 
-    /// Returns false if the servers may never have this data, as in a cluster without Kubernetes.
-    /// Its absence is then not reported as a problem.
+    /// Returns false if the servers may never have data for this stream, as in a cluster without
+    /// Kubernetes. The agent then does not report the missing data as a problem.
     fn is_expected(&self) -> bool {
         true
     }

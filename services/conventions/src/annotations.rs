@@ -6,8 +6,9 @@ pub const OWN: &str = "berth.io/";
 /// If this annotation is `true` on one of Berth's custom resources, the operator does not apply
 /// that resource.
 pub const PAUSED: &str = "berth.io/paused";
-/// The operator puts this annotation on a VSwitch or NodePool while Kubernetes refuses the Helm
-/// values for it. The value is the reason, which the object's Ready condition repeats.
+/// The operator creates VSwitch and NodePool objects from the Helm chart's values. It sets this
+/// annotation on such an object while Kubernetes rejects the update from those values. The
+/// annotation holds the reason, which also appears in the object's Ready condition.
 pub const VALUES_REFUSED: &str = "berth.io/values-refused";
 /// The Multus annotation that lists a pod's secondary networks.
 pub const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";

@@ -1,5 +1,6 @@
-//! Removes Berth's conflist from a node without breaking the other CNI configurations. Both the
-//! clean-up of an uninstall and the agents' own installer use this code.
+//! Removes Berth's CNI configuration file (its conflist) from a node without breaking the other CNI
+//! configurations. This code is used both when Berth is uninstalled, and by the installer that runs
+//! with the agent.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,8 +20,8 @@ pub struct Configuration {
     text: String,
 }
 
-/// Removes Berth's conflist and its copies. If Multus names the file, it becomes a link to the
-/// other network's configuration instead.
+/// Removes Berth's conflist and its copies. If Multus' configuration refers to the conflist by
+/// name, the conflist is instead replaced with a link to the next network's configuration.
 pub fn remove_conflist(path: &Path) -> io::Result<()> {
     // Check the content first, because another network plugin may have written its own file under
     // this name.
@@ -64,7 +65,8 @@ fn redirect(path: &Path, next: &Configuration) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the other network's configuration that the runtime would use without Berth's conflist.
+/// Returns the CNI configuration that the container runtime would use if Berth's conflist were
+/// gone. Skips configurations that may only be wrappers around Berth.
 pub fn successor(conflist: &Path) -> Option<Configuration> {
     others(conflist)
         .into_iter()

@@ -1,23 +1,26 @@
-//! Defines the record of an installation, from which `kubectl berth uninstall` learns the image,
-//! the namespace and the pods' settings after the release or the manifest is gone.
+//! Defines the record that describes how Berth was installed: its image, its namespace and its
+//! pods' settings. `kubectl berth uninstall` reads this record after the Helm release or the
+//! manifest has been deleted.
 //!
 //! The operator keeps the record in `kube-system`, because deleting a manifest may delete Berth's
 //! own namespace.
 
 use serde_json::{Value, json};
 
-/// The name of the ConfigMap that holds the record.
+/// The name of the ConfigMap that records how Berth was installed.
 pub const CONFIG_MAP: &str = "berth-installation";
-/// The namespace of that ConfigMap.
+/// The namespace of the ConfigMap [`CONFIG_MAP`].
 pub const NAMESPACE: &str = "kube-system";
-/// The ConfigMap's only key.
+/// The only key in the ConfigMap [`CONFIG_MAP`].
 pub const KEY: &str = "installation.json";
-/// The Services by whose addresses the servers know each other.
+/// The names of the Services of Berth's servers, one per server. The servers identify each other by
+/// these Services' cluster IPs.
 pub const SERVER_SERVICES: [&str; 3] = ["berth-0", "berth-1", "berth-2"];
 /// The name of the ServiceAccount, ClusterRole and ClusterRoleBinding with which the operator
 /// removes its finalizers after the manifest was deleted.
 pub const SPARE_ACCOUNT: &str = "berth-finalizers";
-/// The agents' variables that the clean-up needs. Others are left out, because they may be secret.
+/// The agents' environment variables that are recorded, because the clean-up of an uninstall needs
+/// them. Other variables are left out, because they may hold secrets.
 const VARIABLES: [&str; 5] = [
     "KUBERNETES_SERVICE_HOST",
     "KUBERNETES_SERVICE_PORT",
@@ -25,8 +28,9 @@ const VARIABLES: [&str; 5] = [
     "BERTH_CNI_BIN_DIR",
     "BERTH_CNI_CONF_DIR",
 ];
-/// Labels and annotations with these words say which tool manages an object. A copy of them would
-/// make that tool delete or restore the wrong object.
+/// Deployment tools such as Argo CD and Helm mark the objects they manage with labels and
+/// annotations whose keys contain these strings. If we copied such a mark to another object, the
+/// tool would delete or restore the wrong object.
 const TRACKING: [&str; 10] = [
     "argoproj.io/",
     "app.kubernetes.io/instance",
@@ -79,7 +83,8 @@ pub fn config_map(record: &Value) -> Value {
     })
 }
 
-/// Returns the labels and annotations without which `helm install` refuses an existing object.
+/// Returns the labels and annotations that mark an object as part of a Helm release. Without them,
+/// `helm install` refuses to adopt an object that already exists.
 pub fn helm_ownership(release: &str, namespace: &str) -> Value {
     json!({
         "labels": {"app.kubernetes.io/managed-by": "Helm"},
@@ -87,8 +92,8 @@ pub fn helm_ownership(release: &str, namespace: &str) -> Value {
     })
 }
 
-/// Returns a server's Service in the form in which it can be created again with the same address.
-/// Both Helm and `kubectl apply` can take the result over.
+/// Returns a manifest that recreates a server's Service with the same cluster IP. Both Helm and
+/// `kubectl apply` can adopt the recreated Service.
 fn restorable(service: &Value) -> Value {
     let old = &service["metadata"];
     let release = old["annotations"]["meta.helm.sh/release-name"].as_str();

@@ -1,5 +1,6 @@
-//! Describes each Job and rollout as a few bursts. A burst is a number of pods that start and stop
-//! together, so the forecast handles it as two changes, whatever its size.
+//! Describes each Job and rollout as a few bursts. A burst is a group of pods that start and stop
+//! together. However large a burst is, the forecast handles it as just two changes to a counter:
+//! one increase and one decrease.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +9,19 @@ use crate::scenario::Churn;
 
 /// The assumed duration of the ADDs and DELs in one batch of a rollout.
 const BATCH_CALLS_MS: u64 = 10;
-/// The most bursts that describe one rollout. With fewer bursts the rollout's peak is still exact,
-/// but the rollout appears to reach its peak earlier and to leave it later.
+/// The maximum number of bursts that describe one rollout. If a rollout needs more, several of its
+/// batches are merged into one burst. The rollout's peak is then still exact, but it appears to
+/// begin earlier and to end later.
 const BURSTS_PER_ROLLOUT_MAX: u64 = 16;
 
-/// A number that changes during the simulated time.
+/// Identifies one of the pod or address counts that the simulation tracks over time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Counter {
-    /// The addresses of Jobs' pods, including cooling addresses. These pods run on random nodes.
+    /// The number of addresses of Jobs' pods, which run on random nodes. It includes released
+    /// addresses that cannot be reused yet (cooling addresses).
     JobAddresses,
-    /// The running pods of Jobs and of a replay. A drain must replace some of these pods.
+    /// The number of running pods that belong to Jobs or to a replayed recording. A node drain
+    /// evicts some of these pods, and their replacements need addresses.
     EvictablePods,
     /// The addresses that rollouts need in addition to their Deployments' replicas.
     SurgeAddresses,
@@ -25,7 +29,8 @@ pub(super) enum Counter {
     ZoneAddresses(usize),
 }
 
-/// Pods that add to a counter for `length_ms`, first at `at_ms` and then every `every_ms`.
+/// A group of pods that start and stop together. The pods are added to `counter` at `at_ms`, and
+/// subtracted `length_ms` later. If `every_ms` is set, the burst repeats at that interval.
 #[derive(Clone, Copy)]
 pub(super) struct Burst {
     pub(super) counter: Counter,
@@ -37,8 +42,8 @@ pub(super) struct Burst {
     pub(super) standing: u64,
 }
 
-/// Identifies a change of a counter, which may repeat. All bursts that change a counter at the same
-/// times share one key, so a thousand CronJobs with one schedule cost as much as one CronJob.
+/// Identifies a change to a counter by its time and its repeat interval. Changes with the same key
+/// are summed, so a thousand CronJobs with one schedule are as cheap to simulate as one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ChangeKey {
     pub(super) at_ms: u64,
@@ -50,8 +55,8 @@ pub(super) struct ChangeKey {
 #[derive(Default)]
 pub(super) struct Changes(pub(super) BTreeMap<ChangeKey, f64>);
 
-/// Returns the bursts of the scenario's Jobs and rollouts. A pod's address counts until
-/// `cooling_ms` after the pod has terminated.
+/// Returns the bursts of the scenario's Jobs and rollouts. A pod's address is treated as in use
+/// until `cooling_ms` after the pod has terminated.
 pub(super) fn from_scenario(churn: &Churn, cooling_ms: u64) -> Vec<Burst> {
     let termination_ms = to_ms(churn.termination_seconds);
     let mut bursts = Vec::new();
@@ -79,9 +84,10 @@ pub(super) fn from_scenario(churn: &Churn, cooling_ms: u64) -> Vec<Burst> {
         let surge = u64::from(update.surge.of(deployment.replicas).max(1));
         let batches = replicas.div_ceil(surge);
         let batch_ms = to_ms(update.ready_seconds) + BATCH_CALLS_MS;
-        // A batch needs extra addresses from its start until its old pods' addresses have cooled,
-        // so several batches overlap. Their number rises by one with each of the first batches, and
-        // falls by one with each of the last batches.
+        // A batch needs extra addresses from its start until its old pods' addresses can be reused.
+        // By then later batches may have started, so several batches overlap. The number of
+        // overlapping batches rises one by one at the start of the rollout, and falls one by one at
+        // its end.
         let extra_ms = (batch_ms + termination_ms).saturating_add(cooling_ms);
         let overlapping = batches.min(extra_ms.div_ceil(batch_ms));
         let per_burst = overlapping.div_ceil(BURSTS_PER_ROLLOUT_MAX).max(1);

@@ -14,8 +14,9 @@ pub(super) struct Nodes {
     queue: VecDeque<usize>,
     /// The drained nodes. Each entry has the time at which a node is uncordoned, and the node.
     cordoned: BTreeSet<(u64, usize)>,
-    /// A schedulable node runs `own_pods[node] + common_pods` pods. This lets a drain add pods to
-    /// all schedulable nodes with one addition.
+    /// The Deployments' pods on a schedulable node number `own_pods[node] + common_pods`. The count
+    /// is split in two so that a drain can add pods to every schedulable node just by increasing
+    /// `common_pods`.
     own_pods: Vec<f64>,
     common_pods: f64,
 }
@@ -33,8 +34,9 @@ pub(super) struct Eviction {
 }
 
 impl Nodes {
-    /// Places the initial pods as `Plan` does. Also returns the number of initial pods in each
-    /// zone. That number includes static pods, which never leave their zone.
+    /// Spreads the initial pods over the nodes in turn, as the real run's `Plan` does. Also returns
+    /// the number of initial pods in each zone. That number includes the pods with static
+    /// addresses, which never leave their zone.
     pub(super) fn new(churn: &Churn) -> (Self, Vec<f64>) {
         let zones = churn.zones();
         let sets = churn.stateful_sets();

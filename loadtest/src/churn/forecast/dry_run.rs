@@ -17,8 +17,8 @@ use crate::scenario::Churn;
 /// deviations. At any one moment, their number exceeds this margin with a probability of about
 /// 0.2%.
 const STANDARD_DEVIATIONS: f64 = 3.0;
-/// A scenario can change its arrival rate in stages. To find the peak, the expected number of pods
-/// is computed at this many points in time across those stages.
+/// A scenario can change the pods' arrival rate in stages. To find the peak, we compute the
+/// expected number of pods at this many evenly spaced times during the stages.
 const STAGE_SAMPLES: u32 = 1_000;
 
 /// The highest numbers of addresses that were in use at one time.
@@ -32,10 +32,12 @@ pub(super) struct Peaks {
 
 #[derive(Clone, Default)]
 struct Zone {
-    /// The zone's share of the nodes, which is also its share of the single pods.
+    /// The fraction of all nodes that are in this zone. The zone gets the same fraction of the pods
+    /// that arrive one by one at random times.
     share: f64,
-    /// The zone's share of the pods of Jobs and rollouts. It is the highest share of the
-    /// schedulable nodes that the zone has had, so it rises when another zone's nodes are drained.
+    /// The fraction of the Jobs' and rollouts' pods that run in this zone. We use the highest
+    /// fraction of all schedulable nodes that the zone has had so far. So the value rises when
+    /// another zone's nodes are drained.
     burst_share: f64,
     /// The addresses that are known to be in this zone.
     addresses: f64,
@@ -57,15 +59,16 @@ pub(super) struct DryRun<'a> {
     replayed: HashMap<Replica, usize>,
     /// The time at which the last stage stops changing the arrival rate.
     stages_seconds: f64,
-    /// The expected number of single pods long after the last stage.
+    /// The expected number of single pods (pods that arrive one by one at random times) in the
+    /// steady state, long after the arrival rate has stopped changing.
     settled_single_pods: f64,
     cluster_peak: f64,
     steps: u64,
 }
 
 impl<'a> DryRun<'a> {
-    /// Simulates the scenario. A pod's address counts until `cooling_ms` after the pod has
-    /// terminated.
+    /// Simulates the scenario. A pod's address is treated as in use until `cooling_ms` after the
+    /// pod has terminated.
     pub(super) fn play(churn: &'a Churn, cooling_ms: u64, steps_max: u64) -> Peaks {
         let period = Period::new(churn, bursts::from_scenario(churn, cooling_ms), cooling_ms);
         let mut run = Self::new(churn, cooling_ms, period.changes);
@@ -116,9 +119,12 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// Applies all changes, drains and replayed steps up to `length_ms`. If that takes more than
-    /// `steps_max` steps, it stops early and returns the simulated time that it had reached.
-    /// Replayed steps do not count, because the real run will take far longer to perform them.
+    /// Runs the simulation up to `length_ms`, applying counter changes, node drains and the events
+    /// of a replayed recording.
+    ///
+    /// If that takes more than `steps_max` steps, stops early and returns the simulated time
+    /// reached. Replayed events are exempt from this limit, because the real run takes far longer
+    /// to perform them than the simulation does.
     fn step_through(&mut self, length_ms: u64, steps_max: u64) -> Option<u64> {
         let churn = self.churn;
         let only_replay = Churn {
@@ -163,7 +169,8 @@ impl<'a> DryRun<'a> {
                 let next_ms = every_ms.and_then(|every_ms| now_ms.checked_add(every_ms));
                 due_drains.extend(next_ms.map(|next_ms| (next_ms, index)));
             }
-            // Apply the releases of evicted pods that need no time to terminate and to cool.
+            // Apply the changes again. If the termination and cooling times are both zero, the pods
+            // that were just evicted release their addresses at this same instant.
             self.apply_changes(now_ms);
             self.update_peaks(now_ms);
         }
@@ -187,8 +194,8 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// Starts or stops a replayed pod. A static pod's claim keeps its address in use, so only the
-    /// pod's first start counts.
+    /// Starts or stops a pod from a replayed recording. A pod with a static address keeps that
+    /// address while it is stopped, so we ignore everything after its first start.
     fn replay(&mut self, step: &Step, now_ms: u64) {
         match *step {
             Step::Start { replica, node } if !self.replayed.contains_key(&replica) => {
@@ -257,8 +264,9 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// Returns the expected number of single pods that have an address. After the last stage, the
-    /// result is at least the number at which these pods will settle.
+    /// Returns the expected number of single pods (pods that arrive one by one at random times)
+    /// that have an address at `at_seconds`. Once the arrival rate has stopped changing, the result
+    /// is never below the steady-state number.
     fn single_pods(&self, at_seconds: f64) -> f64 {
         let churn = self.churn;
         if churn.stages.is_empty() {

@@ -1,9 +1,9 @@
 //! Decides how much time the forecast must simulate to see the worst case.
 //!
-//! Repeating workloads have coincided in every possible way after the least common multiple of
-//! their intervals. That can be years. If a workload would make the simulation too long, we count
-//! it at its own peak all the time instead. This can overestimate the need, but never
-//! underestimates it.
+//! To see every way in which repeating workloads can overlap, we must simulate the least common
+//! multiple of their intervals. That can be years. If a workload would make the simulation too
+//! long, we assume instead that it is always at its peak. This can overestimate the number of
+//! addresses needed, but never underestimates it.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,14 @@ const EXACT_STEPS_MAX: f64 = 2e6;
 pub(super) struct Period {
     pub(super) length_ms: u64,
     pub(super) changes: Changes,
-    /// True if some workloads are counted at their peak all the time.
+    /// True if some workloads are assumed to be always at their peak, instead of being simulated.
     pub(super) assumes_peaks_coincide: bool,
 }
 
 /// The length and the cost of a simulation of some workloads.
 #[derive(Clone, Copy)]
 struct Cost {
-    /// The time after which the workloads only repeat themselves.
+    /// The time at which all one-off activity is over, so that only repeating patterns remain.
     settled_ms: u64,
     /// The least common multiple of the workloads' intervals.
     cycle_ms: u64,
@@ -43,8 +43,10 @@ impl Period {
         let mut cost = Cost::without_bursts(churn, cooling_ms);
         let mut changes = Changes::default();
         let mut assumes_peaks_coincide = false;
-        // Begin with the longest interval. A frequent workload is the best one to count at its
-        // peak, because it is the most likely to reach that peak while the other workloads run.
+        // Begin with the longest interval, so that the most frequent workloads are the ones left
+        // over if the step limit is reached. Those are assumed to be always at their peak. The
+        // error is smallest for a frequent workload, because it probably does peak while the others
+        // run.
         for (every_ms, group) in by_interval.into_iter().rev() {
             let mut own = Changes::default();
             for burst in &group {
@@ -82,8 +84,8 @@ impl Cost {
         for drain in churn.drains() {
             let mut settled_ms = to_ms(drain.at_seconds);
             if let Some(every_ms) = drain.every_seconds.map(to_ms) {
-                // Let the drains reach every node twice. The first round moves pods to the nodes
-                // that are drained last, so a later drain can evict more pods than the first.
+                // Simulate long enough for every node to be drained twice. The first drains move
+                // pods onto the nodes that are drained later, so a later drain can evict more pods.
                 let nodes = drain.nodes.of(churn.nodes).max(1);
                 let drains = 2 * u64::from(churn.nodes.div_ceil(nodes));
                 settled_ms = settled_ms.saturating_add(drains * every_ms);
@@ -97,8 +99,8 @@ impl Cost {
         cost
     }
 
-    /// Adds a group of bursts that have the same interval, and make `changes` changes in each
-    /// interval.
+    /// Returns the cost after adding `group`, whose bursts all repeat at the same interval.
+    /// `changes` is the number of counter changes that the group makes per interval.
     fn with(mut self, group: &[Burst], changes: usize) -> Self {
         let ends_ms = group.iter().map(Burst::end_ms);
         self.settled_ms = ends_ms.fold(self.settled_ms, u64::max);
@@ -118,8 +120,9 @@ impl Cost {
     }
 }
 
-/// Adds the peak of a group of bursts to the counters from the start, and never takes it back. All
-/// the bursts repeat every `every_ms`, which is `u64::MAX` if they do not repeat.
+/// Models a group of bursts as being always at its peak: adds the peak to the counters at time 0,
+/// and never subtracts it. All the bursts repeat every `every_ms`, which is `u64::MAX` if they do
+/// not repeat.
 fn add_constant_peaks(changes: &mut Changes, group: &[Burst], every_ms: u64) {
     // Fold all repetitions into one interval. A burst that crosses the end of the interval is
     // already running at the start of the interval.

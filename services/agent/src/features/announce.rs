@@ -47,7 +47,8 @@ pub struct Parts {
     pub egress_claims: &'static dyn EgressAddresses,
 }
 
-/// Tells the announcer about the addresses of egress claims.
+/// Supplies the announcer with the addresses of egress claims (fixed source addresses for selected
+/// pods).
 pub trait EgressAddresses: Sync {
     /// Returns the egress addresses that this node should announce now. Each maps to its handover
     /// number, which tells routers to prefer the node that was chosen last.
@@ -113,7 +114,7 @@ impl Announcer {
         self.round(&Cause::Pods);
     }
 
-    /// Describes the host that has started to use an address which this node announces, if any.
+    /// Returns a problem if another host has started to use `address` while this node announces it.
     pub fn conflict(&self, address: IpAddr) -> Option<Problem> {
         self.defender.conflict(address)
     }

@@ -1,4 +1,4 @@
-//! Keeps comparing the node's routes and name servers with Berth's subnets.
+//! Periodically checks whether the node's routes or name servers clash with Berth's subnets.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use berth_datapath::clashes::{Clashes, Subnets, Use};
 use super::Parts;
 use crate::runner::Reconciler;
 
-/// The time between comparisons. They do not follow the kernel's notifications, because a routing
-/// daemon may change routes constantly. The runner waits longer if the tables are large.
+/// The time between checks. We poll instead of reacting to the kernel's notifications, because a
+/// routing daemon may change routes constantly. If the routing tables are large, the reconciler's
+/// runner waits longer than this.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
@@ -18,7 +19,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let compare = Reconciler::new(task, move |round| {
         let ranges = cluster.ranges();
         let mirror = cluster.mirror();
-        // An outdated state may lack the nodes and pods to which harmless routes lead.
+        // Skip the check while our copy of the cluster's state is outdated. A harmless route to a
+        // new node or pod could otherwise be reported as a clash.
         if !mirror.is_current {
             return Ok(());
         }

@@ -45,7 +45,8 @@ pub struct EgressClaims {
     applied: watch::Sender<NodeEgress>,
     role: watch::Sender<Role>,
     usage: Usage,
-    /// The node's links as they were last read. They are kept current only while there is a claim.
+    /// The node's network links as last read from the kernel. They are refreshed only while at
+    /// least one egress claim exists.
     links: watch::Sender<NodeLinks>,
     /// The routes for egress addresses. This lock is held for every change to the kernel, so that a
     /// periodic repair cannot undo newer assignments.
@@ -57,8 +58,8 @@ pub struct EgressClaims {
     /// then ask the servers for its egress settings, even if the cluster no longer has any egress
     /// claim.
     is_file_lost: AtomicBool,
-    /// True if open connections may have the wrong source address. It stays set until those
-    /// connections have been ended, so that a failed round does not lose the work.
+    /// True if some open connections may have the wrong source address, and must be ended. The flag
+    /// is cleared only once that has succeeded, so a failed attempt is retried.
     needs_sweep: AtomicBool,
 }
 
@@ -197,8 +198,9 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
     Ok(())
 }
 
-/// Writes `claims`, which must belong to the applied assignments, with the node's current networks.
-/// Returns the result of [`write_change`].
+/// Writes `claims` to the kernel, together with the node's current networks. `claims` must have
+/// been decoded from the leader's assignments that are currently applied. Returns false if the NAT
+/// table could not be updated (see [`write_change`]).
 fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressClaim]) -> Result<bool, Error> {
     let orders = parts.egress_claims.applied.borrow().clone();
     let change = Change {

@@ -15,10 +15,11 @@ use crate::runner::{Cause, Reconciler};
 /// rules runs on its own, slower schedule. Each round also renews the bypass's lease of 3 s.
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 
-/// Ends the bypass when this value is dropped.
+/// Turns the NAT bypass off when dropped, so that connections pass through all NAT rules again.
 struct StopGuard {
     host: &'static Host,
-    /// The bypass, or `None` once it has ended, so that a late round cannot write the table again.
+    /// The bypass. It is set to `None` on shutdown, so that a reconciler round that runs afterwards
+    /// cannot recreate the bypass's nftables table.
     bypass: Arc<Mutex<Option<NatBypass>>>,
 }
 
@@ -45,8 +46,10 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         let mut scope = parts.links.read(Node::nat_bypass_scope);
         scope.nodes = parts.cluster.mirror().state.node_addresses().collect();
         if parts.services.replaces_kube_proxy() {
-            // The analysis ignores Berth's own tables, so a call of an external IP could skip the
-            // Service table. Without kube-proxy, there is no long list to skip anyway.
+            // Turn the bypass off. It decides what is safe to skip without looking at Berth's own
+            // nftables tables, so a connection to a Service's external IP could skip Berth's
+            // Service rules. Besides, its purpose is to skip kube-proxy's long list of rules, which
+            // Berth is replacing here.
             scope = Scope::default();
         }
         if let Some(bypass) = bypass.lock().as_mut() {

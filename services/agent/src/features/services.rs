@@ -42,27 +42,31 @@ pub struct Services {
     udp_is_stranded: watch::Sender<()>,
     mode: ReplaceKubeProxy,
     /// True if Berth is the node's only pod network. Otherwise another plugin may be replacing
-    /// kube-proxy, so `auto` leaves the node alone, and a missing kube-proxy is not reported.
+    /// kube-proxy. In that case `--replace-kube-proxy auto` does not replace kube-proxy, and a
+    /// missing kube-proxy is not reported.
     is_responsible: bool,
     /// True if the Helm chart has started this agent, which shows that it runs in Kubernetes.
     is_from_chart: bool,
     proxies: Mutex<Proxies>,
-    /// Whether the node should have the Service table. `None` until that has been decided.
+    /// Whether the node should have Berth's nftables table for Services, which replaces kube-proxy.
+    /// `None` until that has been decided.
     wants_table: watch::Sender<Option<bool>>,
     /// True once the Service table's reconciler has had its first round, in which it takes over the
     /// table of an earlier agent process.
     has_resumed: watch::Sender<bool>,
-    /// The frontends that have changed since the Service table was last written.
+    /// The Service addresses (frontends) that have changed since the nftables table for Services
+    /// was last written.
     unwritten: Mutex<BTreeSet<Frontend>>,
     /// Signals that the Service table or the health ports may be out of date.
     changed: watch::Sender<()>,
-    /// The Services on disk. This lock is held while the catalog changes, so that the file has the
-    /// updates in the same order.
+    /// The copy of the Services on disk. This lock is held while the in-memory `catalog` is
+    /// updated, so that the file and the catalog get the updates in the same order.
     saved: Mutex<Saved>,
     health: SharedHealth,
 }
 
-/// Describes what translates the calls that the eBPF programs leave alone.
+/// Records which Service proxies the node has: kube-proxy, Berth's nftables table, both or neither.
+/// A proxy handles the Service traffic that the eBPF programs do not translate.
 #[derive(Clone, Copy)]
 struct Proxies {
     has_kube_proxy: bool,
@@ -129,7 +133,7 @@ impl Services {
         proxies.has_kube_proxy && !proxies.has_table
     }
 
-    /// Returns true if the node has the Service table.
+    /// Returns true if the node has Berth's nftables table for Services, which replaces kube-proxy.
     pub fn replaces_kube_proxy(&self) -> bool {
         self.proxies().has_table
     }
@@ -150,7 +154,8 @@ impl Services {
         *self.proxies.lock()
     }
 
-    /// Changes the record of the node's proxies, and tells the eBPF programs whether there is one.
+    /// Applies `change` to the record of which Service proxies the node has (kube-proxy, or Berth's
+    /// nftables table). Then tells the eBPF programs whether the node has any proxy.
     fn change_proxies(&self, change: impl FnOnce(&mut Proxies)) -> Result<(), Error> {
         let proxies = &mut *self.proxies.lock();
         change(proxies);
@@ -190,8 +195,8 @@ impl Services {
         }
     }
 
-    /// Applies updates to the catalog and the eBPF maps, and schedules a write of the Service
-    /// table.
+    /// Applies updates to the in-memory catalog of Services and to the eBPF maps. Also schedules a
+    /// write of the nftables table for Services.
     fn apply(&self, updates: impl Iterator<Item = ServiceUpdate>) -> Changes {
         let changes = self.catalog.lock().apply(updates);
         let has_news = changes.is_snapshot || changes.nodes || !changes.frontends.is_empty();
@@ -210,7 +215,7 @@ impl Services {
         table.write(self.catalog, changed, scope)
     }
 
-    /// Deletes the data that only the Service table needs.
+    /// Deletes the data that is needed only for replacing kube-proxy, such as the Services on disk.
     fn forget_table(&self) {
         self.saved.lock().remove();
         self.unwritten.lock().clear();

@@ -16,7 +16,8 @@ struct Named<'a> {
     /// The number of further pods that may have made the connection from a node's address. They are
     /// only counted, because listing them would make the line too long.
     unlisted: usize,
-    /// True if the event's times lead to different holders.
+    /// True if the log event has several timestamps, and the address belonged to different pods or
+    /// nodes at those times.
     times_disagree: bool,
 }
 
@@ -27,7 +28,8 @@ pub enum Outcome {
     NoHolder,
     Certain,
     Uncertain,
-    /// The record has several times, which lead to different holders.
+    /// The record has several timestamps, and an address belonged to different pods or nodes at
+    /// those times.
     TimesDisagree,
     /// The record has a node's address, and several of the node's masqueraded pods may have made
     /// the connection.

@@ -293,8 +293,9 @@ impl HolderCache {
         candidates
     }
 
-    /// Adds the pods and nodes that had the address at the mention's other times to `candidates`.
-    /// If any of them was not a candidate yet, marks all candidates as uncertain, and returns true.
+    /// Looks the address up at the log event's additional timestamps, and adds the pods and nodes
+    /// that had it then to `candidates`. If this adds a new candidate, marks all candidates as
+    /// uncertain, and returns true.
     pub fn add_other_candidates<'a>(
         &'a self,
         mention: &Mention,

@@ -107,11 +107,13 @@ impl Calendar {
         })
     }
 
-    /// Converts a further timestamp of an event whose main time is `near`. Unlike `period`, it
-    /// records no warning, and does not affect how later lines are read.
+    /// Converts an additional timestamp of a log event to a period. `near` is the event's main
+    /// time. Unlike the method `period`, this records no warning, and does not affect how later
+    /// lines are read.
     ///
-    /// A missing year, and the order of day and month, are chosen so that the result is closest to
-    /// `near`. A missing zone is taken from `--time-zone`, or else from `line_zone`.
+    /// If the year is missing, or the order of day and month is ambiguous, we choose the date
+    /// closest to `near`. A missing time zone is taken from `--time-zone`, or else from
+    /// `line_zone`.
     pub fn period_near(
         &mut self,
         stamp: Stamp,

@@ -178,8 +178,8 @@ fn sighting(
         .as_ref()
         .map(|table| table.fields(event))
         .unwrap_or_default();
-    // If the event has several times, ask for the pods that made such a call at any time between
-    // them.
+    // If the log event has several timestamps, search for the connection in the whole period from
+    // the earliest to the latest.
     let other_periods = mention.other_periods.iter().copied();
     let period = other_periods.fold(mention.period?, Period::hull);
     let start = mention.start.filter(|_| mention.other_periods.is_empty());

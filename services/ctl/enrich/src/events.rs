@@ -24,9 +24,11 @@ pub struct Part {
     pub event: Range<usize>,
     pub period: Option<Period>,
     pub start: Option<Start>,
-    /// The event's other times, at which its addresses may have been in use instead.
+    /// The event's additional timestamps. Its addresses are looked up at these times too, because
+    /// we cannot tell which timestamp says when they were in use.
     pub other_periods: Vec<Period>,
-    /// The event's main timestamp, before it was extended to a whole session.
+    /// The event's main timestamp as it was logged. In contrast, `period` may have been extended to
+    /// cover the whole connection or session that the event describes.
     logged: Option<Logged>,
 }
 
@@ -115,8 +117,11 @@ impl Splitter<'_> {
         part
     }
 
-    /// Adds the times in `event` that `part` does not cover yet, unless the event's time is known.
-    /// A session that lasted `duration_ms` may have ended at any of these times.
+    /// Adds the additional timestamps in `event` to `part.other_periods`, unless `part.period`
+    /// already covers them. Does nothing if we know which timestamp is the event's real time.
+    ///
+    /// Each timestamp may mark the end of a session, so its period is extended backwards by the
+    /// session's `duration_ms`.
     fn add_other_times(
         &mut self,
         part: &mut Part,
@@ -169,8 +174,8 @@ impl Splitter<'_> {
         }
     }
 
-    /// Adds a line that Loki has stored with the time `stored`. If the line has a time of its own,
-    /// and its format is unknown, both times are looked up.
+    /// Adds a log line from Loki. `stored` is the timestamp of Loki's entry. If the line contains
+    /// its own timestamp but has an unknown format, its addresses are looked up at both times.
     fn add_loki_entry(&mut self, line: &[u8], stored: Period) {
         let own = event_time::from_text(line, self.calendar);
         let logged = own.unwrap_or(Logged::guessed(stored));

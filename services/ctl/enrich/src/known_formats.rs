@@ -1,6 +1,6 @@
-//! Recognizes the log formats that state when their event happened, apart from when the record was
-//! written or delivered. That time also applies if a log collector has wrapped the record in
-//! another.
+//! Recognizes log formats in which we know which timestamp says when the event happened, as opposed
+//! to when the record was written or delivered. We use that timestamp even if a log collector has
+//! wrapped the record in another record.
 
 use super::calendar::Calendar;
 use super::fields::{self, Field};
@@ -8,8 +8,8 @@ use super::other_times;
 use super::stamp::Period;
 use super::times;
 
-/// The keys that hold an event's time, as lowercase letters. Each comes with a text that a record
-/// in this format must contain.
+/// One entry for each known log format. The first element is a substring that identifies the
+/// format. The second lists the keys that hold the event's time, reduced to lowercase letters.
 const EVENT_TIME_KEYS: [(&str, &[&str]); 5] = [
     // Kubernetes audit events.
     ("eceivedTimestamp", &["requestreceivedtimestamp"]),
@@ -21,12 +21,13 @@ const EVENT_TIME_KEYS: [(&str, &[&str]); 5] = [
     // CloudTrail events.
     ("eventSource", &["eventtime"]),
 ];
-/// Time zones differ by at least 15 minutes. If two times are closer than this, they were read in
-/// the same zone.
+/// Time zones differ by at least 15 minutes. So if two timestamps of one event are at most this far
+/// apart, we assume that they were interpreted in the same time zone.
 const SAME_ZONE_MS_MAX: u64 = 14 * 60_000;
 
-/// Returns the time of the event in `record`, or `None` if the record is in none of these formats.
-/// For a finding, the time lasts from its first to its last sighting.
+/// Returns the time of the event in `record`, or `None` if the record's format is not recognized.
+/// For a security finding, such as GuardDuty's, the period lasts from when it was first seen to
+/// when it was last seen.
 pub fn event_period(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
     let text = String::from_utf8_lossy(record);
     let mut formats = EVENT_TIME_KEYS
@@ -43,10 +44,11 @@ pub fn event_period(record: &[u8], fields: &[Field], calendar: &mut Calendar) ->
 }
 
 /// Returns the time of the log line that caused a Wazuh alert. The alert quotes that line in
-/// `full_log`, and its own `timestamp` is when Wazuh's manager processed the line.
+/// `full_log`. The alert's own `timestamp` only says when Wazuh's manager processed the line.
 ///
-/// The quoted time often has no zone. A large delay could then also mean that the line's machine is
-/// in another zone. We return `None` in that case, so that both times are looked up.
+/// The quoted line's time often has no time zone. A large gap between the two times could then be
+/// either a real delay or a difference in time zones. We return `None` in that case, so that the
+/// addresses are looked up at both times.
 fn wazuh_period(fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
     let line = fields.iter().find(|field| field.name == b"full_log")?;
     let is_alert_time = |field: &&Field| field.parent == line.parent && field.name == b"timestamp";

@@ -19,8 +19,9 @@ const DATE_BYTES_MAX: usize = 28;
 /// such as `<134>` may come before it.
 const LINE_START_BYTES: usize = 8;
 
-/// If a key contains one of these words, its time is not when the addresses were used. It describes
-/// an object such as a certificate or an instance, or it is when a collector received the log.
+/// A timestamp is ignored if its key contains one of these words. Such a timestamp does not say
+/// when the event's addresses were in use. It either describes an object such as a certificate or
+/// an instance, or says when a collector received the log.
 const UNRELATED_WORDS: [&str; 14] = [
     "expir",
     "valid",
@@ -37,8 +38,8 @@ const UNRELATED_WORDS: [&str; 14] = [
     "observedtime",
     "writets",
 ];
-/// The keys of JSON objects that hold a request's parameters or content. The client chooses the
-/// times in these objects freely.
+/// The keys of JSON objects that hold a request's parameters or content. Timestamps inside these
+/// objects are ignored, because the client can set them to anything.
 const CONTENT_KEYS: [&str; 7] = [
     "query",
     "params",
@@ -116,8 +117,9 @@ pub fn find(
     } else {
         columns.iter().flat_map(scan_cell).collect()
     };
-    // A line's leading timestamp is normally its main time. If that timestamp has no zone, a more
-    // complete one may have replaced it. Do not bring it back, read in a zone that may be wrong.
+    // Drop the timestamp at the start of the line if it is incomplete, for example without a time
+    // zone. Normally it is already the event's main time. If it is not, a more complete timestamp
+    // was preferred, and we might interpret this one in the wrong zone.
     stamps.retain(|found| {
         let is_leading = found.position < LINE_START_BYTES && found.key.is_empty();
         let is_header = columns.is_empty() && is_leading && !found.stamp.is_complete();
@@ -158,7 +160,8 @@ pub fn local_offset(stamp: Stamp) -> Option<Zone> {
     }
 }
 
-/// Returns the timestamps in a table's cell. The column's name is the key of a leading timestamp.
+/// Returns the timestamps in a table's cell. If the first timestamp has no key within the cell, the
+/// column's name is used as its key.
 fn scan_cell(cell: &Field) -> Vec<KeyedStamp> {
     let mut stamps = scan(cell.value);
     if let Some(first) = stamps.first_mut().filter(|first| first.key.is_empty()) {

@@ -1,5 +1,5 @@
-//! Checks whether another host already uses an address, before a pod or an egress claim starts to
-//! use it. The module `defender` watches the address from then on.
+//! Checks whether another host already uses an address, before Berth gives that address to a pod or
+//! an egress claim. Conflicts that arise later are detected by the module `defender`.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,9 +20,9 @@ pub struct Conflict {
     pub mac: Mac,
     /// Describes the host for messages: a node's name, "this node's router", or else the MAC.
     pub host: String,
-    /// True if the only answer came from the MAC of a cluster node, so that the conflict may not be
-    /// real. A load balancer on that node may use the address. Or a switch may still remember an
-    /// earlier pod on that node.
+    /// True if the conflict may not be real, because the only answer came from a cluster node's
+    /// MAC. A load balancer on that node may be using the address. Or a switch may have answered
+    /// from its cache, for a pod that used to run on that node.
     pub may_be_stale: bool,
 }
 
@@ -105,8 +105,8 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
 }
 
 /// Describes the node or router that is known to have this address, if any. We need this check
-/// because a probe misses three kinds of host: this node itself, nodes that are powered off, and a
-/// router that does proxy ARP.
+/// because a probe cannot detect three kinds of host: this node itself, nodes that are powered off,
+/// and a router that does proxy ARP.
 fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
     if routers().is_ok_and(|routers| routers.contains(&address)) {
         return Some("this node's router".into());

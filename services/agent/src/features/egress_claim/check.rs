@@ -82,8 +82,9 @@ impl Check {
                     .contains(&SocketAddr::new(source, ping.identifier))
             };
             if !is_answered(ping.address) && is_answered(ping.hop.own) {
-                // The replies also get lost while another host has the address. The announcers
-                // report that, and this node is not at fault.
+                // The ping also goes unanswered if another host uses the egress address. That is
+                // not this node's fault, and the nodes that announce the address already report it.
+                // So report a fault only if there is no such conflict.
                 if find_conflict(parts.cluster, &parts.kernel.dad, ping.address).is_none() {
                     found.push(not_accepted(&ping));
                 }

@@ -1,8 +1,9 @@
-//! Measures how this node uses its source ports of each egress claim (a fixed source address for
+//! Measures how many source ports this node uses for each egress claim (a fixed source address for
 //! selected pods).
 //!
-//! The leader uses the result to grant more ports and to take drained ones back. The node itself
-//! uses it to give new connections the ranges that have free ports.
+//! The servers' leader divides a claim's ports among the nodes, in ranges called blocks. It uses
+//! the measurements to grant more blocks, and to take back blocks that have no connections left.
+//! The node itself uses the measurements to steer new connections to ranges with free ports.
 //!
 //! One count of a claim's connections in the conntrack table is called a census.
 
@@ -30,46 +31,49 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 /// After a pass over the conntrack table, the next one waits this many times as long as the pass
 /// took. That limits the processor time on a node with many connections.
 const PAUSE_FACTOR: u32 = 4;
-/// How long the ports must stay nearly full before that is reported. The leader normally grants
-/// more within a second.
+/// How long nearly all of the node's source ports must stay in use before a problem is reported.
+/// The leader normally grants more ports within a second.
 const LOW_AFTER: Duration = Duration::from_secs(10);
-/// How long the node keeps asking for a number of ports. A burst pauses when it runs out of ports,
-/// and the leader must not take that pause for the burst's end.
+/// How long the node keeps requesting its peak number of ports after the need has dropped. A burst
+/// of connections stalls when it runs out of ports. Without this delay, the leader would conclude
+/// that the burst is over.
 const PEAK_KEPT_FOR: Duration = Duration::from_secs(4);
 
 /// The results of the latest measurement.
 #[derive(Default)]
 pub(super) struct Usage {
-    /// The census of each claim, keyed by the claim's name.
+    /// The latest count of used source ports for each egress claim, keyed by the claim's name.
     censuses: Mutex<BTreeMap<String, Census>>,
     demands: watch::Sender<Vec<PortDemand>>,
 }
 
-/// Decides when to measure, and does so.
+/// Decides when to count the used source ports in the conntrack table, and counts them.
 #[derive(Default)]
 struct Meter {
     new_connections: NewConnections,
-    /// The number of connections that each claim has got since the last census.
+    /// The number of new connections of each claim since the conntrack table was last read.
     uncounted: BTreeMap<String, u64>,
-    /// When the first of those connections was noticed.
+    /// When the first of the connections in `uncounted` was noticed.
     uncounted_since: Option<Instant>,
     /// Maps each claim to its highest recent number of wanted ports, and when that was computed.
     peaks: BTreeMap<String, (u32, Instant)>,
-    /// The blocks that were closed at the last census.
+    /// The port ranges that were closed to new connections when the conntrack table was last read.
     closed_blocks: Vec<PortBlock>,
-    /// When the last census ended, and how long it took.
+    /// When the last pass over the conntrack table ended, and how long it took.
     last: Option<(Instant, Duration)>,
-    /// Maps each claim whose ports are nearly full to the time at which they became so.
+    /// Maps each claim that has almost no free source ports to the time at which that began.
     low_since: BTreeMap<String, Instant>,
 }
 
 impl Usage {
-    /// Subscribes to the demands that the node reports to the leader.
+    /// Subscribes to the node's report to the leader: how many ports it wants for each claim, and
+    /// which port ranges it can give back.
     pub fn demands(&self) -> watch::Receiver<Vec<PortDemand>> {
         self.demands.subscribe()
     }
 
-    /// Records in each open range of `claims` how much of it is free.
+    /// Sets `free_eighths` from the latest measurement, in each port range of `claims` that is open
+    /// for new connections.
     pub fn add_free_ports(&self, claims: &mut [EgressClaim]) {
         let censuses = self.censuses.lock();
         for claim in claims {
@@ -81,8 +85,9 @@ impl Usage {
         }
     }
 
-    /// Stops reporting blocks as empty until the next census. Call this when new assignments are
-    /// applied, because they may open those blocks for connections again.
+    /// Stops reporting any port range as unused until the conntrack table has been read again. Call
+    /// this when applying new assignments from the leader, because they may reopen such a range for
+    /// new connections.
     pub fn forget_empty_blocks(&self) {
         self.demands.send_modify(|demands| {
             for demand in demands {
@@ -115,9 +120,11 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
 }
 
 impl Meter {
-    /// Returns true if the conntrack table should be read now. That is expensive, so it is done
-    /// early only if the new connections could have taken half of the free ports, if a block has
-    /// begun to drain, or if a claim has no census yet.
+    /// Returns true if the conntrack table should be read now. Reading it is expensive, so it
+    /// happens before the usual interval is over only in these cases:
+    /// - New connections may have used up half of a claim's free ports.
+    /// - The set of port ranges that are closed to new connections has changed.
+    /// - A claim's ports have never been counted.
     fn is_census_due(&mut self, parts: &Parts, claims: &[EgressClaim]) -> bool {
         let egress = parts.egress_claims;
         let closed_blocks = all_closed_blocks(&egress.applied.borrow().claims);
@@ -150,8 +157,8 @@ impl Meter {
         })
     }
 
-    /// Reads the conntrack table, publishes the node's demands, and updates the rules that choose
-    /// the ports of new connections. Blocks the thread.
+    /// Reads the conntrack table, and publishes how many ports the node wants. Also updates the NAT
+    /// rules that choose the source ports of new connections. Blocks the thread.
     fn take_census(&mut self, parts: &Parts) -> Result<(), Error> {
         let egress = parts.egress_claims;
         let begun_at = Instant::now();
@@ -166,7 +173,8 @@ impl Meter {
         self.last = Some((Instant::now(), begun_at.elapsed()));
 
         let mut routes = egress.routes.lock();
-        // A block counts as empty only if it was closed during the whole census.
+        // A port range may be reported as unused only if it was closed to new connections during
+        // the whole count. So check that the leader's assignments have not changed meanwhile.
         let is_current = applied.has_changed().is_ok_and(|has_changed| !has_changed);
         if is_current {
             self.closed_blocks = all_closed_blocks(&orders.claims);
@@ -196,8 +204,8 @@ impl Meter {
         Ok(())
     }
 
-    /// Reports the claims whose ports have stayed nearly full, which means that the leader has
-    /// granted no more.
+    /// Returns a problem for each claim that has had almost no free source ports for `LOW_AFTER`.
+    /// Such a lasting shortage means that the leader has not granted more ports.
     fn ports_low(&mut self, parts: &Parts, claims: &[EgressClaim]) -> Vec<Problem> {
         let censuses = parts.egress_claims.usage.censuses.lock();
         let earlier = std::mem::take(&mut self.low_since);
@@ -234,7 +242,8 @@ impl Meter {
     }
 }
 
-/// Takes the census of each claim of which this node has a block. Blocks the thread.
+/// Counts the used source ports of each claim for which this node has been granted ports. Blocks
+/// the thread.
 fn count(claims: &[EgressClaim]) -> Result<BTreeMap<String, Census>, Error> {
     let with_blocks = claims.iter().filter(|claim| !claim.ports.own.is_empty());
     let mut counters = Vec::from_iter(with_blocks.map(|claim| (claim, Counter::default())));

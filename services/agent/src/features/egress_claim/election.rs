@@ -46,7 +46,7 @@ use witnesses::Witnesses;
 /// time for TCP's retransmission at 3 s. A slower failover would have to wait for the next one, at
 /// 6 s.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
-/// The number of consecutive missed probes after which an announcer counts as down.
+/// The number of consecutive unanswered probes after which an announcing node is considered down.
 const MISSES: usize = 3;
 /// The maximum number of other nodes that an announcer probes before it concludes that it is cut
 /// off from the network.
@@ -54,7 +54,8 @@ const WITNESSES_MAX: usize = 8;
 /// How long the second probe of a conflict check waits, so that a slow host can answer it.
 const SLOW_HOST_ANSWERS_WITHIN: Duration = Duration::from_millis(200);
 
-/// A claim's announcers in the order of their rank, and this node's place among them.
+/// The nodes that may announce an egress claim's address, in order of preference, and this node's
+/// position in that list.
 #[derive(Clone)]
 struct Announcers {
     all: Vec<AnnouncerNode>,
@@ -71,7 +72,8 @@ struct AnnouncerNode {
 struct Election {
     elections: BTreeMap<String, ClaimElection>,
     witnesses: Witnesses,
-    /// The addresses that are saved in the file of the module [`withheld`].
+    /// The addresses that this node is listed to announce, but has not yet found free of conflicts,
+    /// as last saved to disk by the module [`withheld`].
     withheld: BTreeSet<IpAddr>,
 }
 
@@ -79,9 +81,9 @@ struct Election {
 struct RoundContext<'a> {
     parts: &'a Parts,
     now_ms: u64,
-    /// True if the timer started this round, and false if an event did. Requests are sent and
-    /// missed answers are counted only in the timer's rounds. Otherwise a burst of events would
-    /// shorten the time that an announcer has to answer.
+    /// True if the timer started this round, and false if an event did. Only the timer's rounds
+    /// send ARP or ND requests and count the unanswered ones. Otherwise a burst of events would
+    /// shorten the time that another node has to answer.
     is_tick: bool,
     tunnel: Tunnel,
     /// The addresses that the node announced before this round.
@@ -93,7 +95,7 @@ struct RoundContext<'a> {
     witnesses: &'a mut Witnesses,
 }
 
-/// Creates the reconcilers that decide this node's role as an announcer.
+/// Creates the reconcilers that decide which egress addresses this node announces.
 pub fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let (results, tunnel) = watch::channel(Tunnel::default());
     let changes = tunnel.clone();
@@ -261,11 +263,11 @@ fn is_on_link(cluster: &Cluster, address: IpAddr) -> bool {
     outside.is_some_and(|(_, outside)| outside.announce == Announce::Link)
 }
 
-/// Returns the host outside the claim that uses the address, if any. Blocks the thread.
+/// Returns the unrelated host that already uses the egress address, if any. Blocks the thread.
 ///
-/// This is the same check as for a pod's static address. If no host answers it, it is repeated with
-/// a longer wait. An answer from a node's MAC is ignored, because it comes from another announcer
-/// or from a switch's cache.
+/// This is the same check as for a pod's static address. If the check finds no host, it is repeated
+/// with a longer wait. An answer from a cluster node's MAC is ignored, because it comes from
+/// another node that announces the address, or from a switch's cache.
 pub fn find_conflict(cluster: &Cluster, dad: &Dad, address: IpAddr) -> Option<Conflict> {
     let longer = dad.wait.map(|wait| wait.max(SLOW_HOST_ANSWERS_WITHIN));
     let found = [dad.wait, longer].into_iter().find_map(|wait| {

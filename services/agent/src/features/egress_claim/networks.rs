@@ -1,5 +1,6 @@
-//! Tracks the destinations that selected pods call without their egress claim's address: the
-//! addresses of all nodes, and the networks that are directly connected to this node's other links.
+//! Tracks the destinations for which pods do not use their egress claim's address as the source.
+//! These are the addresses of all nodes, and the networks that are directly connected to this node.
+//! The networks on the uplink and on the link where the claim is announced are not included.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,8 +28,9 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
             has_links = false;
             return Ok(());
         }
-        // A signal means new assignments from the leader. They are frequent and do not change the
-        // links, and reading a large routing table is expensive.
+        // Do not read the links again if the round was triggered by `Cause::Signal`, which means
+        // new assignments from the leader. Assignments arrive often and do not change the links,
+        // and reading a large routing table is expensive.
         if !has_links || !matches!(round.cause, Cause::Signal) {
             let read = read_links(parts);
             has_links = read.is_ok();
@@ -58,8 +60,8 @@ pub fn read_links(parts: &Parts) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the addresses of all nodes: those that the nodes have registered, and the further ones
-/// that the leader lists in `orders`.
+/// Returns the addresses of all nodes. These are the addresses with which the nodes registered,
+/// plus the additional ones in the leader's message `orders`.
 pub fn node_addresses(parts: &Parts, orders: &NodeEgress) -> BTreeSet<IpAddr> {
     let listed = orders.node_addresses.iter();
     let mut all = BTreeSet::from_iter(listed.flat_map(|node| record::addresses(&node.addresses)));
@@ -76,7 +78,8 @@ pub fn with_connected(parts: &Parts, claims: &[EgressClaim]) -> Vec<EgressClaim>
     claims.iter().map(complete).collect()
 }
 
-/// Adds the node's further addresses and its connected networks to its report to the leader.
+/// Adds two lists to the node's report to the leader: the node's addresses that are missing from
+/// its registration, and its directly connected networks.
 pub fn add_to(parts: &Parts, request: &mut SyncEgressRequest) {
     let claims = parts.egress_claims.claims();
     let addresses = further_addresses(parts, &claims);
@@ -90,8 +93,11 @@ fn to_report(items: &[impl ToString]) -> Vec<String> {
     first.map(ToString::to_string).collect()
 }
 
-/// Returns this node's addresses that the other nodes do not know from its registration. Those that
-/// a claim would cover come first, because only they must be reported.
+/// Returns this node's addresses that the other nodes do not know from its registration.
+///
+/// The addresses that lie within an egress claim's destinations come first, because the report to
+/// the leader may be truncated. Only those addresses must be reported, so that other nodes do not
+/// apply the claim to them.
 fn further_addresses(parts: &Parts, claims: &[EgressClaim]) -> Vec<IpAddr> {
     let mut known = BTreeSet::from_iter(parts.cluster.mirror().state.node_addresses());
     known.extend(claims.iter().flat_map(|claim| &claim.addresses));
@@ -110,8 +116,9 @@ fn is_covered(hosts: &[IpNet], address: IpAddr) -> bool {
     hosts.iter().any(|network| network.contains(&address))
 }
 
-/// Returns the networks that are directly connected to this node, except those on the uplink and on
-/// the links where the claim's address is announced. Returns none if the claim has no pod here.
+/// Returns the networks that are directly connected to this node. Leaves out the networks on the
+/// uplink, and those on the links where the claim's address is announced. Returns an empty list if
+/// the claim selects no pod on this node.
 fn connected(parts: &Parts, claim: &EgressClaim) -> Vec<IpNet> {
     if claim.pods.is_empty() {
         return Vec::new();

@@ -16,25 +16,29 @@ use crate::pods::record;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     pub(super) can_announce: BTreeSet<String>,
-    /// The claims of which the node announces every address.
+    /// The names of the claims whose addresses are all announced by this node.
     pub(super) announcing: BTreeSet<String>,
-    /// The addresses that the node announces. A claim's address is missing here while another host
-    /// has it, even if the node announces the claim's other address.
+    /// The addresses that the node announces. An address is left out while another host uses it. So
+    /// for a dual-stack claim, the set may hold just one of the two addresses.
     pub(super) addresses: BTreeSet<IpAddr>,
     /// The addresses that need no further conflict check, because the node has found them free or
-    /// knows that their claim already uses them. A host that takes one of them is only reported.
+    /// knows that their claim already uses them. If another host later takes such an address, the
+    /// node reports the conflict but keeps announcing.
     pub(super) cleared: BTreeSet<IpAddr>,
-    /// The claims that the node cannot announce, because no host answers it on their link.
+    /// The claims that the node cannot announce, because it gets no answer from any host on the
+    /// link where their addresses belong.
     pub(super) with_silent_link: BTreeSet<String>,
-    /// Maps each claim whose address another host uses to a message about that host.
+    /// Maps a claim's name to a message about another host that is using the claim's address.
     pub(super) conflicts: BTreeMap<String, String>,
-    /// True once the agent has begun to stop. The election then no longer changes the role.
+    /// True once the agent has begun to stop. From then on, the periodic election of announcing
+    /// nodes no longer updates this struct.
     pub(super) is_stopping: bool,
 }
 
 impl Role {
     /// Returns the role with which the agent starts, given the settings that an earlier run saved.
-    /// [`EgressClaims::resume_announcing`] completes it.
+    /// Only `can_announce` is set. [`EgressClaims::resume_announcing`] adds the announced addresses
+    /// later.
     pub(super) fn restored(saved: &NodeEgress, node: &str) -> Self {
         let claims = saved.claims.iter();
         let listed = claims.filter(|claim| orders::rank(claim, node).is_some());
@@ -65,8 +69,8 @@ impl Role {
 }
 
 impl EgressAddresses for EgressClaims {
-    /// An address is left out as soon as the servers remove this node from its list of announcers.
-    /// We do not wait for the next election round.
+    /// Returns the addresses to announce. An address is left out as soon as the servers remove this
+    /// node from the address's list of announcers, without waiting for the next election round.
     fn announced(&self) -> BTreeMap<IpAddr, u32> {
         let announced = self.role.borrow().addresses.clone();
         let mut all = BTreeMap::new();

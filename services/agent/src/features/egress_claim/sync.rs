@@ -49,8 +49,9 @@ pub async fn run(parts: &'static Parts, client: Client) {
             continue;
         };
         if applied.claims.is_empty() {
-            // The reconciler that watches the links starts only once there is a claim, but the
-            // first report already needs them. If this fails, that reconciler reports the error.
+            // Read the node's links here, because the first report needs them, and the reconciler
+            // that normally reads them is idle until there is a claim. We can ignore an error,
+            // because that reconciler will report it.
             drop(spawn_blocking(|| networks::read_links(parts)).await);
         }
         let mut request = SyncEgressRequest {

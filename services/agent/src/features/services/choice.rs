@@ -6,8 +6,8 @@ use berth_datapath::Problem;
 
 use crate::arguments::ReplaceKubeProxy;
 
-/// How long the Service table stays after kube-proxy's first rules have appeared, because the rules
-/// of its other IP family may come later.
+/// How long Berth keeps its own nftables table for Services after kube-proxy's first rules have
+/// appeared. We wait because kube-proxy may write the rules for the second IP family later.
 const HANDOVER_MS: u64 = 5_000;
 /// How long a node may lack kube-proxy before that is reported. After a reboot, kube-proxy may
 /// start later than the agent.
@@ -42,8 +42,9 @@ impl Observed {
         self.for_ms = now_ms - self.since_ms;
     }
 
-    /// Returns true if the node should have the Service table. If it has the table already, it
-    /// keeps it until kube-proxy has taken over, so that no call fails in between.
+    /// Returns true if the node should have Berth's nftables table for Services. In `auto` mode, an
+    /// existing table is kept until kube-proxy has taken over, so that no connection fails in
+    /// between.
     pub fn wants_table(&self, mode: ReplaceKubeProxy, has_table: bool) -> bool {
         match (mode, self.state) {
             (ReplaceKubeProxy::Off, _) => false,
@@ -53,7 +54,8 @@ impl Observed {
         }
     }
 
-    /// Returns a problem if the node has no proxy, or has the outdated rules of a stopped one.
+    /// Returns a problem if neither kube-proxy nor Berth proxies Services on this node, or if
+    /// kube-proxy has stopped and left outdated rules behind.
     pub fn problem(&self, wants_table: bool) -> Option<Problem> {
         let message = match self.state? {
             KubeProxy::Absent if !wants_table && self.for_ms >= ABSENT_REPORTED_AFTER_MS => {

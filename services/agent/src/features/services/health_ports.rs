@@ -24,14 +24,14 @@ use crate::runner::{Cause, Reconciler};
 
 /// The port on which kube-proxy reports the health of the node.
 const NODE_HEALTH_PORT: u16 = 10256;
-/// How often to look for a starting kube-proxy while a Service's health-check port is open.
-/// kube-proxy opens those ports right after its first sync. If they are taken, it tries again only
-/// when a Service changes.
+/// How often to check whether kube-proxy is starting, while the agent listens on a Service's
+/// health-check port. The agent must free these ports quickly, because kube-proxy binds them right
+/// after its first sync. If that fails, kube-proxy retries only when a Service changes.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The header from which some load balancers read a node's weight.
 const WEIGHT_HEADER: &str = "x-load-balancing-endpoint-weight";
 
-/// The answers to all health checks.
+/// The data from which the responses to load balancers' health checks are built.
 #[derive(Clone, Debug)]
 pub struct Health {
     /// False if the last write of the Service table failed.
@@ -43,11 +43,12 @@ pub struct Health {
     pub checks: BTreeMap<u16, (Arc<str>, usize)>,
 }
 
-/// The current answers, or `None` while the agent does not replace kube-proxy.
+/// The current data for health-check responses, or `None` while the agent does not replace
+/// kube-proxy.
 pub type SharedHealth = watch::Sender<Option<Health>>;
 
-/// Creates the reconciler that opens and closes the health ports. They are left to kube-proxy
-/// whenever it runs.
+/// Creates the reconciler that opens and closes the health-check ports. While kube-proxy runs, the
+/// agent closes all these ports so that kube-proxy can bind them.
 pub fn reconciler(health: &'static SharedHealth) -> Reconciler {
     // Dropping a port's sender stops its server.
     let mut servers = BTreeMap::<u16, oneshot::Sender<()>>::new();
@@ -59,8 +60,9 @@ pub fn reconciler(health: &'static SharedHealth) -> Reconciler {
         if !ports.is_empty() && is_kube_proxy_listening() {
             ports.clear();
         }
-        // If only the node's port is open, no timer is needed, because each round of the table's
-        // writer triggers a round here.
+        // Poll quickly only if a Service's port is open. For the node's port alone, it is enough
+        // that this reconciler runs after each round of the reconciler that writes the nftables
+        // table.
         round.interval = (ports.len() > 1).then_some(LOOK_EVERY);
         ports.sort_unstable();
         servers.retain(|port, _| ports.binary_search(port).is_ok());

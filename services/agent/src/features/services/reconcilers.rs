@@ -14,7 +14,8 @@ use crate::features::health::limits;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use crate::watch::CURRENT_FOR_MS;
 
-/// How often to check for traffic that the eBPF programs must leave alone.
+/// How often to check which Service traffic the eBPF programs must not translate, and must leave to
+/// kube-proxy.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often to check for TCP connections to deleted backends, which are then reset.
 const RESET_EVERY: Duration = Duration::from_millis(200);

@@ -16,15 +16,17 @@ use crate::journal::{self, Journal};
 
 /// The name of the file in the state folder.
 const FILE: &str = "services";
-/// The journal is replaced by a new snapshot once it is larger than twice the last snapshot plus
-/// this many bytes.
+/// Limits the journal's growth. The journal is replaced by a new snapshot once its size exceeds
+/// `2 * snapshot_bytes + SLACK_BYTES`.
 const SLACK_BYTES: u64 = 1 << 20;
-/// The size at which a record of a snapshot is ended.
+/// A snapshot is split into journal records. A new record starts once the current one has reached
+/// this size.
 const RECORD_BYTES: usize = 1 << 16;
 
 pub struct Saved {
     path: PathBuf,
-    /// `None` until a snapshot has been written, and after an error.
+    /// The open journal file. `None` means that a new snapshot must be written, as at the start or
+    /// after an error.
     journal: Option<Journal>,
     snapshot_bytes: u64,
     has_warned: bool,
@@ -77,7 +79,7 @@ impl Saved {
         self.journal = None;
     }
 
-    /// Replaces the file with a snapshot of the catalog, unless it is up to date.
+    /// Replaces the file with a snapshot of all Services, if a snapshot is due.
     pub fn save_if_due(&mut self, catalog: &SharedCatalog) {
         if self.journal.is_some() {
             return;
@@ -90,7 +92,8 @@ impl Saved {
                 until it reaches the servers; check the disk that holds --state-dir");
         }
         if outcome.is_err() {
-            // Delete the outdated file, or a restarted agent would overwrite the table with it.
+            // Delete the outdated file. Otherwise a restarted agent would load it, and replace the
+            // kernel's newer Service rules with old ones.
             self.remove();
         }
         self.has_warned = outcome.is_err();

@@ -16,18 +16,20 @@ use crate::watch::{self, Batch, CURRENT_FOR_MS, Handler, Resource};
 /// seconds.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The longest time that the stream waits for the agent to take over an existing Service table.
+/// The longest time to delay opening the stream of Services while the agent adopts the nftables
+/// table that its previous run left in the kernel.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct ServiceHandler(&'static Parts);
 
-/// Follows the stream of Services whenever the eBPF programs or the Service table need it. So a
-/// node with kube-proxy and without DataPath V2 receives no Services.
+/// Receives Services from the servers while the eBPF programs or Berth's nftables table need them.
+/// A node that uses kube-proxy and has no eBPF programs needs neither, so it opens no stream.
 pub async fn follow(parts: &'static Parts, client: Client) {
     let services = parts.services;
     if services.proxies().has_table {
-        // Let the agent compare the table with the saved Services first. The servers' snapshot may
-        // differ from both, and the whole table would then be replaced.
+        // Wait until the agent has matched the existing nftables table with the Services saved on
+        // disk, so that it can reuse the table. If the servers' snapshot arrived first, it might
+        // not match the table, and the whole table would have to be rewritten.
         let mut has_resumed = services.has_resumed.subscribe();
         drop(timeout(RESUME_TIMEOUT, has_resumed.wait_for(|is_done| *is_done)).await);
     }

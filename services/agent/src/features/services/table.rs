@@ -15,11 +15,12 @@ use crate::clock::boot_time_ms;
 use crate::features::Parts;
 use crate::runner::{Cause, Reconciler, Round, USUAL_INTERVAL};
 
-/// How often to look for kube-proxy, if the eBPF programs or the Service table depend on it. The
-/// table is verified as often.
+/// How often to check for kube-proxy while the node uses the eBPF programs or Berth's nftables
+/// table for Services. That table is verified at the same interval.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node without the table waits for the servers before it uses the saved Services. Those
-/// may be old, so current ones are worth a short wait.
+/// How long a node that has no nftables table for Services yet waits for the servers, before it
+/// uses the Services saved on disk. The saved Services may be outdated, so a short wait for current
+/// ones is worthwhile.
 const WAIT_FOR_SERVERS: Duration = Duration::from_secs(3);
 
 /// Creates the reconciler that looks for kube-proxy, and decides whether to replace it.
@@ -28,8 +29,9 @@ pub fn choose(parts: &'static Parts) -> Reconciler {
     let mut observed = Observed::default();
     Reconciler::new("look for kube-proxy", move |round| {
         let state = match observe(parts) {
-            // An agent outside Kubernetes may run without nftables, or without the right to read
-            // it.
+            // Ignore the error if the agent expects no Services, as outside Kubernetes. It may then
+            // lack nftables, or the permission to read it. Assuming that kube-proxy is present
+            // keeps the agent from replacing it.
             Err(_) if !services.expects_updates() => KubeProxy::Present,
             observed => observed?,
         };
@@ -150,7 +152,8 @@ impl Writer {
         deleted
     }
 
-    /// Reports a pod whose calls to Services reach neither the table nor the eBPF programs.
+    /// Returns a problem if some pod cannot reach Services, because its traffic bypasses the node's
+    /// nftables table and the eBPF programs do not handle it either.
     fn find_unserved_pod(&self) -> Option<Problem> {
         let services = self.parts.services;
         let bypassing: Vec<String> = self.parts.links.read(|node| {
@@ -194,8 +197,8 @@ impl Writer {
         if services.proxies().has_table {
             info!("Berth no longer replaces kube-proxy on this node");
         }
-        // Tell the eBPF programs first. If there is no kube-proxy, they then take over before the
-        // table is gone.
+        // Tell the eBPF programs before removing the nftables table. If the node has no kube-proxy,
+        // the programs then take over the table's traffic without a gap.
         services.change_proxies(|proxies| proxies.has_table = false)?;
         services.health.send_replace(None);
         self.table = None;

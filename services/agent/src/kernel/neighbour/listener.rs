@@ -147,8 +147,9 @@ fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
     pass_addresses(program, addresses)
 }
 
-/// Completes a BPF program that has loaded the last four bytes of an address. The frame passes if
-/// one of `addresses` ends in those bytes.
+/// Appends the final address check to `program`, which must have loaded the last four bytes of an
+/// address from the frame. The frame passes if one of `addresses` ends in those bytes. With more
+/// than `FILTERED_MAX` addresses, the check is left out and the frame always passes.
 pub(super) fn pass_addresses(
     mut program: Vec<SockFilter>,
     addresses: &[IpAddr],

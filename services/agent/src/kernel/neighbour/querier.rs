@@ -1,6 +1,6 @@
-//! Asks a link which hosts answer for an address, with the same ARP requests and neighbour
-//! solicitations that a router sends. A conflict probe cannot be used for that, because Linux's ARP
-//! proxy ignores a request that has no source address.
+//! Finds out which hosts on a link answer for an address, by sending the same ARP requests and
+//! neighbour solicitations as a router. An address conflict probe would not work here, because it
+//! has no source address, and Linux's proxy ARP ignores such requests.
 
 use std::io;
 use std::net::IpAddr;
@@ -22,7 +22,8 @@ const TRIES: usize = 4;
 /// How long `any_answers` waits after each round of requests.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(200);
 
-/// A non-blocking packet socket that asks for a set of addresses of one IP family.
+/// A non-blocking packet socket that sends ARP requests or neighbour solicitations for a set of
+/// addresses of one IP family, and receives the answers.
 pub struct NeighbourQuerier {
     link: Link,
     source: IpAddr,
@@ -39,8 +40,8 @@ pub enum ReceivedFrame {
 }
 
 impl NeighbourQuerier {
-    /// Opens a socket that asks for `addresses`. Fails with `NotFound` if the interface is not
-    /// Ethernet, or has no address in their IP family.
+    /// Opens a socket for querying `addresses`. Fails with `NotFound` if the interface is not
+    /// Ethernet, or has no address in the same IP family as `addresses`.
     pub fn open(interface: &str, addresses: Vec<IpAddr>) -> io::Result<Self> {
         let first = *addresses.first().ok_or(io::ErrorKind::NotFound)?;
         let source = source(interface, first)?.ok_or(io::ErrorKind::NotFound)?;
@@ -53,8 +54,8 @@ impl NeighbourQuerier {
         })
     }
 
-    /// Sends a request for `address` to one host, or to all hosts if `host` is `None`. A frame that
-    /// cannot be sent counts as lost.
+    /// Sends a request for `address` to one host, or to all hosts if `host` is `None`. Send errors
+    /// are ignored, so they have the same effect as a lost frame.
     pub fn ask(&self, address: IpAddr, host: Option<Mac>) {
         let own = self.link.own;
         let mut frame = match (self.source, address) {
@@ -80,8 +81,9 @@ impl NeighbourQuerier {
             else {
                 break;
             };
-            // Skip the frames of the interface's VLANs, and broadcasts. An announcement does not
-            // prove that its sender receives anything.
+            // Skip frames that belong to a VLAN on top of this interface. Also skip broadcasts,
+            // such as gratuitous ARP, because they do not prove that the sender can receive our
+            // requests.
             if from.ifindex() != self.link.interface.ifindex() || from.pkttype() != PACKET_HOST {
                 continue;
             }
@@ -95,9 +97,9 @@ impl NeighbourQuerier {
     }
 }
 
-/// Returns true if a host on the interface's link answers for any of the addresses. Asks only for
-/// the first address at first, which is normally enough. Returns `None` if no request can be built
-/// for any of them. Blocks the thread.
+/// Returns true if a host on the interface's link answers for any of the addresses. The first round
+/// queries only the first address, which is normally enough. Returns `None` if no request can be
+/// sent, for example because the interface has no suitable source address. Blocks the thread.
 pub fn any_answers(interface: &str, addresses: &[IpAddr]) -> Option<bool> {
     let open = |is_ipv4: bool| {
         let of_family = addresses.iter().filter(|at| at.is_ipv4() == is_ipv4);
@@ -135,8 +137,8 @@ pub fn any_answers(interface: &str, addresses: &[IpAddr]) -> Option<bool> {
     Some(has_answer())
 }
 
-/// Returns the interface's address from which to ask for `target`. Prefers a link-local IPv6
-/// address, and then the first address in the target's network.
+/// Chooses one of the interface's addresses as the source of requests for `target`. Prefers a
+/// link-local IPv6 address, and then the first address in the target's network.
 fn source(interface: &str, target: IpAddr) -> io::Result<Option<IpAddr>> {
     let of_interface = getifaddrs()?.filter(|found| found.interface_name == interface);
     let own = of_interface.filter_map(|found| Some((ip(found.address?)?, ip(found.netmask?)?)));
@@ -151,7 +153,8 @@ fn source(interface: &str, target: IpAddr) -> io::Result<Option<IpAddr>> {
 /// Builds a classic BPF filter that passes the requests for the addresses, and their answers.
 fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
     let program = if addresses.iter().all(IpAddr::is_ipv4) {
-        // An ARP reply (operation 2) has the address as its sender, and a request as its target.
+        // Load the address to compare. For an ARP reply (operation 2), that is the sender field.
+        // For a request, it is the target field.
         let skip = |count| SockFilter::new(BPF_JMP as u16, 0, 0, count);
         vec![
             load(BPF_B, packet::ARP_OPERATION.end - 1),

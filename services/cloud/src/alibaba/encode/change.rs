@@ -40,10 +40,10 @@ pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refu
     parameters.list("PrivateIpAddress", &create.secondary);
     parameters.list("Ipv6Address", &create.ipv6);
     parameters.set("DeleteOnRelease", create.delete_on_release);
-    // Turn the cloud's check off explicitly, as Terway (Alibaba Cloud's own CNI plugin) does,
-    // because the default depends on the account. Berth's own traffic would pass the check. But
-    // only some regions offer it, and it would cut off pods that act as routers. The agent checks
-    // the pods' source addresses instead.
+    // Turn off the cloud's source/destination check, as Terway (Alibaba Cloud's own CNI plugin)
+    // does. We set it explicitly because the default depends on the account. Berth's own traffic
+    // would pass the check. But only some regions offer the check, and it would cut off pods that
+    // act as routers. The agent checks the pods' source addresses instead.
     parameters.set("SourceDestCheck", false);
     let description = Some(&create.description).filter(|text| !text.is_empty());
     parameters.set_if_some("Description", description);

@@ -137,8 +137,9 @@ impl Listing {
         &self.filters
     }
 
-    /// Returns the namespace that a `--filter namespace=NAME` asks for, so that the server can use
-    /// its index. Returns `None` unless the value is a plain name that the filter compares as text.
+    /// Returns NAME if the user passed `--filter namespace=NAME`, so that the server can look the
+    /// namespace up in its index. Returns `None` unless NAME is a plain name. For example, the
+    /// filter does not compare `10` or `yes` as text, so the index could give a different result.
     pub fn namespace(&self) -> Option<String> {
         let is_name = |text: &str| {
             text.len() <= NAMESPACE_BYTES_MAX

@@ -1,10 +1,10 @@
-//! Shows on the terminal how far a long question has got.
+//! Shows the progress of a long-running query on the terminal.
 
 use std::fmt::Display;
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
 
-/// A question that takes less time than this shows no progress.
+/// Progress is shown only once a query has run for this long.
 const QUIET_FOR: Duration = Duration::from_millis(500);
 /// Moves the cursor to the start of the line, and erases the line.
 const ERASE_LINE: &str = "\r\x1b[K";

@@ -1,13 +1,14 @@
-//! Converts the blocks of source ports between the leader's messages and the data path's ranges.
-//! This module does no I/O.
+//! Converts ranges of source ports (blocks) from the format of the leader's messages to the format
+//! of the data path. This module does no I/O.
 
 use std::ops::RangeInclusive;
 
 use berth_datapath::{EgressPorts, OpenPorts};
 use berth_proto::v1::{EgressAssignment, PortBlock};
 
-/// Returns the ports of an assignment from this node's point of view. Every open range counts as
-/// completely free.
+/// Sorts an egress claim's port ranges into those of `node` and those of other nodes. Also works
+/// out which of the node's ports are open for new connections. Each open range is marked as
+/// completely free, because its use is measured separately.
 pub fn decode(assignment: &EgressAssignment, node: &str) -> EgressPorts {
     let mut ports = EgressPorts::default();
     for block in &assignment.blocks {

@@ -11,39 +11,43 @@ use std::time::Duration;
 
 use berth_datapath::egress_claim::Translation;
 
-/// Ports are counted in cells of this many. It is also the size of the smallest block that the
-/// leader takes back.
+/// Ports are counted in groups of this many consecutive ports, called cells. This is also the
+/// smallest range of ports that the leader takes back from a node.
 const CELL_PORTS: u32 = 32;
-/// The smallest value of [`Census::wanted_ports`] besides 0. Doubling it five times gives the
-/// default size of a node's first block.
+/// The smallest non-zero result of [`Census::wanted_ports`]. It is chosen so that doubling it five
+/// times gives 2,016, the default size of the first port range that a node is granted.
 const WANTED_MIN: u32 = 63;
-/// Up to this many used ports, a node asks for twice its use. Above it, the node asks for a smaller
-/// margin, to leave ports for other nodes.
+/// A node that expects to use at most this many ports asks for at least twice as many. A busier
+/// node asks for a proportionally smaller margin, to leave ports for other nodes.
 const DOUBLED_UP_TO: u32 = 8_064;
 
-/// If the use has grown by this many ports, the node expects it to go on at the same rate for
-/// `LOOK_AHEAD`.
+/// If the number of used ports grows by at least this much between two measurements, the node
+/// assumes that it will keep growing at that rate for `LOOK_AHEAD`.
 ///
-/// A very busy node then gets its ports at once, instead of filling each block first. A filled
-/// block causes delays for a minute, because the server still has its ports in TIME_WAIT.
+/// A very busy node then gets all the ports it needs at once, instead of exhausting one range after
+/// another. An exhausted range delays new connections for a minute, because the destination server
+/// still has those ports in TIME_WAIT.
 const FAST_GROWTH_PORTS: u32 = 500;
 const LOOK_AHEAD: Duration = Duration::from_secs(10);
 
-/// A protocol and a destination. Each has all the source ports to itself.
+/// An IP protocol number and a destination. Connections to different targets can use the same
+/// source port.
 type Target = (u8, SocketAddr);
 
 /// Collects the connections of one claim during a pass over the conntrack table.
 #[derive(Default)]
 pub struct Counter {
-    /// Maps each target and cell to a bit mask of the ports in use. A count would be wrong,
-    /// because a pass can visit an entry twice.
+    /// Maps a target and a cell (a group of 32 consecutive ports) to a bit mask of the ports in
+    /// use. A plain counter could be too high, because one pass over the conntrack table can return
+    /// an entry twice.
     cells: HashMap<(Target, u32), u32>,
 }
 
 /// The use of one claim's ports, as counted in one pass over the conntrack table.
 #[derive(Clone, Debug, Default)]
 pub struct Census {
-    /// Maps each cell that is in use to the most ports that one target uses in it.
+    /// Maps each cell (a group of 32 consecutive ports) to the number of its ports that the cell's
+    /// busiest destination uses. Unused cells have no entry.
     cells: HashMap<u32, u32>,
     /// The destination that uses the most ports.
     pub busiest: Option<SocketAddr>,
@@ -75,8 +79,9 @@ impl Counter {
 }
 
 impl Census {
-    /// Returns the number of ports that the node should have. Estimates the next use from the
-    /// growth since the `previous` census, which took `growth_time`, and adds a margin.
+    /// Returns the number of ports to request from the leader: the expected use plus a margin. The
+    /// expected use is extrapolated from the growth since the `previous` measurement. `growth_time`
+    /// is the time over which that growth happened.
     ///
     /// The result is rounded up in large steps, so that the report to the leader rarely changes.
     pub fn wanted_ports(&self, previous: &Self, growth_time: Duration) -> u32 {
@@ -97,17 +102,20 @@ impl Census {
         (2 * expected).div_ceil(WANTED_MIN).next_power_of_two() * WANTED_MIN
     }
 
-    /// Returns how much of the range is free, in whole eighths.
+    /// Returns the free fraction of the range in eighths, from 0 (full) to 8 (unused), rounded to
+    /// the nearest eighth.
     pub fn free_eighths(&self, ports: &RangeInclusive<u16>) -> u8 {
         let size = ports.len() as u32;
         let used = self.used_between((*ports.start()).into(), (*ports.end()).into());
         ((size.saturating_sub(used) * 8 + size / 2) / size) as u8
     }
 
-    /// Returns the parts of a block that no connection uses. Each part, and each piece of the block
-    /// between them, has at least `CELL_PORTS` ports.
+    /// Returns the sub-ranges of the port range `block` that no connection uses. The range is
+    /// examined in pieces of at least `CELL_PORTS` ports, and each piece is either returned whole
+    /// or left out.
     ///
-    /// A long-lived connection therefore keeps only its neighbouring ports from being returned.
+    /// So a long-lived connection ties up only the ports near its own, and the node can give the
+    /// rest back to the leader.
     pub fn empty_parts(&self, block: &RangeInclusive<u16>) -> Vec<RangeInclusive<u16>> {
         let end = u32::from(*block.end());
         let mut parts: Vec<RangeInclusive<u16>> = Vec::new();
@@ -128,7 +136,8 @@ impl Census {
         parts
     }
 
-    /// Returns an upper bound for the ports that one target uses in this inclusive range.
+    /// Returns an upper bound for the number of ports in `first..=last` that any single destination
+    /// uses.
     fn used_between(&self, first: u32, last: u32) -> u32 {
         let cells = first / CELL_PORTS..=last / CELL_PORTS;
         cells.filter_map(|cell| self.cells.get(&cell)).sum()

@@ -13,17 +13,19 @@ use crate::features::egress_claim::orders;
 use crate::pods::record;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-/// How long an announcer's BGP sessions may be down before the node reports that it can no longer
-/// announce the address. That is long enough to open them again after a restart.
+/// How long this node's BGP sessions may be down before it reports that it can no longer announce
+/// an egress address. This is long enough to reopen the sessions after a restart.
 const BGP_GRACE_MS: u64 = 20_000;
-/// How long an announcer's link may be unusable before the node reports that. A stand-in takes over
+/// How long this node's link may be unusable before it reports that it can no longer announce an
+/// egress address. The delay does not slow down a failover, because a backup node takes over
 /// without waiting for the report.
 const LINK_GRACE_MS: u64 = 3_000;
 /// The interval between rounds while a grace period is running.
 const GRACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Creates the reconciler that keeps the role's `can_announce` current. An announcer that loses its
-/// link or its BGP sessions still counts as able during a grace period.
+/// Creates the reconciler that updates `can_announce`, the set of egress claims that this node is
+/// able to announce. If the node is listed to announce a claim and loses its link or its BGP
+/// sessions, the claim stays in the set for a grace period.
 pub fn reconciler(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_claims;
     let mut unable_since_ms = BTreeMap::new();

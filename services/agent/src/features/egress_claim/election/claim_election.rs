@@ -13,10 +13,10 @@ use super::overlap::Overlap;
 use super::{AnnouncerNode, Announcers, RoundContext, find_conflict, tunnel};
 use crate::pods::record;
 
-/// This node's state as an announcer of one claim.
+/// This node's state as one of the nodes that may announce an egress claim's addresses.
 ///
-/// If the leader removes the node from the announcers because its link is broken, the node keeps
-/// this state and goes on checking the link. It can then tell the leader when the link works again.
+/// If the leader removes the node from that list because its link is broken, the node keeps this
+/// state and goes on checking the link. It can then tell the leader when the link works again.
 #[derive(Default)]
 pub struct ClaimElection {
     overlap: Overlap,
@@ -54,7 +54,8 @@ impl ClaimElection {
                     if matches!(reason, Error::Config(_)) {
                         *self = Self::default();
                     } else {
-                        // The links could not be read, which says nothing about their state.
+                        // Failing to read the links does not mean that they are down, so keep the
+                        // previous outcome.
                         outcome = self.last.clone();
                         outcome.announced =
                             &context.announced & &BTreeSet::from_iter(addresses.iter().copied());
@@ -86,8 +87,9 @@ impl ClaimElection {
             outcome.has_link_fault = true;
             outcome.problems.push(link_problem(name, &cause));
             outcome.has_silent_link = true;
-            // A claim's only announcer keeps announcing. It cannot divert replies from another
-            // node, and the link may only seem silent because the router is down.
+            // Stop announcing, unless this is the only node listed for the claim. A sole node
+            // cannot draw replies away from a working one, and its link may only seem dead because
+            // the router is down.
             if announcers.all.len() > 1 {
                 should_announce = false;
                 self.overlap.needed_at_ms = None;
@@ -96,8 +98,9 @@ impl ClaimElection {
         let has_yielded = self.should_yield(context, &announcers, should_announce);
         should_announce &= !context.tunnel.is_cut_off && !has_yielded;
         for &address in addresses.iter().filter(|_| announcers.rank.is_some()) {
-            // An idle stand-in also checks the address. If it waited until a failover, it could not
-            // tell whether a conflicting host came before or after the claim.
+            // Check for a conflict even if this node is only a backup and is not announcing. If it
+            // first checked during a failover, it could not tell whether the other host or the
+            // claim had used the address first.
             let host = self.find_prior_host(context, &announcers, address);
             if should_announce {
                 outcome.announce(context, name, address, host);
@@ -124,7 +127,7 @@ impl ClaimElection {
     }
 
     /// Keeps one [`LinkWatch`] open for each address that is announced on a link. Closes all
-    /// watches if this node is not one of the announcers.
+    /// watches if this node is not listed to announce the claim.
     fn update_watches(&mut self, segments: &BTreeMap<IpAddr, Segment>, announcers: &Announcers) {
         let mut before = std::mem::take(&mut self.watches);
         for (&address, segment) in segments.iter().filter(|_| announcers.rank.is_some()) {
@@ -134,9 +137,9 @@ impl ClaimElection {
         }
     }
 
-    /// Returns the first working announcer that is ranked before this node. An announcer works if
-    /// it answers probes through the tunnel, and also answers the requests for each of the claim's
-    /// addresses on the link.
+    /// Returns the first working node that is ranked before this one in the claim's list of
+    /// announcers. A node is working if it answers probes through the overlay tunnel, and also
+    /// answers ARP or ND requests for each of the claim's addresses.
     fn find_working<'a>(
         &self,
         context: &RoundContext,
@@ -149,7 +152,9 @@ impl ClaimElection {
         })
     }
 
-    /// Returns true if no earlier announcer works, or none did a short while ago.
+    /// Returns true if this node should announce the claim's addresses. That is the case if no node
+    /// ranked before it is working, or if such a node has asked it to take over. The result stays
+    /// true for a short while afterwards, so that the two nodes overlap.
     fn should_announce(
         &mut self,
         context: &RoundContext,
@@ -172,9 +177,10 @@ impl ClaimElection {
         self.overlap.is_running(context.now_ms, is_on_link)
     }
 
-    /// Returns true if this node has lost the tunnel to all other nodes, while another announcer
-    /// answers on the link. This node would then only divert the replies. Blocks the thread, unless
-    /// `is_needed` is false.
+    /// Returns true if this node should stop announcing in favour of another node. That is the case
+    /// if it cannot reach any node through the overlay tunnel, while another announcer answers on
+    /// the link. This node would then attract reply packets that it cannot forward. Blocks the
+    /// thread, unless `is_needed` is false.
     fn should_yield(
         &mut self,
         context: &mut RoundContext,
@@ -225,8 +231,9 @@ impl ClaimElection {
 }
 
 impl Outcome {
-    /// Adds the address to those that the node announces, unless `prior_host` had it first. A host
-    /// that takes the address later is only reported, as for a pod's address.
+    /// Adds the address to those that the node announces. If `prior_host` was using the address
+    /// first, reports a conflict instead. A host that starts using the address later is reported
+    /// too, but the node keeps announcing, as it does for a pod's address.
     fn announce(
         &mut self,
         context: &RoundContext,

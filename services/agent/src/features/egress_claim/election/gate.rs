@@ -6,8 +6,9 @@ use crate::features::announce::conflict::Conflict;
 
 /// The pause between two checks of an address that another host has.
 const CHECK_EVERY_MS: u64 = 2_000;
-/// The number of unanswered checks in a row after which that host counts as gone (PROBE_NUM in RFC
-/// 5227). One lost answer must not take the host's address away.
+/// The number of consecutive unanswered checks after which a conflicting host is considered gone
+/// (PROBE_NUM in RFC 5227). With a single check, one lost packet would make us take over an address
+/// that the host still uses.
 const UNANSWERED_MIN: u32 = 3;
 
 #[derive(Debug, Default)]
@@ -21,7 +22,9 @@ impl ConflictGate {
     /// Calls `check` if a check is due. Returns the host that has the address, or `None` if the
     /// node may announce the address now.
     ///
-    /// A host that answers too late for `check` keeps the address while it is among `responders`.
+    /// `responders` holds the hosts that recently answered this node's regular ARP or ND requests.
+    /// A known conflict lasts while its host is among them, even if that host is too slow to answer
+    /// `check` in time.
     pub fn find_conflicting_host(
         &mut self,
         now_ms: u64,

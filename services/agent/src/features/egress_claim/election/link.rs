@@ -1,5 +1,5 @@
-//! Watches who answers for one egress address on its link, and corrects the router's cache when it
-//! may hold the wrong MAC.
+//! Watches which hosts answer ARP or ND requests for one egress address. Also announces the address
+//! again when the router's neighbour cache may hold the wrong MAC.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,15 +14,16 @@ use super::{AnnouncerNode, Announcers};
 use crate::cluster::Cluster;
 use crate::kernel::neighbour::{self, NeighbourQuerier, ReceivedFrame};
 
-/// The interval between the first announcer's requests while no other host answers them. It is
-/// shorter than the time for which a stand-in answers (`LINK_OVERLAP_MS`), so the first announcer
-/// notices every takeover.
+/// How often the top-ranked announcer sends an ARP or ND request for its own address while no other
+/// host answers. A backup node that takes over answers for at least `LINK_OVERLAP_MS`. This
+/// interval is shorter, so the top-ranked node notices every takeover.
 const ASK_ALONE_EVERY_MS: u64 = 2_000;
-/// How many times a node announces the address again after another announcer has withdrawn it.
+/// How many times this node repeats its announcement after another node has stopped answering for
+/// the address.
 const REPEATS: u32 = 3;
-/// How long a former announcer may keep answering before it is reported as a conflict. While the
-/// conflict lasts, this node also repeats its announcement at this interval, so that the
-/// neighbours' caches point to this node again.
+/// How long a node may keep answering for the address after its removal from the list of
+/// announcers, before we report a conflict. While the conflict lasts, this node also repeats its
+/// announcement at this interval, so that the neighbours' caches point to this node again.
 const FORMER_GRACE_MS: u64 = 5_000;
 
 /// The interface on which an address is announced, with that interface's own addresses.
@@ -42,13 +43,15 @@ pub struct LinkWatch {
     is_awaiting_answers: bool,
     repeats_left: u32,
     announced_at_ms: u64,
-    /// Maps each node that answers without being an announcer to the time when that was first seen.
+    /// The nodes that answer for the address although they are not listed to announce it. Maps each
+    /// node's MAC to the time when that was first seen.
     former_since_ms: BTreeMap<Mac, u64>,
 }
 
 impl LinkWatch {
-    /// Returns `None` if the node cannot ask on this link, for example because the interface has no
-    /// address in the same IP family. The election then relies on the probes through the tunnel.
+    /// Starts watching `address`. Returns `None` if the node cannot send ARP or ND requests on this
+    /// link, for example because the interface has no address in the same IP family. Failures of
+    /// other nodes are then detected only by the probes through the overlay tunnel.
     pub fn open(address: IpAddr, segment: &Segment) -> Option<Self> {
         let querier = NeighbourQuerier::open(segment.interface.name(), vec![address]);
         let querier =
@@ -70,8 +73,9 @@ impl LinkWatch {
         self.segment == *segment
     }
 
-    /// Records the answers to the last request. Returns true if an earlier announcer has asked this
-    /// node directly for the address, which it does when its agent is about to stop.
+    /// Records the answers to the last ARP or ND request. Returns true if a node ranked before this
+    /// one has sent us a unicast request for the address. A node does that when its agent is about
+    /// to stop, to ask us to take over.
     pub fn receive(&mut self, cluster: &Cluster, announcers: &Announcers, now_ms: u64) -> bool {
         let mut answers = BTreeSet::new();
         let mut is_requested = false;
@@ -101,9 +105,9 @@ impl LinkWatch {
         is_requested
     }
 
-    /// Sends the next request, and an announcement if one is due. `is_announcing` tells whether
-    /// this node answers for the address itself. `working` is the first earlier announcer that
-    /// works, if any.
+    /// Sends the next ARP or ND request, and an announcement if one is due. `is_announcing` is true
+    /// if this node answers for the address itself. `working` is the first working announcer that
+    /// is ranked before this node, if any.
     pub fn send(
         &mut self,
         announcers: &Announcers,
@@ -114,8 +118,9 @@ impl LinkWatch {
         let is_alone = is_announcing && self.responders.hosts().next().is_none();
         let is_first = announcers.earlier().is_empty();
         if !(is_first && is_alone) || now_ms >= self.asked_at_ms + ASK_ALONE_EVERY_MS {
-            // A stand-in asks a working announcer by unicast. A switch with ARP suppression would
-            // answer a broadcast from its cache, even after the announcer has failed.
+            // While this node is only a backup, it queries the active node by unicast. A switch
+            // with ARP suppression would answer a broadcast from its cache, even after the active
+            // node has failed.
             let working = working.filter(|_| !is_announcing);
             let host = working.and_then(|node| self.responders.find_responder(&node.macs));
             self.querier.ask(self.address, host.map(|mac| mac.0));
@@ -124,8 +129,9 @@ impl LinkWatch {
         }
         let is_contested = self.former_announcers(now_ms).next().is_some()
             && now_ms >= self.announced_at_ms + FORMER_GRACE_MS;
-        // Do not announce while a later announcer still answers. It may have taken over because
-        // this node has lost the tunnel, and the router should then keep using it.
+        // Do not announce while a lower-ranked node still answers for the address. That node may
+        // have taken over because our overlay tunnel is down, and the router should then keep
+        // sending to it.
         let mut later = announcers.later().iter();
         let later_announcer_answers =
             later.any(|node| self.responders.find_last_responder(&node.macs).is_some());
@@ -147,7 +153,8 @@ impl LinkWatch {
         lasting.map(|(host, _)| *host)
     }
 
-    /// Describes a former announcer for the user, and says how to silence it.
+    /// Builds the message about a node that still answers for the address although it is no longer
+    /// listed to announce it. The message tells the user how to stop that node from answering.
     pub fn describe_former(&self, cluster: &Cluster, claim: &str, host: Mac) -> String {
         let mirror = cluster.mirror();
         let mut nodes = mirror.state.nodes.values();

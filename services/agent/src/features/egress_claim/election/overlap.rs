@@ -1,27 +1,31 @@
-//! Times the periods in which two nodes announce an egress address at once. This module does no
-//! I/O.
+//! Decides how long two nodes may announce the same egress address during a handover. This module
+//! does no I/O.
 
-/// How long a stand-in keeps announcing on a link after an earlier announcer works again. That
-/// announcer notices the stand-in during this time, and corrects the router's cache afterwards.
+/// How long a backup node keeps announcing by ARP or ND after a higher-ranked node has recovered.
+/// This gives the recovered node time to notice the backup. When the backup stops, the recovered
+/// node then knows that it must update the router's neighbour cache.
 const LINK_OVERLAP_MS: u64 = 5_000;
-/// How long a stand-in keeps announcing by BGP after an earlier announcer answers probes again. A
-/// node that has just come back answers probes before its BGP sessions are up.
+/// How long a backup node keeps announcing by BGP after a higher-ranked node answers probes again.
+/// The time is long because a recovering node answers probes before its BGP sessions are up.
 const BGP_OVERLAP_MS: u64 = 60_000;
-/// How long a later announcer must have answered before this node may yield to it. If both nodes
-/// have lost the tunnel, the later one yields within this time, so the earlier one stays.
+/// How long a lower-ranked node must have been answering for the address before this node may stop
+/// announcing in its favour. If the overlay tunnel is down on both nodes, the lower-ranked node
+/// stops within this time. The delay thus prevents both nodes from stopping.
 const YIELD_TO_LATER_AFTER_MS: u64 = 5_000;
 
-/// All times are in ms since boot.
+/// The timers for handing an egress address over between nodes. All times are in ms since boot.
 #[derive(Default)]
 pub struct Overlap {
-    /// The last time at which this node was needed, because no earlier announcer worked.
+    /// The last time at which this node had to announce the address, because no higher-ranked node
+    /// was working.
     pub needed_at_ms: Option<u64>,
-    /// The time since which a later announcer has been answering on the link.
+    /// The time since which a lower-ranked node has been answering for the address on the link.
     later_answers_since_ms: Option<u64>,
 }
 
 impl Overlap {
-    /// Returns true if this node is needed now, or was needed a short while ago.
+    /// Returns true if this node has to announce the address now, or had to so recently that the
+    /// overlap period has not ended.
     pub fn is_running(&self, now_ms: u64, is_on_link: bool) -> bool {
         let overlap_ms = if is_on_link {
             LINK_OVERLAP_MS
@@ -32,8 +36,8 @@ impl Overlap {
             .is_some_and(|at_ms| now_ms < at_ms + overlap_ms)
     }
 
-    /// Records whether a later announcer answers now. Returns true if one has answered for long
-    /// enough that this node may yield to it.
+    /// Records whether a lower-ranked node currently answers for the address. Returns true if one
+    /// has answered for so long that this node may stop announcing in its favour.
     pub fn record_later_announcer(&mut self, now_ms: u64, is_answering: bool) -> bool {
         let since_ms = self.later_answers_since_ms.unwrap_or(now_ms);
         self.later_answers_since_ms = is_answering.then_some(since_ms);

@@ -1,4 +1,5 @@
-//! Tracks which hosts answer this node's requests for one address. This module does no I/O.
+//! Tracks which hosts answer this node's ARP or ND requests for one address. This module does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +12,15 @@ const HOSTS_MAX: usize = 16;
 
 #[derive(Debug, Default)]
 pub struct Responders {
-    /// Maps each host to the number of requests that it has missed since its last answer.
+    /// Maps each host to the number of requests that it has left unanswered since its last answer.
     misses: BTreeMap<Mac, usize>,
     /// The number of requests whose answers have been recorded.
     requests: usize,
 }
 
 impl Responders {
-    /// Records the answers to one request. Returns the hosts that now count as silent.
+    /// Records which hosts answered one request. Forgets and returns the hosts that have now left
+    /// `MISSES` requests in a row unanswered.
     pub fn record(&mut self, answers: &BTreeSet<Mac>) -> Vec<Mac> {
         self.requests = self.requests.saturating_add(1);
         self.misses.values_mut().for_each(|misses| *misses += 1);
@@ -33,14 +35,15 @@ impl Responders {
         self.misses.keys().copied()
     }
 
-    /// Returns true if none of a node's MACs has answered any of the last three requests. If the
-    /// node's MACs are unknown, every answer is taken as the node's.
+    /// Returns true if none of a node's MACs has answered any of the last three requests. If `macs`
+    /// is empty because the MACs are unknown, any answer is assumed to come from that node.
     pub fn is_silent(&self, macs: &[Mac]) -> bool {
         let is_own = |host| macs.is_empty() || macs.contains(&host);
         self.requests >= MISSES && !self.hosts().any(is_own)
     }
 
-    /// Returns the one of these MACs that answered most recently, unless all of them are silent.
+    /// Returns the MAC in `macs` that answered most recently, or `None` if none of them has
+    /// answered any of the last three requests.
     pub fn find_responder(&self, macs: &[Mac]) -> Option<Mac> {
         let own = self.misses.iter().filter(|(host, _)| macs.contains(host));
         own.min_by_key(|(_, misses)| **misses)

@@ -1,8 +1,9 @@
 //! Keeps egress addresses announced while the agent restarts.
 //!
-//! The kernel goes on answering ARP and ND requests after the agent has ended. That is what a lone
-//! announcer needs. But if the agent never returns, the node would go on answering after it has
-//! been replaced. So a stopping agent withdraws each address for which another announcer answers.
+//! The kernel goes on answering ARP and ND requests after the agent has exited. If no other node
+//! can announce the address, that keeps the address reachable. But if the agent never returns, the
+//! kernel would still answer after another node has taken over. So a stopping agent withdraws each
+//! address for which another node answers.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -22,31 +23,35 @@ use crate::pods::record;
 
 /// The pause after each request to the other announcers.
 const STEP: Duration = Duration::from_millis(50);
-/// The number of steps after which a stopping node gives up the handover and keeps the address. A
-/// stand-in reads its requests twice a second, so it normally takes over within half of this time.
+/// How many rounds of requests a stopping node sends before it gives up the handover and keeps the
+/// address. A backup node checks for such requests twice a second, so it normally takes over within
+/// half of these rounds.
 const STEPS_MAX: usize = 30;
-/// The number of steps in which another announcer must answer again after the node's withdrawal.
+/// After withdrawing an address, the node checks that another node still answers for it. This is
+/// the maximum number of rounds of requests for that check.
 const STEPS_TO_CONFIRM: usize = 4;
-/// The number of steps in which only the earlier announcers are asked. If one of them already
-/// answers, no later announcer needs to take over.
+/// The number of initial rounds in which requests go only to the nodes ranked before this one. If
+/// one of those nodes already answers, no lower-ranked node needs to take over.
 const STEPS_FOR_EARLIER: usize = 2;
 
 /// The handover of one address to another announcer.
 struct Handover {
     address: IpAddr,
     querier: NeighbourQuerier,
-    /// The MACs of the earlier announcers.
+    /// The MACs of the announcers that are ranked before this node.
     earlier: Vec<Mac>,
-    /// The MACs of the earlier announcers and of the next stand-in.
+    /// The MACs in `earlier`, plus those of the first reachable announcer ranked after this node.
     preferred: Vec<Mac>,
     /// The MACs of all other announcers that can be reached through the tunnel.
     others: Vec<Mac>,
 }
 
 impl EgressClaims {
-    /// Resumes the announcements of the agent's previous run. On a link, those are the addresses
-    /// for which the kernel still answers. By BGP, the first announcer resumes every address that
-    /// the previous run did not withhold. Blocks the thread.
+    /// Resumes the announcements of the agent's previous run. Blocks the thread.
+    ///
+    /// An address that is announced by ARP or ND is resumed if the kernel still answers for it. An
+    /// address that is announced by BGP is resumed only on the top-ranked node, and only if the
+    /// previous run was not holding it back because of a possible conflict.
     pub fn resume_announcing(&self, cluster: &Cluster) {
         let claims = self.applied.borrow().claims.clone();
         let withheld = withheld::load(self);
@@ -71,8 +76,9 @@ impl EgressClaims {
         });
     }
 
-    /// Ends the election, asks the other announcers to take over, and withdraws the addresses for
-    /// which one of them answers. Needs no server. Blocks the thread for at most 2.5 s.
+    /// Hands this node's egress addresses over before the agent stops. Stops the election, and asks
+    /// the other announcing nodes to take over. Then withdraws each address for which one of them
+    /// answers. Works without the servers. Blocks the thread for at most 2.5 s.
     pub fn hand_over(&self, cluster: &Cluster, announcer: &Announcer) {
         self.role.send_modify(|role| role.is_stopping = true);
         let announced = self.role.borrow().addresses.clone();
@@ -88,8 +94,9 @@ impl EgressClaims {
             return;
         }
         keep_all_but(&taken_over);
-        // Ask again, because the other announcer may be stopping too, and may have relied on this
-        // node. The node that withdraws last then gets no answer, and announces the address again.
+        // Check again after withdrawing, because the other node may be stopping too, and may have
+        // withdrawn because we were still answering. The node that withdraws last then gets no
+        // answer, and announces the address again.
         let confirmed = wait_for_answers(taken_over, STEPS_TO_CONFIRM);
         keep_all_but(&confirmed);
         for Handover { address, .. } in confirmed {
@@ -97,8 +104,9 @@ impl EgressClaims {
         }
     }
 
-    /// Prepares a handover for each of the addresses that is announced on a link, and has another
-    /// announcer that can be reached through the tunnel.
+    /// Prepares a handover for each address in `announced` that meets two conditions: it is
+    /// announced by ARP or ND, and another of its announcers is reachable through the overlay
+    /// tunnel.
     fn handovers(&self, cluster: &Cluster, announced: &BTreeSet<IpAddr>) -> Vec<Handover> {
         let claims = self.applied.borrow().claims.clone();
         let mut candidates = Vec::new();
@@ -142,9 +150,12 @@ impl EgressClaims {
     }
 }
 
-/// Asks the other announcers directly for each address, which makes a stand-in take over. Returns
-/// the handovers whose address one of them has answered for within `steps`. The last
-/// stand-in is only asked in the second half, so that normally just one node takes over.
+/// Sends unicast ARP or ND requests for each address to its other announcers. A backup node takes
+/// over when it receives such a request. Returns the handovers that got an answer within `steps`
+/// rounds.
+///
+/// Of the nodes ranked after this one, only the first is asked during the first half of the rounds,
+/// so that normally just one node takes over.
 fn wait_for_answers(mut open: Vec<Handover>, steps: usize) -> Vec<Handover> {
     let mut answered = Vec::new();
     // Discard the answers to earlier requests.

@@ -1,5 +1,6 @@
-//! Finds out which of the announcers ranked before this node can be reached through the tunnel. An
-//! announcer without the tunnel may still attract replies, but cannot pass them on.
+//! Finds out which of the announcers ranked before this node are reachable through the overlay
+//! tunnel. If an announcer's tunnel is down, it may still receive the replies to the pods'
+//! connections, but it cannot forward them to the pods' nodes.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -27,8 +28,9 @@ pub struct Tunnel {
     pub is_cut_off: bool,
 }
 
-/// Creates the reconciler that probes the earlier announcers. It is separate from the election,
-/// because probing a dead node blocks for longer than a round of the election may take.
+/// Creates the reconciler that probes the announcers ranked before this node. It is separate from
+/// the election's reconciler, because probing a dead node blocks for longer than a round of the
+/// election may take.
 pub fn reconciler(parts: &'static Parts, results: watch::Sender<Tunnel>) -> Reconciler {
     let egress = parts.egress_claims;
     let task = "probe the announcers of egress claims";
@@ -61,8 +63,8 @@ pub fn reconciler(parts: &'static Parts, results: watch::Sender<Tunnel>) -> Reco
 
 /// Probes the given nodes up to three times, and returns those that never answer.
 ///
-/// Stops retrying once all remaining nodes are in `known_silent`. Retrying those would only delay
-/// detecting the next failure. Blocks the thread.
+/// Stops retrying once all remaining nodes are in `known_silent`. Retrying nodes that are known to
+/// be down would only delay detecting the next failure. Blocks the thread.
 fn find_silent(
     cluster: &Cluster,
     mut silent: BTreeSet<String>,
@@ -85,8 +87,9 @@ pub fn find_reachable(cluster: &Cluster, mut nodes: BTreeSet<String>) -> BTreeSe
     nodes
 }
 
-/// Returns true if the node has an uplink with an address. Without one the tunnel cannot work, and
-/// no probe can be sent to show that. Blocks the thread.
+/// Returns true if the node has an uplink interface with an IP address. Otherwise the overlay
+/// tunnel is down. Probes cannot detect that case, because they cannot even be sent. Blocks the
+/// thread.
 pub fn has_uplink(cluster: &Cluster) -> bool {
     Uplink::find(&cluster.settings).is_ok_and(|uplink| !uplink.addresses.is_empty())
 }

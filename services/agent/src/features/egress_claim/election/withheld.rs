@@ -1,8 +1,9 @@
-//! Saves the addresses that this node is listed to announce, but has not found free of conflicts.
+//! Saves the egress addresses that this node is listed to announce, but that have not passed the
+//! address conflict check yet.
 //!
-//! After a restart the kernel does not show which BGP routes the agent was sending. The agent
-//! resumes them without a conflict check, except for the addresses in this file. The file normally
-//! does not exist.
+//! After a restart, the agent cannot learn from the kernel which BGP routes it was advertising. So
+//! it resumes its routes without a conflict check, except for the addresses saved in this file. The
+//! file normally does not exist.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,8 +1,9 @@
-//! Finds out whether this node is itself cut off: from the tunnel, or from a link on which its
-//! interface has a carrier, as when its switch port has left the VLAN.
+//! Finds out whether this node is itself cut off from the network. Either its overlay tunnel is
+//! down, or its link has a carrier but reaches nobody, as when its switch port has left the VLAN.
 //!
-//! Such a node gets no answer from the announcer either. It must not conclude that the announcer
-//! has failed, because its announcements might still reach the router and divert the replies.
+//! A cut-off node gets no answer from the node that announces an egress address. It must not take
+//! the address over for that reason. Its own announcements might still reach the router, and draw
+//! the reply packets away from the working node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -77,7 +78,8 @@ fn is_cut_off(parts: &Parts, segment: &Segment, address: IpAddr) -> bool {
         || tunnel::find_reachable(parts.cluster, nodes.into_keys().collect()).len() > 1
 }
 
-/// Returns the routers on the link: those of the address's vSwitch, and the node's gateways.
+/// Returns the routers on the link: the interface's gateways, and the routers that are configured
+/// for the subnet of `address` and are directly reachable.
 fn routers(parts: &Parts, segment: &Segment, address: IpAddr) -> BTreeSet<IpAddr> {
     let mut routers = BTreeSet::from_iter(segment.interface.gateways().unwrap_or_default());
     if let Some((_, outside)) = parts.cluster.mirror().outside_of(address) {

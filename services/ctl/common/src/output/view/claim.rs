@@ -53,7 +53,8 @@ impl Item for v1::Claim {
     fn in_full(&self) -> String {
         let egress = match &self.egress {
             Some(status) => egress_fields(status),
-            // An imported egress claim has only its address.
+            // An egress claim that was created by an import has an address, but no pod selector
+            // yet.
             None if v1::is_egress_claim(&self.name) => {
                 let name = &self.name;
                 let why = format!(
@@ -121,8 +122,8 @@ fn egress_fields(egress: &v1::EgressStatus) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Formats one line for each node, such as "1024-5055, 9088-11103 on worker-1 (6048 ports)". A
-/// node's adjacent blocks are shown as one range.
+/// Formats one line for each node, such as "1024-5055, 9088-11103 on worker-1 (6048 ports)".
+/// Adjacent port ranges of the same node are merged.
 fn ports_by_node(blocks: &[v1::PortBlock]) -> String {
     let lines = v1::ranges_by_node(blocks)
         .into_iter()

@@ -118,8 +118,9 @@ impl Overview {
                 days.unwrap_or_default(),
             ]
         };
-        // The count includes the warm addresses on nodes. `kubectl get vswitches` shows only the
-        // pods' addresses as USED, so this column needs another name.
+        // The column is called NOT FREE because it includes the spare addresses that nodes hold for
+        // future pods. USED would be confusing, because in `kubectl get vswitches` that column
+        // counts only the addresses that pods have.
         let header = ["SUBNET", "CIDR", "NOT FREE", "FULL", "RUNS OUT IN"];
         let fullest = table::columns(&header, self.subnets.iter().take(SUBNETS_MAX).map(row));
         match self.subnets.len().saturating_sub(SUBNETS_MAX) {
