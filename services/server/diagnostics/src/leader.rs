@@ -25,12 +25,13 @@ const SHARED_FROM_ROWS: usize = 5_000;
 const AGE_PER_ROW: Duration = Duration::from_micros(200);
 /// The longest time for which a cached result is reused, however large the cluster is.
 const AGE_MAX: Duration = Duration::from_secs(30);
-/// The longest time for which a scan of all pods is reused while neither the ledger nor Kubernetes
-/// changes. There must be a limit, because a few findings also depend on the time or on the agents'
-/// reports.
+/// The maximum age of a cached scan of all pods. An older scan is repeated even if neither the
+/// ledger nor Kubernetes has changed, because a few findings also depend on the time or on the
+/// agents' reports.
 const UNCHANGED_AGE_MAX: Duration = Duration::from_secs(300);
-/// A scan is only reused if it began this long after the last change. Some findings, such as a
-/// leaked address, only appear once their cause has lasted a minute.
+/// How long the ledger and Kubernetes must have been unchanged before a scan's result can be
+/// reused. Some findings, such as a leaked address, only appear after their cause has lasted a
+/// minute. An earlier scan would miss those findings.
 const SETTLED_AFTER: Duration = Duration::from_secs(65);
 
 /// Computes and caches the findings that only the leader can produce. There is one per process, and
@@ -49,7 +50,8 @@ pub struct LeaderFindings {
 struct PodScan {
     /// The state of the ledger and of Kubernetes when the scan began.
     stamp: Option<Stamp>,
-    /// The start time of the first scan that saw the same `stamp` as this one.
+    /// When a scan first saw this `stamp`. The ledger and Kubernetes have not changed between that
+    /// time and this scan.
     unchanged_since: Instant,
     begun: Instant,
     mismatches: Vec<Mismatch>,

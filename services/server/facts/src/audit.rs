@@ -111,8 +111,8 @@ impl Audit {
         self.index.set_pod(key, fact);
     }
 
-    /// Records one revision of the ledger, so that the next round compares the addresses that it
-    /// changed. If the caller misses a revision, the audit compares all addresses again.
+    /// Records the changes of one ledger revision. The next audit round then rechecks the addresses
+    /// that those changes affect. If the caller skips a revision, the audit rechecks all addresses.
     pub fn report_ledger_change(&mut self, group: &EventGroup) {
         self.ledger_changes.record(group);
     }

@@ -1,7 +1,7 @@
-//! Defines the row in which the leader stores a pod's reported state.
+//! Defines [`PodFact`], the row in which the leader stores what Kubernetes reports about a pod.
 //!
-//! There is one row for each pod. The store's indexes and the audit only point to it. Values that
-//! many pods have in common are stored once, and the rows point to those too.
+//! Each pod's row is stored only once. The store's indexes and the address audit hold pointers to
+//! the row. Values that many pods have in common, such as labels, are also stored once and shared.
 
 mod interner;
 
@@ -87,7 +87,7 @@ pub struct PodTemplate {
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodNode {
     text: String,
-    /// The same name in the ledger's type, or `None` if `text` is not a valid node name.
+    /// `text` parsed as a [`NodeName`], or `None` if it is not a valid node name.
     pub(crate) name: Option<Arc<NodeName>>,
 }
 

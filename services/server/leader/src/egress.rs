@@ -320,9 +320,11 @@ impl EgressController {
         Ok(())
     }
 
-    /// Returns an estimate of the current ledger time. The estimate is never ahead of the real
-    /// ledger time. So if a released block of ports has finished its waiting period by this
-    /// estimate, it is safe to grant the block again.
+    /// Estimates the current time on the ledger's clock. The estimate can lag behind that clock,
+    /// but is never ahead of it.
+    ///
+    /// A released block of ports must wait for some time before another node can get it. An
+    /// estimate that lags can only make that wait longer, which is safe.
     fn ledger_time_ms(&self, ledger: &Ledger) -> u64 {
         let now_ms = self.admission.reads.facts().now_ms();
         let mut reports = self.reports();

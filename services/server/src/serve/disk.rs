@@ -16,8 +16,8 @@ use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-/// How often a running server checks whether the operator has recorded that a newer cluster
-/// replaces this server's cluster.
+/// How often a running server checks whether a newer Berth cluster has replaced its own. The
+/// operator records such a replacement in a file.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The current description of this server's data directory. There is one per process, which clones
@@ -60,9 +60,9 @@ impl LocalDisk {
         }
     }
 
-    /// Sets the state of the data directory. If the data is unreadable, that is also written to the
-    /// directory's summary file. The operator then does not give this directory to a server again
-    /// after its PVC is deleted.
+    /// Sets the state of the data directory. If the data is unreadable, this also records the cause
+    /// in the directory's summary file. That record keeps the operator from reusing the damaged
+    /// directory for a server after the directory's PVC has been deleted.
     pub fn set_state(&self, state: State, cause: String) {
         let mut summary =
             folder::read_summary(&self.data_directory).filter(|_| state != State::Empty);
@@ -94,8 +94,9 @@ impl LocalDisk {
         Ok(disk)
     }
 
-    /// Checks whether a newer cluster has replaced this server's data, according to the operator's
-    /// record or to another volume on this node. If so, returns a description of that cluster.
+    /// If a newer Berth cluster has replaced this server's cluster, returns a description of the
+    /// newer cluster. Looks for one in the operator's record file, and then in the other server
+    /// volumes on this node.
     pub fn successor(&self) -> Option<String> {
         let own = folder::read_summary(&self.data_directory)?;
         self.recorded_successor(&own).or_else(|| {

@@ -48,9 +48,9 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
         if summary.revision == 0 || is_behind {
             continue;
         }
-        // Other raft members know this member by the name in the ledger, so that name must not
-        // change. Use the running server's name only if no name is recorded, or there are no other
-        // members.
+        // Keep the member name that the ledger records, because the other raft members know this
+        // member by that name. If the ledger records no name, or there are no other members, use
+        // the name of the running server instead.
         if summary.server.is_empty() || summary.voters.len() + summary.learners.len() == 1 {
             summary.server.clone_from(&disk.known.borrow().server);
         }

@@ -2,15 +2,16 @@
 
 use super::index::Posting;
 
-/// The number of hash buckets. A full volume has a few hundred thousand different keys, so a lookup
-/// examines only a few entries besides those that it returns.
+/// The number of hash buckets. A full volume has a few hundred thousand different keys, which is
+/// only a few keys per bucket. So a lookup has to skip only a few entries of other keys.
 const BUCKETS: usize = 1 << 16;
 
 /// A hash table that maps the hash of an index key to the blocks of history records that contain
 /// the key.
 ///
-/// Each bucket is a linked list inside one shared vector. Unlike `HashMap`, the table is never
-/// rehashed, which would pause the history's writer, and an entry takes only 12 bytes.
+/// Each bucket is a linked list inside one shared vector, so an entry takes only 12 bytes. The
+/// number of buckets is fixed. A `HashMap` would rehash its entries as it grows, which would pause
+/// the history's writer.
 #[derive(Debug)]
 pub(super) struct Postings {
     entries: Vec<Posting>,
@@ -20,7 +21,8 @@ pub(super) struct Postings {
     newest: Vec<u32>,
 }
 
-/// Marks the end of a bucket's list. No entry has this position, because volumes are far too small.
+/// Marks the end of a bucket's list. It cannot be confused with a real position, because a volume
+/// has far fewer than `u32::MAX` entries.
 const END: u32 = u32::MAX;
 
 impl Default for Postings {

@@ -120,8 +120,8 @@ impl HistoryState {
         (block.last >= revision).then_some(block)
     }
 
-    /// Returns the first revision of each block in the newest volume that may contain a key with
-    /// this hash.
+    /// Finds the blocks of the newest volume that might contain a key with this hash. Returns the
+    /// first revision of each such block.
     pub(super) fn find_in_newest_volume(&self, hash: u64) -> impl Iterator<Item = u64> {
         self.postings
             .blocks(hash)

@@ -10,8 +10,8 @@ use berth_proto::v1::EgressPod;
 use berthd_leader::Backend;
 use berthd_leader::egress::ClaimStatus;
 
-/// Returns true if `asked`, which was parsed as a pod's name, is also the name of an egress claim's
-/// IPClaim object in the same namespace.
+/// Returns true if `asked` names the IPClaim object of an egress claim. The caller has parsed
+/// `asked` as a pod's name, but an IPClaim in that namespace can have the same name.
 pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
     asked.pod().is_some_and(|object| {
         let name = ClaimName {
@@ -22,8 +22,9 @@ pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
     })
 }
 
-/// Returns sentences that describe the egress claims which a pod uses. If `asked` is the name of
-/// an egress claim's IPClaim object instead, describes that claim and all its pods.
+/// Returns sentences that describe egress claims. If `asked` names a pod, they describe the claims
+/// that the pod uses. If `asked` names an egress claim's IPClaim object, they describe that claim
+/// and all its pods.
 pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<String> {
     let statuses = backend.egress.statuses();
     let wanted = asked.pod().map_or("", |pod| pod.as_str());
@@ -77,8 +78,9 @@ pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<Str
     sentences
 }
 
-/// Describes which hosts the pod calls through the egress claim, and with which source address,
-/// such as "outside hosts from 192.0.2.7". Returns `None` if there are no such hosts.
+/// Describes which hosts the pod connects to through the egress claim, and which source address it
+/// uses. For example, "outside hosts from 192.0.2.7" means that connections to outside hosts come
+/// from 192.0.2.7. Returns `None` if there are no such hosts.
 fn describe_calls(on_node: &NodeClaims, claim: &Claim, pod: &EgressPod) -> Option<String> {
     let name = claim.name.to_string();
     let own_families = Vec::from_iter(addresses(&pod.addresses).into_iter().map(family_of));

@@ -270,8 +270,8 @@ fn members(ledger: &Ledger, status: &Status, versions: &Versions) -> impl Iterat
 /// Explains what to do about a server that does not respond. `supported` is the range of cluster
 /// versions that the server last reported.
 ///
-/// A server of an older release may exit before it reports its range. So the general advice names
-/// that cause too.
+/// A server that was rolled back to an older release can exit before it reports its range. So even
+/// if `supported` shows no problem, the advice mentions a rollback as a possible cause.
 fn describe_silence(current: ClusterVersion, supported: Option<VersionRange>) -> String {
     let release = env!("CARGO_PKG_VERSION");
     match supported.filter(|range| !range.contains(current)) {

@@ -15,11 +15,12 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The periodic sweep compares every address in `Index::unsettled` with the ledger at least once in
-/// this many audit rounds. There is one round per second.
+/// The maximum number of audit rounds that it takes to compare all addresses in `Index::unsettled`
+/// with the ledger. There is one round per second.
 ///
-/// If the audit misses a ledger revision, it adds all addresses to that set. So even then, it finds
-/// an address that was released but is still in use, long before the address may be reused.
+/// This also limits the delay after the audit has missed a ledger revision, because all addresses
+/// are then added to `unsettled`. Suppose that the missed revision released an address that is
+/// still in use. The audit notices that long before the address can be assigned again.
 const SWEEP_ROUNDS: usize = 10;
 /// Each audit round compares the next slice of the addresses in `Index::unsettled` with the ledger.
 /// This is the minimum size of that slice. If the set is smaller, every round compares all of it.
@@ -36,8 +37,8 @@ pub(super) struct Index {
     scans: Scans,
     pods: BTreeSet<ByKey>,
     due: BTreeSet<IpAddr>,
-    /// The addresses that must be compared with the ledger periodically, because the result can
-    /// change without any event that would trigger a new comparison.
+    /// The addresses that the audit compares with the ledger periodically. For these addresses, a
+    /// mismatch can appear or disappear without any event that would trigger a new comparison.
     unsettled: BTreeSet<IpAddr>,
     swept_to: Option<IpAddr>,
 }

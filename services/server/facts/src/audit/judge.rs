@@ -35,9 +35,11 @@ pub(super) struct AddressComparison {
     /// True if a mismatch is too recent to decide on, so the address must be compared again in the
     /// next round.
     pub is_undecided: bool,
-    /// True if the address needs no periodic comparison. That is the case if the result can only
-    /// change when the address's reports, allocation or vSwitch change, or when its node is
-    /// renamed.
+    /// True if the address does not need to be compared with the ledger periodically. That is the
+    /// case if only these events can change the result of the comparison:
+    /// - A report about the address changes.
+    /// - The address's allocation or vSwitch changes.
+    /// - The address's node is renamed.
     pub is_settled: bool,
 }
 

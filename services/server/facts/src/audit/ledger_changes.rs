@@ -10,13 +10,13 @@ use std::net::IpAddr;
 /// The ledger's changes that no audit round has handled yet.
 #[derive(Debug, Default)]
 pub(super) struct LedgerChanges {
-    /// The latest ledger revision that is accounted for. Either its changes were recorded, or they
-    /// were missed and all addresses are compared again.
+    /// The latest ledger revision that needs no further recording. Either this struct has recorded
+    /// the revision's changes, or it has missed them and made the audit recheck all addresses.
     last_revision: Revision,
     pending: Vec<(Revision, Affected)>,
 }
 
-/// The addresses whose comparison may have a different result after a change.
+/// The addresses that the audit must recheck after a change to the ledger.
 #[derive(Debug)]
 enum Affected {
     Address(IpAddr),
@@ -40,7 +40,8 @@ impl LedgerChanges {
                         }
                     }
                 }
-                // Reports refer to nodes by name, so they may no longer match a renamed node.
+                // Reports of addresses in use identify their node by name. After a node is renamed,
+                // any of those reports can stop matching the ledger, so recheck all addresses.
                 Change::Node {
                     before: Some(before),
                     after: Some(after),

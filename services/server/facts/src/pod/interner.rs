@@ -10,8 +10,9 @@ use std::sync::Arc;
 /// A table must reach this size before unused values are removed from it.
 const PRUNE_THRESHOLD_MIN: usize = 256;
 
-/// The interning tables for the pods and workloads of one Kubernetes cluster. The tables are kept
-/// when a new full list of objects arrives, so the new list shares values with the old one.
+/// The interning tables for the pods and workloads of one Kubernetes cluster. When the operator
+/// sends all of the cluster's objects again, the tables are kept. The new objects therefore share
+/// values with the old ones.
 #[derive(Default)]
 pub(crate) struct Interners {
     pub nodes: Interner<PodNode>,
@@ -38,8 +39,8 @@ impl Interners {
 }
 
 impl<T: Eq + Hash> Interner<T> {
-    /// Returns the shared copy of `value`. Whenever the table has doubled in size, this also
-    /// removes the values that only the table still refers to.
+    /// Returns the shared copy of `value`. Each time the table has doubled in size, this method
+    /// also removes unused values. A value is unused if the table holds the only reference to it.
     pub fn intern(&mut self, value: T) -> Arc<T> {
         if let Some(shared) = self.values.get(&value) {
             return Arc::clone(shared);

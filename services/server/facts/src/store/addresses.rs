@@ -6,8 +6,7 @@ use berth_domain::id::{Namespace, PodName};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// Tracks which pods in one Kubernetes cluster's list of objects the address audit has not read
-/// yet.
+/// Tracks the pod changes that the address audit has not read yet, for one Kubernetes cluster.
 #[derive(Default)]
 pub(super) struct Addresses {
     /// The pods that have changed since the audit last read the list. The value is `None` if the
@@ -15,7 +14,8 @@ pub(super) struct Addresses {
     changes: HashMap<(Namespace, PodName), Option<Arc<PodFact>>>,
     /// True once the audit has read the whole list. Changes are only recorded from then on.
     was_read_by_audit: bool,
-    /// True if a pod was reported without the field for its addresses, as old operators do.
+    /// True if a report about a pod lacked the field for the pod's addresses. Old releases of the
+    /// operator do not send that field.
     pub is_unreported: bool,
 }
 

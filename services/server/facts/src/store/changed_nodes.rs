@@ -1,5 +1,5 @@
-//! Tracks which nodes have changed in Kubernetes, so that the leader's search for departed pods can
-//! skip all other nodes.
+//! Tracks which nodes have changed in Kubernetes. The leader periodically searches for pods that
+//! are gone, and that search can skip the unchanged nodes.
 
 use super::list::{FACTS_MAX, List};
 use super::{FRESH_MS, Facts};
@@ -16,11 +16,13 @@ impl List {
 }
 
 impl Facts {
-    /// Returns the names of the nodes whose Node or pods have changed since the last call. Each
-    /// call clears the recorded names, so only the scan for departed pods may call this.
+    /// Returns the names of the nodes that have changed since the last call. A node counts as
+    /// changed if its Node object or one of its pods has changed. Each call clears the recorded
+    /// names, so there must be only one caller: the leader's search for pods that are gone.
     ///
-    /// Returns `None` if the caller must assume that every node has changed. That is the case when
-    /// a new list has arrived, and when a cluster's reports have stopped or resumed.
+    /// Returns `None` if the caller must assume that every node has changed. That happens after the
+    /// operator has sent all of a cluster's objects again, and after a cluster's reports have
+    /// stopped or resumed.
     pub fn take_changed_nodes(&self) -> Option<HashSet<String>> {
         let now_ms = self.now_ms();
         let mut changed = HashSet::new();

@@ -15,11 +15,12 @@ pub struct Stamp {
 }
 
 impl Facts {
-    /// Returns the stamp of `ledger` and of the store's current contents. Take it before reading
-    /// the store, so that a concurrent change is never missed.
+    /// Returns the stamp of `ledger` and of the store's current contents. Call this before reading
+    /// the store. If the store changes during the read, the next stamp then differs from this one.
     ///
-    /// Returns `None` while any cluster's reports are loading, stale or disconnected. The store's
-    /// answers then depend on the time too.
+    /// Returns `None` if the reports from any Kubernetes cluster are still loading or stale, or if
+    /// its operator is disconnected. In those states, a query's result can change just because time
+    /// passes, so equal stamps would be misleading.
     pub fn stamp(&self, ledger: &Ledger) -> Option<Stamp> {
         let now_ms = self.now_ms();
         let state = self.state();

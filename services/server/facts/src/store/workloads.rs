@@ -144,8 +144,8 @@ impl List {
         (self.workload(namespace, &guess).is_some() || !self.has_all("CronJob")).then_some(guess)
     }
 
-    /// Returns the owner of the pod's owner, or an empty string if there is none. Must be called
-    /// before the report `pod` replaces the pod's stored state.
+    /// Returns the owner of the pod's owner, or an empty string if there is none. This method reads
+    /// the pod's previous state, so call it before storing the new report `pod`.
     pub(super) fn resolve_parent(
         &self,
         key: &(Namespace, PodName),
@@ -164,8 +164,8 @@ impl List {
         }
     }
 
-    /// Updates the index of each Job's pods. Must be called before `fact` replaces the pod's stored
-    /// state.
+    /// Updates the index that maps each Job to its pods. This method reads the pod's previous
+    /// state, so call it before storing `fact`.
     pub(super) fn index_job_pod(&mut self, pod: &(Namespace, PodName), gone: bool, fact: &PodFact) {
         let job = |fact: &PodFact| {
             let is_job = fact.owner.starts_with("Job/");

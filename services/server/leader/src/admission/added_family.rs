@@ -17,9 +17,11 @@ use std::collections::BTreeSet;
 const REASON: &str = "the claim's vSwitch has gained an IP family";
 
 impl AdmissionGate {
-    /// Adds an address of the missing IP family to the claim that `wanted` names. `wanted` lists
-    /// the claim's existing address, and also the new address if the pod requests a specific one.
-    /// Returns false if the claim does not exist, and true if the caller should retry the ADD.
+    /// Adds an address of the missing IP family to the claim named `wanted.name`.
+    /// `wanted.addresses` contains the claim's existing address. If the pod requests a specific new
+    /// address, it contains that address too.
+    ///
+    /// Returns true if the caller should retry the CNI ADD, and false if the claim does not exist.
     pub(super) async fn complete_claim(
         &self,
         wanted: &CreateClaim,
@@ -56,8 +58,10 @@ impl AdmissionGate {
 }
 
 /// Returns the command that gives the claim an address of its missing IP family. Returns `None` if
-/// the claim has meanwhile got that address, or a pod. The new address comes from the claim
-/// template's address list, or else from `limits`, which are the ranges of the pod's networks.
+/// the claim already has such an address by now, or if a pod is using the claim.
+///
+/// If the claim's template lists addresses of that family, the new address comes from that list.
+/// Otherwise it comes from `limits`, which holds the address ranges of the pod's networks.
 fn completion(
     ledger: &Ledger,
     claim: &Claim,
@@ -81,8 +85,9 @@ fn completion(
             if template.ranges.iter().any(is_added) =>
         {
             limits.clone_from(&template.ranges);
-            // Pods restart in any order. Still, the template's claim number N should get address
-            // number N in the template's list, so try that address first.
+            // A template's claims are numbered, and claim N should get the Nth address in the
+            // template's list. Pods restart in any order, so the next free address could be a
+            // different one. Therefore try the Nth address first.
             preferred = Some(entries_of_slot(template, *number));
         }
         _ => limits.retain(|range| vswitch.contains(range.first)),

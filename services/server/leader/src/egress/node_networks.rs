@@ -8,15 +8,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// The maximum total number of extra node addresses, which are those that nodes have besides the
-/// addresses of their uplinks. It limits the size of the messages between the leader and the nodes.
+/// The maximum number of extra addresses, summed over all nodes. An extra address is a node's
+/// address that is not on its uplink interface. This limit bounds the size of the messages between
+/// the leader and the nodes.
 const ADDRESSES_MAX: usize = 8_192;
 
-/// Maps each node's name to the addresses that the node has besides those of its uplink.
+/// Maps each node's name to the node's addresses, except the addresses of its uplink interface.
 type Lists<'a> = BTreeMap<&'a str, &'a [String]>;
 
-/// The directly connected networks of all nodes, and the addresses that the nodes have besides
-/// those of their uplinks, such as floating addresses.
+/// The networks to which the nodes are directly connected, and the nodes' extra addresses. An extra
+/// address is one that is not on the node's uplink interface, such as a floating address.
 #[derive(Debug, Default)]
 pub struct NodeNetworks {
     addresses: Vec<NodeAddresses>,
@@ -50,22 +51,25 @@ impl NodeNetworks {
         }
     }
 
-    /// Returns the addresses that each node has besides those of its uplink, as protobuf messages
-    /// for the agents.
+    /// Returns each node's addresses as protobuf messages for the agents. The addresses of the
+    /// node's uplink interface are left out.
     pub(super) fn addresses(&self) -> Vec<NodeAddresses> {
         self.addresses.clone()
     }
 
-    /// Returns the node's latest report to this leader. It holds the configuration that the node
-    /// has applied, and the networks that its selected pods reach directly.
+    /// Returns the node's latest report to this leader. The report contains the egress
+    /// configuration that the node has applied. It also lists the networks that are directly
+    /// reachable from the node's pods that use an egress claim.
     pub fn report(&self, node: NodeId) -> Option<&SyncEgressRequest> {
         self.reports.get(&node).map(Arc::as_ref)
     }
 }
 
 /// Returns the last known addresses of the `silent` nodes, which have not reported to this leader.
+///
+/// An egress configuration lists the addresses of all nodes, so they can be recovered from there.
 /// `applied` holds the configurations that the other nodes have applied. For each silent node, we
-/// use the newest configuration that lists it.
+/// use the newest configuration that lists that node.
 fn last_known<'a>(mut silent: BTreeSet<&str>, mut applied: Vec<&'a NodeEgress>) -> Lists<'a> {
     applied.sort_by_key(|config| Reverse(config.revision));
     let mut lists = Lists::new();

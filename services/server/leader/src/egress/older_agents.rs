@@ -1,8 +1,9 @@
 //! Reduces a node's egress configuration to what an agent of release 0.8.0 understands.
 //!
-//! Such an agent drops unknown fields from the configuration that it reports as applied. If the
-//! leader sent such fields, the reported configuration would never equal the desired one, and the
-//! agent would keep requesting it in a busy loop.
+//! An agent reports back the configuration that it has applied, but a 0.8.0 agent drops the fields
+//! that it does not know. If the leader sent such fields, the reported configuration would never
+//! equal the desired one. The agent would then request its configuration again and again, in a busy
+//! loop.
 
 use berth_proto::v1::{EgressAnnouncer, EgressAssignment, NodeEgress};
 use std::collections::BTreeSet;

@@ -53,7 +53,8 @@ pub struct Plan {
     /// selected are still running.
     pub lost: BTreeSet<String>,
     pub node_networks: NodeNetworks,
-    /// The nodes' configuration for each claim. The oldest claim comes first.
+    /// For each egress claim, the configuration that is sent to the nodes. The oldest claim comes
+    /// first.
     pub(super) assignments: Vec<Assignment>,
     /// Each node's configuration for the egress claims that were lost in a recovery. This
     /// configuration blocks the outgoing connections of the pods that those claims selected.
@@ -63,8 +64,8 @@ pub struct Plan {
     /// the nodes keep their current configuration.
     is_recovering: bool,
     nodes: BTreeSet<NodeId>,
-    /// The nodes with an old agent, such as release 0.8.0, that supports only one block of source
-    /// ports per node.
+    /// The nodes whose agent supports only one block of source ports per node. Old agents, such as
+    /// those of release 0.8.0, have that limit.
     single_block_nodes: BTreeSet<NodeId>,
 }
 

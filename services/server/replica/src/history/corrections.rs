@@ -46,9 +46,11 @@ pub(super) enum Rule {
     Before(Period),
 }
 
-/// The offset to add to a clock's timestamps to get the true times. If the clock later jumped
-/// several times, we may not know which of its settings was right, and each gives a different
-/// offset. So this stores the likely offset, and the lowest and highest possible ones.
+/// The offset to add to a clock's timestamps to get the true times.
+///
+/// If the clock jumped several times afterwards, we cannot always tell when it was right. Each
+/// possibility gives a different offset. So this struct stores the likely offset, and also the
+/// lowest and the highest possible offset.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Shift {
     likely_ms: i64,
@@ -96,9 +98,9 @@ impl Corrections {
             if !is_likely_wrong {
                 shift.likely_ms = 0;
             }
-            // The clock may have been right before this jump, so the range of possible corrections
-            // must include zero. In particular, a forward jump may only mean that the machine was
-            // paused.
+            // The clock might have been right before this jump, so the range of possible
+            // corrections must include zero. That is always possible for a forward jump, because a
+            // correct clock also seems to jump forward when its machine resumes after a pause.
             if !is_likely_wrong || is_forward(step) {
                 shift.lowest_ms = shift.lowest_ms.min(0);
                 shift.highest_ms = shift.highest_ms.max(0);
@@ -222,9 +224,11 @@ fn previous(steps: &[ClockStep]) -> Option<&ClockStep> {
     (last.since == Some(previous.revision) && previous.since.is_some()).then_some(previous)
 }
 
-/// Returns how long the clock had run before the last jump in `steps`. An earlier forward jump that
-/// the next jump undid does not restart this count: the time before and between those two jumps is
-/// included.
+/// Returns how long the clock had run without a jump, before the last jump in `steps`.
+///
+/// A forward jump is ignored if the next jump undid it. For example, a clock runs for 60 minutes,
+/// jumps forward, runs for 1 minute, jumps back by the same amount, and runs for 5 minutes. The
+/// result is then 66 minutes.
 fn lasted_ms(mut steps: &[ClockStep]) -> u64 {
     let mut lasted_ms = steps.last().map_or(0, |step| step.lasted_ms);
     while let Some(back) = previous(steps)

@@ -49,7 +49,8 @@ impl Reader {
         }
     }
 
-    /// Finds the records about an address, and those that changed a reservation of it.
+    /// Finds the records about an address. Also finds the records of changes to any reserved range
+    /// that contains the address.
     fn find_with_reservations(
         &self,
         address: IpAddr,
@@ -84,7 +85,8 @@ impl Reader {
     }
 
     /// Finds the records that have any of these index keys. Earlier releases did not write such
-    /// keys, so all events that they stored are returned too.
+    /// keys, so their records cannot be filtered here. The result therefore includes every record
+    /// that those releases stored.
     fn find_tagged(
         &self,
         keys: &[Vec<u8>],

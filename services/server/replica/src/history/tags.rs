@@ -1,8 +1,8 @@
-//! Computes the index keys for the history's filters by caller, command, cluster, pod name and
-//! address range. These keys are called tags. Releases up to 0.8.0 did not write them.
+//! Computes tags, which are keys in the history's index. Tags let a query find events by caller,
+//! command, cluster, pod name or address range. Releases up to 0.8.0 did not write tags.
 //!
-//! A lookup by tags returns every matching event, but may return others too. The caller must
-//! therefore still apply its filter.
+//! A lookup by tags returns every matching event, but can return other events too. The results must
+//! therefore still be filtered.
 
 use super::vswitch_log::reserved_only_in;
 use berth_domain::address::{AddressRange, number};
@@ -12,7 +12,7 @@ use berth_domain::row::Change;
 use berth_store::history::KEY_BYTES_MAX;
 use std::net::IpAddr;
 
-/// The index key that every event with tags has. Each tag starts with this byte too.
+/// An index key that marks an event as tagged. Every tag also starts with this byte.
 pub(super) const MARKER: &[u8] = b"U";
 /// The maximum number of index keys (tags) used to search for one range of addresses. Each key
 /// needs a separate lookup.
@@ -59,9 +59,10 @@ pub(super) fn of_group(group: &EventGroup) -> Vec<Vec<u8>> {
     tags
 }
 
-/// Returns the names under which an event's caller can be found: the caller's role, its name, and
-/// the USER in berthctl's default reason, "berthctl by USER". The last is needed because without
-/// TLS every caller is named "local", so only the reason identifies the person.
+/// Returns the names by which a query can search for the caller that caused an event. These are the
+/// caller's role and the caller's name. If the event has berthctl's default reason, "berthctl by
+/// USER", then USER is returned too. Without TLS, every caller is named "local", so only USER
+/// identifies the person.
 pub fn caller_names(group: &EventGroup) -> impl Iterator<Item = &str> {
     let user = group.reason.as_str().strip_prefix("berthctl by ");
     group.principal.as_str().splitn(2, '/').chain(user)
@@ -119,8 +120,8 @@ fn caller(name: &str) -> Vec<u8> {
     tag(b'b', name.as_bytes())
 }
 
-/// Returns the number of host bits of the two CIDR blocks under which an address is indexed. These
-/// are a /24 and a /16 in IPv4, and a /120 and a /64 in IPv6.
+/// Each address is indexed under a small and a large CIDR block. Returns the number of host bits of
+/// each block. The blocks are a /24 and a /16 in IPv4, and a /120 and a /64 in IPv6.
 fn block_bits(address: IpAddr) -> [u8; 2] {
     if address.to_canonical().is_ipv4() {
         [8, 16]
@@ -129,8 +130,9 @@ fn block_bits(address: IpAddr) -> [u8; 2] {
     }
 }
 
-/// Returns the tags of the small and the large CIDR block that contain the addresses from `first`
-/// to `last`.
+/// Returns two tags for the address range from `first` to `last`. One stands for the small CIDR
+/// block that contains the range, and one for the large block (see `block_bits`). If the range does
+/// not fit into one block of a size, that tag is `several_blocks()` instead.
 fn blocks_of(first: IpAddr, last: IpAddr) -> [Vec<u8>; 2] {
     block_bits(first).map(|bits| {
         let prefix = number(first) >> bits;

@@ -1,8 +1,12 @@
-//! Keeps the history's changes to vSwitches in memory, in a compact form.
+//! Keeps a compact in-memory log of the changes to vSwitches that the history has recorded.
 //!
-//! The history's index cannot find a reservation by its address. New events store only the changed
-//! reservations, and old events store all of them and are slow to decode. So we compute a past
-//! state of a vSwitch from its current row, by undoing the changes in this log.
+//! Queries need to know which addresses a vSwitch had reserved at a past time. Reading that from
+//! the stored events is impractical:
+//! - The history's index cannot find a reservation by its address.
+//! - An event in the new format contains only the reservations that changed.
+//! - An event in the old format contains all reservations, but is slow to decode.
+//!
+//! So we start from the vSwitch's current row, and undo the changes in this log.
 
 use berth_domain::address::{AddressRange, number};
 use berth_domain::id::VSwitchId;
@@ -44,8 +48,8 @@ pub(super) fn reserved_only_in<'a>(
 }
 
 impl VSwitchLog {
-    /// Appends a change to the vSwitch `id`. The rows may have all reservations, or only the
-    /// changed ones.
+    /// Appends a change of the vSwitch `id` to the log. `before` and `after` can contain either all
+    /// of the vSwitch's reservations, or only those that changed.
     pub(super) fn push(
         &mut self,
         revision: u64,
@@ -92,8 +96,9 @@ impl VSwitchLog {
 
     /// Rolls `rows` back to an earlier state, by undoing the changes made in `revisions`.
     ///
-    /// To save work, a changed vSwitch is left out of the result if it does not overlap
-    /// `addresses`. The reservations of changed vSwitches are filtered in the same way.
+    /// To save work, only the parts that overlap `addresses` are rebuilt. If a vSwitch has changed
+    /// and lies outside `addresses`, it is removed from `rows`. If it has changed and overlaps
+    /// `addresses`, it keeps only the reservations that overlap `addresses`.
     pub(super) fn undo(
         &self,
         revisions: &RangeInclusive<u64>,

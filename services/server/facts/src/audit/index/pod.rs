@@ -17,7 +17,8 @@ pub(in crate::audit) struct Pod {
     pub fact: Arc<PodFact>,
 }
 
-/// Orders pods by their keys. A set of these works like a map, but stores no second copy of a key.
+/// A wrapper that orders pods by their keys. A `BTreeSet<ByKey>` works like a map from keys to
+/// pods, but does not store a second copy of each key.
 #[derive(Debug)]
 pub(super) struct ByKey(pub Arc<Pod>);
 
@@ -30,8 +31,9 @@ impl Pod {
         (shows_address && !fact.no_address).then_some(Self { key, node, fact })
     }
 
-    /// Returns each address that Kubernetes shows for the pod, with the origin of that report. The
-    /// status entries come last, so that they replace annotation entries for the same address.
+    /// Returns each address that Kubernetes shows for the pod, and whether it comes from the pod's
+    /// annotation or from its status. The addresses from the status come last. So if an address is
+    /// in both places, the status entry replaces the annotation entry in the audit's index.
     pub(super) fn sources(self: &Arc<Self>) -> Vec<(IpAddr, Source)> {
         let annotated = self.fact.annotated_addresses.iter();
         let annotated = annotated.map(|at| (*at, Source::Annotation(Arc::clone(self))));

@@ -12,9 +12,10 @@ use berth_proto::v1::EgressAnnouncer;
 use choice::{Candidate, choose};
 use std::collections::BTreeSet;
 
-/// How long a node that has stopped reporting stays in the list of nodes that announce the egress
-/// address. This is long enough for its agent to restart. Failover does not wait for this time: the
-/// next node in the list takes over earlier.
+/// How long a node stays in the list of announcers after it has stopped reporting. Announcers are
+/// the nodes that are chosen to announce the egress address. This time is long enough for the
+/// node's agent to restart. It does not delay failover, because the next node in the list takes
+/// over sooner.
 const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
 
 /// Returns the list of nodes that are chosen to announce the egress claim's address, as protobuf
@@ -109,11 +110,12 @@ impl ClaimPlanner<'_> {
         )
     }
 
-    /// Chooses the nodes that announce the claim's address, and returns a change if the list
+    /// Chooses the nodes that announce the claim's address. Returns a change if the new list
     /// differs from the current one.
     ///
-    /// Among equally good candidates, prefers those that have a port block. They run selected pods,
-    /// so replies to those pods need no second hop.
+    /// Among equally good candidates, prefers nodes that have a block of the claim's source ports.
+    /// Such a node runs pods that use the claim. Replies to those pods then arrive directly, and do
+    /// not have to be forwarded from another node.
     pub(super) fn announcers(&self) -> Option<EgressChange> {
         let current = Vec::from_iter(
             self.egress
@@ -122,10 +124,12 @@ impl ClaimPlanner<'_> {
                 .map(|announcer| announcer.node),
         );
         if self.egress.is_ending {
-            // The claim is being deleted, so no node should announce its address. Once no node
-            // holds ports and all nodes have reported after a recovery, send the command even if
-            // the list is already empty. The deletion may have been waiting for that recovery, and
-            // the command completes the deletion.
+            // The claim is being deleted, so clear its list of announcers.
+            //
+            // The same command also completes the deletion, but only if `is_over` is true: no node
+            // holds ports, and no recovery is still waiting for a node's report. So in that case,
+            // send the command even if the list is already empty. Otherwise a deletion that had to
+            // wait for a recovery would never finish.
             let is_over = self.egress.holders().next().is_none()
                 && self.input.ledger.unreported_nodes().next().is_none();
             return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));

@@ -1,6 +1,9 @@
-//! Plans how one egress claim's source ports are divided among nodes, in ranges called blocks. It
-//! decides which nodes get more blocks, which blocks drain (get no new connections, so that they
-//! can be taken back), and when a node may start to use a new block. This module does no I/O.
+//! Plans how one egress claim's source ports are divided among nodes. Each node gets ranges of
+//! ports, called blocks. Before a block is taken back, it drains: its node stops using it for new
+//! connections.
+//!
+//! This module decides which nodes get more blocks, which blocks drain, and when a node can start
+//! to use a new block. It does no I/O.
 
 mod balance;
 mod shortage;
@@ -33,7 +36,8 @@ fn message(ledger: &Ledger, block: &PortBlock) -> Option<v1::PortBlock> {
 }
 
 impl<'a> ClaimPlanner<'a> {
-    /// Returns the changes of port blocks to propose.
+    /// Decides which port blocks to grant, drain or take back. The leader then proposes the
+    /// returned changes to the ledger.
     pub(super) fn port_changes(&self) -> Vec<EgressChange> {
         let in_use = self.egress.blocks.iter().filter(|block| block.is_in_use());
         let holders = BTreeSet::from_iter(in_use.map(|block| block.node));
@@ -66,20 +70,21 @@ impl<'a> ClaimPlanner<'a> {
         changes
     }
 
-    /// Returns true if the node has, or may have, a pod that the egress claim selects. The second
-    /// case applies if the node has not reported to this leader yet, and runs pods with unknown
+    /// Returns true if the node has a pod that the egress claim selects. Also returns true if we
+    /// cannot tell yet, because the node has not reported to this leader and runs pods with unknown
     /// labels.
     fn may_need_ports(&self, node: NodeId) -> bool {
         self.status.pods.contains_key(&node)
             || self.report(node).is_none() && self.nodes_with_unknown_pods.contains(&node)
     }
 
-    /// Returns true if some node may be using ports that the ledger shows as free, which can happen
-    /// after a recovery.
+    /// Returns true if some node might be using ports that the ledger shows as free. That can
+    /// happen after the ledger was restored from an older state.
     ///
-    /// A recovery records the port blocks that the nodes report, so we wait for all reports. But a
-    /// ledger that was restored at cluster version 11 can record only one block for each node. In
-    /// that case we also wait until no node uses more than one block.
+    /// The restored ledger learns the port blocks from the nodes' reports, so this returns true
+    /// until every node has reported. At cluster version 11, the ledger can record only one block
+    /// for each node. At that version, this also returns true while any node might be using more
+    /// than one block.
     fn may_have_unrecorded_blocks(&self) -> bool {
         let ledger = self.input.ledger;
         let has_further_blocks = |block: &PortBlock| {
@@ -118,10 +123,12 @@ impl<'a> ClaimPlanner<'a> {
         self.report(node).is_none() && self.silent_ms(node) < CONNECTED_FOR_MS
     }
 
-    /// Returns false if the node should not announce the claim's address, because it could not
-    /// forward all replies. That happens if its agent is too old to support several port blocks per
-    /// node, and some node has several. If all candidates are that old, returns true anyway,
-    /// because losing some replies is better than having no announcer.
+    /// Returns true if the node's agent can forward all replies to the claim's address. A node that
+    /// cannot do so should not announce the address.
+    ///
+    /// An old agent supports only one port block per node. So if any node has several blocks, an
+    /// old agent loses some replies. There is one exception: if all candidates run old agents, this
+    /// returns true for them. Losing some replies is better than having no announcer.
     pub(super) fn can_forward_replies(&self, node: NodeId) -> bool {
         let holders = BTreeSet::from_iter(self.shared.blocks.iter().map(|block| &block.node));
         !self.has_single_block_agent(node)
@@ -172,8 +179,8 @@ impl<'a> ClaimPlanner<'a> {
             .collect()
     }
 
-    /// Returns the changes that take draining ports back from the node, once the node has no
-    /// connections left on those ports.
+    /// Returns the changes that take ports back from the node. They cover the ports that are
+    /// draining (closed to new connections) and have no connections left.
     fn returns(&self, node: NodeId) -> Vec<EgressChange> {
         let own = || self.egress.blocks.iter().filter(|block| block.node == node);
         let applied = self
@@ -237,9 +244,10 @@ impl<'a> ClaimPlanner<'a> {
         closed
     }
 
-    /// Returns a node that a new pod on the node `holder` must wait for, because it has not yet
-    /// applied the configuration with `holder`'s port blocks. The result is either `holder` itself,
-    /// or a node that announces the claim's address.
+    /// Returns the node that a new pod on the node `holder` must wait for, if any. The pod can only
+    /// use the claim after `holder` and the nodes that announce the claim's address have applied
+    /// the configuration with `holder`'s port blocks. The result is one of those nodes that has not
+    /// done so yet.
     pub(super) fn node_without_ports_of(&self, holder: NodeId) -> Option<NodeId> {
         let own = self.egress.granted().filter(|block| block.node == holder);
         let mut open = own
@@ -261,8 +269,8 @@ impl<'a> ClaimPlanner<'a> {
         self.has_applied(block.node, block) && !closed.any(|ports| ports.overlaps(block.ports))
     }
 
-    /// Finds a node in the claim's list of announcers whose applied configuration lacks this port
-    /// block. Nodes that have stopped reporting are ignored.
+    /// Returns one of the claim's announcers that has not yet applied a configuration with this
+    /// port block. Nodes that have stopped reporting are ignored.
     fn announcer_without(&self, block: &PortBlock) -> Option<NodeId> {
         let mut nodes = self
             .egress

@@ -12,10 +12,12 @@ use std::iter::empty;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Limits how many address holders (allocations and claims) an index may select and still be used.
-/// With a value of 8, the limit is an eighth of all holders, plus the page size. Every page has to
-/// sort all selected addresses again, so for a larger selection it is faster to walk through all
-/// addresses in order.
+/// Decides whether an index narrows a query down enough to be worth using. An index is used only if
+/// it selects at most `total / SELECTIVITY_MIN + page size` rows, where `total` counts all
+/// allocations and claims.
+///
+/// With an index, the selected addresses must be sorted again for every page. For a larger
+/// selection, it is faster to walk through all addresses in order.
 const SELECTIVITY_MIN: usize = 8;
 
 /// Returns the addresses to examine for the query, as integers in ascending order, starting at
@@ -113,9 +115,9 @@ fn select<'a>(
     Box::new(of_pods.chain(claims.map(|row| &row.addresses[..])))
 }
 
-/// Returns the addresses in the shortest of the `selections`. It advances all of them in turn, so
-/// that the longer ones are never read to the end. Returns `None` if every selection has more than
-/// `holders_max` items.
+/// Returns the addresses of the shortest iterator in `selections`. This function reads one item
+/// from each iterator in turn, and stops when the first iterator ends. So the longer iterators are
+/// never read to the end. Returns `None` if every iterator has more than `holders_max` items.
 fn shortest(mut selections: Vec<Selected<'_>>, holders_max: usize) -> Option<BTreeSet<u128>> {
     let mut found = vec![Vec::new(); selections.len()];
     for _ in 0..=holders_max {

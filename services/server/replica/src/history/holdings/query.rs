@@ -210,10 +210,12 @@ impl Query {
         Some(named.map(|(id, _)| posting::vswitch_id(id)).collect())
     }
 
-    /// Returns history index keys that narrow down the search. It tries these filters in order, and
-    /// uses the first that the index supports: the pod's name, a prefix of that name, the address
-    /// ranges, and the cluster. Returns `None` if none of them can be used. Releases up to 0.8.0
-    /// did not write these keys.
+    /// Returns keys to look up in the history's index, in order to narrow down the search. The keys
+    /// come from one of the query's filters. In order of preference, that is the pod's name, a
+    /// prefix of that name, the address ranges, or the cluster. Returns `None` if the index
+    /// supports none of the query's filters.
+    ///
+    /// Events that were stored by releases up to 0.8.0 do not have these keys.
     pub fn filter_tags(&self) -> Option<Vec<Vec<u8>>> {
         let of_claim = || match self.claim_identity()? {
             ClaimIdentity::Pod(pod) => Some(tags::pod_name(pod.as_str())),
@@ -250,8 +252,9 @@ impl Query {
         ClaimIdentity::parse(self.claim.literal()?).ok()
     }
 
-    /// Returns the nodes with the name that the query gives, or `None` if it gives no name or uses
-    /// wildcards. There can be two, because older releases registered names with capital letters.
+    /// Returns the nodes that have the name in the query's node filter. Returns `None` if that
+    /// filter is empty or has wildcards. Two nodes can match, such as "Node-A" and "node-a",
+    /// because older releases did not convert node names to lowercase.
     pub(super) fn named_nodes<'a>(&self, ledger: &'a Ledger) -> Option<Vec<&'a Arc<Node>>> {
         let name = NodeName::new(self.node.literal()?).ok()?;
         let spellings = [name.to_lowercase(), name];

@@ -9,15 +9,15 @@ pub struct Candidate {
     pub node: NodeId,
     pub zone: Option<Zone>,
     pub is_connected: bool,
-    /// True once the node has reported to this leader. Until then, the node may be announcing the
-    /// address even though `is_announcing` is false.
+    /// True if the node has reported to this leader. If it has not, `is_announcing` is false, but
+    /// the node might in fact be announcing the address.
     pub has_reported: bool,
     pub is_announcing: bool,
 }
 
-/// Returns the new list of announcers, which are the nodes that may announce the egress address.
-/// `listed` holds the current announcers that may stay, in order of priority. `spare` holds the
-/// other connected nodes, with the preferred ones first.
+/// Returns the new list of announcers, which are the nodes that are allowed to announce the egress
+/// address. `listed` holds the current announcers that are still eligible, in order of priority.
+/// `spare` holds the other connected nodes, with the preferred ones first.
 ///
 /// A node that is announcing the address always stays in the list. New nodes are added at the end,
 /// so they start as standbys.
@@ -36,13 +36,16 @@ pub fn choose(mut listed: Vec<Candidate>, mut spare: Vec<Candidate>) -> Vec<Node
     listed.into_iter().map(|node| node.node).collect()
 }
 
-/// Removes announcers that seem to have failed from a full list, so that other nodes can be added.
-/// `spares` is the number of nodes that are available as replacements.
+/// Makes room in the list of announcers, by removing nodes that seem to have failed. Does nothing
+/// unless the list has reached `ANNOUNCERS_MAX`. `spares` is the number of nodes that are available
+/// as replacements.
 ///
-/// If all announcers have stopped reporting, only the last one is replaced at first. Their kernels
-/// may still be answering for the address, for example while their agents restart or after this
-/// leader's process was paused. The new announcer probes the other announcers. If it then takes
-/// over the address, they have really failed, and are replaced too.
+/// A node that has stopped reporting might still be answering for the address in its kernel. For
+/// example, its agent might be restarting, or this leader's process might have been paused. So if
+/// all announcers have stopped reporting, they are replaced in two steps:
+/// 1. Only the last announcer is replaced. The new node probes the remaining announcers.
+/// 2. If the new node takes over the address, the remaining announcers have really failed. A later
+///    call then removes them too.
 fn drop_lost(listed: &mut Vec<Candidate>, spares: usize) {
     let Some((last, earlier)) = listed.split_last() else {
         return;

@@ -2,14 +2,15 @@
 //! keeps no state between planning rounds.
 //!
 //! Free ports are used in this order:
-//! 1. Nodes without ports get a first block (a range of ports). It is smaller when ports are
-//!    scarce.
-//! 2. The reserve of free ports for new nodes is refilled.
-//! 3. Nodes that run short have their ports doubled, starting with the node that has the fewest.
+//! 1. Each node without ports gets a first block (a range of ports). The block is smaller when
+//!    ports are scarce.
+//! 2. Some ports are kept free, as a reserve for new nodes.
+//! 3. Each node that needs more ports gets up to twice its current number. The node with the fewest
+//!    ports is served first.
 //!
-//! If too few ports are free, other nodes drain up to half of their ports, which means that they
-//! stop using them for new connections. Those ports are granted in a later round, once they are
-//! free.
+//! If too few ports are free, other nodes must drain up to half of their ports. Draining means that
+//! a node stops using the ports for new connections. When the drained ports have become free, a
+//! later round grants them.
 
 mod pool;
 
@@ -22,19 +23,22 @@ use berth_domain::row::{
 
 /// The number of ports that are kept free for new nodes.
 pub const RESERVE: u32 = EGRESS_PORTS / 8;
-/// The number of ports that an idle node keeps, unless the free ports for new nodes are about to
-/// run out.
+/// The number of ports that an idle node keeps. The node is only left with fewer if the reserve for
+/// new nodes is about to run out.
 const IDLE_PORTS: u32 = 252;
-/// A busy node must give ports to a node that runs short only if it has at least this many times as
-/// many ports. With a ratio of 3, a node with 3,000 ports gives 1,000 to a node that has 1,000. The
-/// giver never ends up with fewer ports than the receiver, so ports never move back and forth.
+/// Decides when a busy node must give ports to a node that has too few. The giver must have at
+/// least this many times as many ports as the receiver. For example, a node with 3,000 ports gives
+/// 1,000 to a node that has 1,000. The giver never ends up with fewer ports than the receiver, so
+/// ports never move back and forth.
 const FAIR_RATIO: u32 = 3;
-/// The planner treats ports as "free soon" only if they are expected to be free within this time.
-/// The kernel forgets a closed connection within three minutes. So if a block of ports has been
-/// draining for longer than this, it has a long-lived connection.
+/// The planner counts ports as "free soon" only if it expects them to be free within this time.
+///
+/// A draining block gets no new connections, and the kernel forgets a closed connection within
+/// three minutes. So if a block is still draining after this time, it must have a long-lived
+/// connection.
 const RETURNS_WITHIN_MS: u64 = 200_000;
 
-/// A connected node that has selected pods.
+/// A node that is connected to the leader, and runs pods that the egress claim selects.
 pub struct Holder {
     pub node: NodeId,
     /// The number of ports that the node has asked for, or `None` if its agent has not counted its
@@ -52,8 +56,8 @@ struct Share {
     granted: u32,
     /// The number of ports that the node should have at least.
     needed: u32,
-    /// The node's ports are treated as idle only beyond this number. It adds a margin to the node's
-    /// demand, so that ports do not move every time the demand goes up or down.
+    /// The node's demand for ports, plus a margin. Any ports beyond this number count as idle. The
+    /// margin keeps ports from moving between nodes every time the demand goes up or down.
     not_idle: u32,
     /// False if the node's ports cannot change, or have already changed in this round.
     can_change: bool,
@@ -155,11 +159,11 @@ impl<'a> Balance<'a> {
     /// nodes that still need a first block, including this one.
     fn grant_first_block(&mut self, place: usize, waiting: u32) {
         let free = self.pool.size();
-        // Use the largest of three sizes, but at least the minimum block size:
-        // - The free ports beyond the reserve, divided equally among the waiting nodes.
-        // - Half of the free ports beyond `RESERVE / 2`, divided in the same way.
-        // - At most 1/32 of the last `RESERVE / 2` free ports, so that dozens of nodes can start
-        //   before any block has drained.
+        // Compute three sizes and use the largest, but at least the minimum block size:
+        // - Set `RESERVE` free ports aside. Divide the rest equally among the waiting nodes.
+        // - Set `RESERVE / 2` free ports aside. Divide half of the rest among the waiting nodes.
+        // - Take up to `RESERVE / 2` free ports, and give this node at most 1/32 of them. Dozens of
+        //   nodes can then start without waiting for another node to give up ports.
         let affordable = (free.saturating_sub(RESERVE) / waiting)
             .max(free.saturating_sub(RESERVE / 2) / (2 * waiting))
             .max(free.min(RESERVE / 2) / (2 * waiting).max(32))
@@ -174,10 +178,13 @@ impl<'a> Balance<'a> {
         }
     }
 
-    /// Makes nodes drain ports to refill the reserve for new nodes. Idle ports are drained until
-    /// the reserve is full. Ports that a node needs are drained only until the reserve is half
-    /// full. Each node keeps up to 2,016 needed ports, unless `is_node_waiting` says that a new
-    /// node got no ports at all.
+    /// Refills the reserve of free ports for new nodes, by making nodes drain ports:
+    /// 1. Nodes drain idle ports, until the reserve is full.
+    /// 2. If the reserve is still less than half full, nodes also drain ports that they need, until
+    ///    it is half full.
+    ///
+    /// Step 2 normally does not touch the first 2,016 ports that a node needs. That protection is
+    /// dropped if `is_node_waiting` is true, which means that a new node got no ports at all.
     fn refill_reserve(&mut self, is_node_waiting: bool) {
         self.reclaim_idle(RESERVE);
         self.reclaim(RESERVE / 2, |share| {
@@ -201,7 +208,8 @@ impl<'a> Balance<'a> {
         } = self.shares[place];
         self.shares[place].can_change = false;
         let lacking = granted.min(needed - granted).max(PORTS_PER_NODE_MIN);
-        // A node with few ports may use half of the reserve, so that it need not wait.
+        // If this node has few ports, let it use half of the reserve for new nodes. It then does
+        // not have to wait for other nodes to drain ports.
         let kept = if granted < 2 * PORTS_PER_NODE {
             RESERVE / 2
         } else {
@@ -213,9 +221,9 @@ impl<'a> Balance<'a> {
         {
             return self.resume(place, block, granted);
         }
-        // Give the node at most half of the available ports, unless it needs more. If it took them
-        // all, the next node to run short would have to wait for ports to drain, which can take
-        // minutes.
+        // Give the node at most half of the available ports, unless it needs more. If this node
+        // took all of them, the next node that needs more would have to wait for ports to drain.
+        // That can take minutes.
         let available = unpromised.min(self.pool.size().saturating_sub(kept));
         let size = granted.min(available).min((available / 2).max(lacking));
         if let Some(ports) = self.pool.take_ephemeral(size) {
@@ -233,9 +241,9 @@ impl<'a> Balance<'a> {
         self.supply -= i64::from(lacking);
     }
 
-    /// Gives a node more ports until it has the claim's `ports_per_node`, if plenty are free. A
-    /// node can have fewer because it started when ports were scarce, or because the setting was
-    /// raised.
+    /// If plenty of ports are free, raises the node's number of ports to the claim's
+    /// `ports_per_node` setting. A node can be below that setting because it started when ports
+    /// were scarce, or because the setting was raised.
     fn top_up(&mut self, place: usize) {
         let share = &self.shares[place];
         let node = share.node;
@@ -256,9 +264,9 @@ impl<'a> Balance<'a> {
 
     /// Makes nodes drain ports that they do not need, until `goal` ports are free or soon will be.
     fn reclaim_idle(&mut self, goal: u32) {
-        // If one node holds more than half of all ports, shrinking the other nodes' small blocks
-        // would add little to its share. In that case every node keeps 2,016 ports for sudden
-        // bursts of connections.
+        // If one node holds more than half of all ports, it would gain little from the other nodes'
+        // small blocks. So in that case, let every node keep 2,016 ports for sudden bursts of
+        // connections, even if those ports are idle.
         let has_dominant_node = self
             .shares
             .iter()
@@ -297,7 +305,8 @@ impl<'a> Balance<'a> {
         }
     }
 
-    /// Returns the largest block that the node is giving up, and that no other node can have yet.
+    /// Returns the largest block that the node is giving up. Only considers blocks that are not yet
+    /// available to other nodes.
     fn former_block(&self, node: NodeId) -> Option<PortBlock> {
         let former = self.egress.blocks.iter().filter(|block| {
             block.node == node && block.state != BlockState::Granted && block.is_taken(self.now_ms)
@@ -305,9 +314,9 @@ impl<'a> Balance<'a> {
         former.max_by_key(|block| block.ports.size()).copied()
     }
 
-    /// Gives the node back about `size` ports of a block that it was giving up. The usual waiting
-    /// period before ports are reused does not apply, because no other node has used them
-    /// meanwhile.
+    /// Takes a block that the node was giving up, and grants about `size` of its ports to that node
+    /// again. Released ports normally have to wait before they are reused. These ports need not
+    /// wait, because no other node has used them meanwhile.
     fn resume(&mut self, place: usize, block: PortBlock, size: u32) {
         let ports = first_ports(block.ports, size).unwrap_or(block.ports);
         self.supply -= i64::from(self.returning(&block).min(ports.size()));

@@ -8,8 +8,8 @@ use berth_domain::row::{EGRESS_PORTS, PortBlock};
 use berth_domain::version::V12;
 use std::collections::BTreeSet;
 
-/// The warning about a port shortage calls a node dead if the node has not reported for this long.
-/// This is long enough for an agent to restart.
+/// If a node has not reported for this long, the warning about a port shortage describes it as
+/// dead. This is long enough for an agent to restart.
 const DEAD_AFTER_MS: u64 = 20_000;
 /// The maximum number of dead nodes that a message lists. It also limits the port blocks that are
 /// listed for each node.
@@ -58,8 +58,8 @@ impl ClaimPlanner<'_> {
         (is_draining || block.awaits_confirmation()) && !self.is_dead(block.node)
     }
 
-    /// Returns true if long-lived connections have kept so many ports from draining that more
-    /// draining is unlikely to help.
+    /// Returns true if many ports could not be taken back from nodes, because long-lived
+    /// connections still use them. Trying to take back more ports is then unlikely to help.
     fn is_draining_in_vain(&self) -> bool {
         let stuck = self
             .held()

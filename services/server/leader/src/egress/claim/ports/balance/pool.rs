@@ -2,17 +2,20 @@
 
 use berth_domain::row::{PORTS_PER_NODE_MIN, PortRange};
 
-/// The source ports that Linux gives connections by default.
+/// The default range from which Linux chooses the source ports of outgoing connections.
 const EPHEMERAL: PortRange = PortRange {
     first: 32_768,
     last: 60_999,
 };
-/// The exclusive upper end of the range from which a node's additional port blocks are taken first.
+/// When a node needs an additional block, the search for free ports starts just below this port and
+/// goes downwards.
 ///
-/// A connection keeps the pod's original source port if the pod's node holds that port. Pods choose
-/// their ports from `EPHEMERAL`, so additional blocks are taken downwards from just above that
-/// range. The distance from the first egress port to this value is a multiple of the default block
-/// size, so no gaps remain between blocks.
+/// Pods choose their source ports from `EPHEMERAL`. If the pod's node holds the chosen port, the
+/// connection keeps that port. Blocks inside `EPHEMERAL` are therefore the most useful, and this
+/// value lies just above that range.
+///
+/// The value is the first egress port plus a multiple of the default block size, so no gaps remain
+/// between blocks.
 const EPHEMERAL_END: u32 = 61_504;
 
 /// The free ranges of ports, in ascending order. Each is large enough for a block.
@@ -37,8 +40,9 @@ impl Pool {
         Some(self.remove(ports))
     }
 
-    /// Takes the highest `size` adjacent ports below `EPHEMERAL_END`. If there are none, takes from
-    /// the largest range.
+    /// Removes the highest `size` consecutive free ports below `EPHEMERAL_END` from the pool, and
+    /// returns them. If no free range below that port is long enough, takes the ports from the
+    /// largest free range instead.
     pub fn take_ephemeral(&mut self, size: u32) -> Option<PortRange> {
         let mut below = self.0.iter().filter_map(|ports| {
             let end = EPHEMERAL_END.min(u32::from(ports.last) + 1);
@@ -64,9 +68,9 @@ impl Pool {
     }
 }
 
-/// Returns true if the range overlaps the ports that Linux chooses as source ports by default. A
-/// busy node gives such ports up last, because they let connections keep their original source
-/// port.
+/// Returns true if the range overlaps Linux's default range of source ports. Ports in that range
+/// let connections keep their original source port. So when a node must give up ports, it gives up
+/// other ports first.
 pub fn is_ephemeral(ports: PortRange) -> bool {
     ports.overlaps(EPHEMERAL)
 }
